@@ -22,3 +22,4 @@ mod text;
 pub mod time;
 pub mod timing;
 pub mod unit;
+pub mod version;

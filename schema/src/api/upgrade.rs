@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
+use crate::version::DaemonVersion;
 
 /// The functions that a version adds and that need this version on all nodes.
 const FUNCTIONS: &[(&str, &[&str])] = &[(
@@ -46,15 +47,10 @@ pub fn missing_upgrades(mut versions: Vec<(Name, String)>) -> Vec<UpgradeView> {
     upgrades.filter(|upgrade| !upgrade.nodes.is_empty()).collect()
 }
 
-/// Returns whether one version is older than another one. Both have the form `1.2.3`; anything after it is ignored. Any
-/// other text counts as the oldest version.
+/// Returns whether one version of the daemon is older than another one. A text that is no version counts as the oldest.
 #[must_use]
 pub fn is_older(version: &str, than: &str) -> bool {
-    let numbers = |text: &str| {
-        let mut parts = text.split(['.', '-', '+']).map(|part| part.parse::<u32>().ok());
-        Some([parts.next()??, parts.next()??, parts.next()??])
-    };
-    numbers(version) < numbers(than)
+    DaemonVersion::parse(version) < DaemonVersion::parse(than)
 }
 
 #[cfg(test)]

@@ -41,6 +41,7 @@ pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
 pub use objects::{NetworkState, PolicyState, SecretState, TemplateState, TokenState};
 pub use orphan::{Orphan, OrphanKey};
 pub use outcome::{IdempotentResponse, Outcome};
+pub(crate) use scrap_schema::version::DaemonVersion;
 pub use stage::Stage;
 
 /// Minimum number of voters for grains to run under a lease. With fewer voters the rest has no majority when a node
@@ -59,21 +60,6 @@ pub fn generation_after(held: u64, from: NodeId) -> u64 {
         .saturating_add(1)
         .saturating_mul(GENERATION_STRIDE)
         .saturating_add(from.0 % GENERATION_STRIDE)
-}
-
-/// A version of the daemon: major, minor, patch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DaemonVersion(pub(crate) u32, pub(crate) u32, pub(crate) u32);
-
-impl DaemonVersion {
-    /// The second release.
-    pub(crate) const V0_1_1: Self = Self(0, 1, 1);
-
-    /// Parses `1.2.3` and ignores anything after it.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.split(['.', '-', '+']).map(|part| part.parse().ok());
-        Some(Self(parts.next()??, parts.next()??, parts.next()??))
-    }
 }
 
 /// The whole replicated state.

@@ -1,0 +1,17 @@
+//! Versions of the daemon.
+
+/// A version of the daemon: major, minor, patch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DaemonVersion(u32, u32, u32);
+
+impl DaemonVersion {
+    /// The second release.
+    pub const V0_1_1: Self = Self(0, 1, 1);
+
+    /// Parses `1.2.3` and ignores anything after it.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split(['.', '-', '+']).map(|part| part.parse().ok());
+        Some(Self(parts.next()??, parts.next()??, parts.next()??))
+    }
+}
