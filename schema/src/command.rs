@@ -122,6 +122,19 @@ pub enum ApplyItem {
     },
 }
 
+impl ApplyItem {
+    /// Returns the kind and the name of the object, as a manifest contains them.
+    #[must_use]
+    pub fn kind_and_name(&self) -> (&'static str, &Name) {
+        match self {
+            Self::Grain { text, .. } => ("Grain", &text.name),
+            Self::Policy { name, .. } => ("Policy", name),
+            Self::Node { name, .. } => ("Node", name),
+            Self::Network { name, .. } => ("Network", name),
+        }
+    }
+}
+
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case")]
@@ -323,9 +336,16 @@ pub enum Command {
     QuiesceGrain { grain: GrainId, epoch: Epoch, operation: OperationId },
     /// Cancels a move before the assignment. The grain stays on its node.
     AbortMigration { grain: GrainId, epoch: Epoch, operation: OperationId, why: String },
-    /// Moves a grain back to its previous node, because it does not answer on the new one. No data is lost.
+    /// Moves a grain back to its previous node, because it does not answer on the new one. No data is lost. `why`: the
+    /// reason that the new node has reported.
     #[serde(rename = "turn-back")]
-    RollBackMigration { grain: GrainId, epoch: Epoch, operation: OperationId },
+    RollBackMigration {
+        grain: GrainId,
+        epoch: Epoch,
+        operation: OperationId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        why: Option<String>,
+    },
     /// Ends a move. The grain answers on its new node.
     EndMigration { grain: GrainId, epoch: Epoch, operation: OperationId },
     // --- reports of nodes about their own actions

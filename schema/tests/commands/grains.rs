@@ -77,7 +77,7 @@ pub(crate) fn of_owners() -> Vec<Command> {
             why: "the target has no room".to_owned(),
         },
         Command::EndMigration { grain: GRAIN, epoch: EPOCH, operation: OPERATION },
-        Command::RollBackMigration { grain: GRAIN, epoch: EPOCH, operation: OPERATION },
+        Command::RollBackMigration { grain: GRAIN, epoch: EPOCH, operation: OPERATION, why: None },
     ]
 }
 

@@ -3,6 +3,7 @@
 //!
 //! They describe the cluster as far as one node knows it. Without the reports of the leader, a condition is unknown.
 
+mod apply_notes;
 mod arm;
 mod child_datasets;
 mod cluster;
@@ -16,6 +17,7 @@ mod node;
 mod quorum;
 mod text;
 
+pub use apply_notes::apply_notes;
 pub use arm::{arming, disarmed, disarming};
 pub use cluster::{ClusterStatus, cluster_status};
 pub use conditions::conditions;

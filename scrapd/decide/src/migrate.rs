@@ -7,7 +7,7 @@
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{NodeId, OperationId};
 use scrap_schema::node::CopyReport;
-use scrap_schema::operation::{Operation, OperationBlocker, Phase, Summary, Work};
+use scrap_schema::operation::{Operation, Summary, Work};
 use scrap_schema::snapshot::Snapshot;
 use scrap_schema::unit::{Bytes, Span};
 
@@ -19,7 +19,7 @@ use crate::observed::TimerKey;
 use crate::operations::{start_failure, starting};
 use crate::orphans;
 use crate::place::{Loads, PlacementRequest, Purpose, Ranking};
-use crate::rules::{START_FAILED, promotion};
+use crate::rules::promotion;
 
 /// The grain is stopped when the transfer of the rest would take at most this long.
 pub(crate) const SWITCH_WITHIN: Span = Span::from_secs(2);
@@ -339,28 +339,17 @@ fn finish_migration(
         // promoted orphan stays as well, because an operator has chosen this data.
         let promoted = promotion(view.cluster, id, operation).is_some();
         let back = grain.rolled_back_by != Some(operation) && view.is_online(from) && !promoted;
-        plan.commands.extend(failed_start(view, grain, operation).filter(|_| back));
+        // Version 0.1.0 does not keep the reason.
+        let keeps_reason = view.cluster.all_run(DaemonVersion::V0_1_1);
+        let why = start_failure(view, grain).filter(|_| keeps_reason);
         plan.commands.push(match back {
-            true => Command::RollBackMigration { grain: id, epoch, operation },
+            true => Command::RollBackMigration { grain: id, epoch, operation, why },
             false => Command::EndMigration { grain: id, epoch, operation },
         });
         return;
     }
     let owner = view.cluster.node_name(owner);
     report_blocked(grain, operation, starting(view, grain, owner), plan);
-}
-
-/// Returns the command that records why a grain does not run on its target, before it goes back. The result of the
-/// migration contains this reason.
-fn failed_start(view: PlannerInput<'_>, grain: &Grain, operation: OperationId) -> Option<Command> {
-    let migration = view.cluster.operations.get(&operation);
-    let is_migration = migration.is_some_and(|it| matches!(it.work, Work::Migrate { .. }));
-    // Version 0.1.0 does not keep the reason.
-    let is_kept = is_migration && view.cluster.all_run(DaemonVersion::V0_1_1);
-    let what = start_failure(view, grain).filter(|_| is_kept)?;
-    let (kind, look) = (START_FAILED.to_owned(), format!("scrapctl logs {}", grain.name));
-    let need = OperationBlocker { kind, what, look, cancel: None };
-    Some(Command::OperationStalled { operation, phase: Phase::Start, need })
 }
 
 #[cfg(test)]

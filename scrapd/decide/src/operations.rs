@@ -11,7 +11,9 @@ use crate::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::observed::TimerKey;
 use crate::orphans;
-use crate::rules::{has_changed_owner, is_owner_confirmed_stopped, template_source};
+use crate::rules::{
+    has_changed_owner, is_owner_confirmed_stopped, missing_label_hint, template_source,
+};
 
 /// How long the leader looks for a node for a new grain before the operation fails. All nodes have reported to a new
 /// leader by then.
@@ -165,9 +167,11 @@ pub(crate) fn fail_without_place(
         return None;
     }
     let name = &grain.name;
-    let hint = format!(
-        "grain {name} starts as soon as a node can take it; what each node lacks: scrapctl place {name} --explain"
-    );
+    let hint = missing_label_hint(view.cluster, grain).unwrap_or_else(|| {
+        format!(
+            "grain {name} starts as soon as a node can take it; what each node lacks: scrapctl place {name} --explain"
+        )
+    });
     // Version 0.1.0 does not store the code, and every node must have the same state.
     let code = view.cluster.all_run(DaemonVersion::V0_1_1).then_some(Code::NoPlacement);
     let summary =
@@ -304,6 +308,7 @@ mod tests {
 
     use super::*;
     use crate::fixture::{TestCluster, WEB, data, text};
+    use crate::leader_plan::{Blocked, Subject};
 
     #[test]
     fn creation_fails_when_no_node_can_take_the_grain() {
@@ -328,6 +333,24 @@ mod tests {
         );
         assert_eq!(ended.summary.message, "no node can take it: n1 is cordoned");
         assert_eq!(failure(&world), None);
+    }
+
+    #[test]
+    fn hint_names_a_label_that_no_node_has() {
+        let mut world = TestCluster::nodes(1);
+        let (grain, operation, mut text) = (WEB, OperationId(7), text("web"));
+        text.spec.place.require.insert("disk".to_owned(), "ssd".to_owned());
+        world.apply_ok(Command::CreateGrain { grain, operation, text });
+        let reason = BlockedReason::NoPlace { refusals: "n1 lacks it".to_owned() };
+        let blocked = Blocked { subject: Subject::Grain(WEB), reason };
+        let has_hint = |world: &TestCluster| {
+            let hint = blocked.hint(&world.cluster).unwrap_or_default();
+            hint.starts_with("no node has the label disk=ssd")
+        };
+        assert!(has_hint(&world));
+        let node = world.cluster.nodes.values_mut().next().unwrap();
+        node.labels.insert("disk".to_owned(), "ssd".to_owned());
+        assert!(!has_hint(&world));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! crash at any point. It also stops the grains of this node when its lease runs out. An order of an older epoch cannot
 //! take effect, because the node reads its orders from the replicated state.
 
+mod at_rest;
 mod context;
 mod data;
 mod failed_start;
@@ -31,6 +32,7 @@ pub use crate::host::{
     HostFacts, OrphanFacts, RunFacts, StopReason,
 };
 pub use crate::replicate::OrphanAction;
+pub use at_rest::{accepts_files_at_rest, has_present_data};
 pub use failed_start::has_failed_after_move;
 pub use holds::hold_tag;
 pub use leave::{last_states, unsaved};

@@ -3,6 +3,7 @@
 
 mod child_datasets;
 mod failover;
+mod labels;
 mod operations;
 mod orphans;
 mod restart;
@@ -11,8 +12,9 @@ mod templates;
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
 pub use failover::too_many_nodes_silent;
 pub(crate) use failover::{failover_of, has_changed_owner, is_owner_confirmed_stopped, may_run};
+pub(crate) use labels::missing_label_hint;
 pub use operations::cancellable;
-pub(crate) use operations::{START_FAILED, stopped_since};
+pub(crate) use operations::stopped_since;
 pub(crate) use orphans::{is_same_orphan, promotion};
 pub use orphans::{orphan_gone_with, orphan_is_elsewhere, orphan_of};
 pub(crate) use restart::changes_needing_restart;

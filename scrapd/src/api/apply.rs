@@ -1,18 +1,18 @@
 //! `POST /v1/apply`: applies a set of manifests completely or not at all, or shows what would change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use axum::extract::State;
 use scrap_decide::cluster::{Cluster, Outcome};
+use scrap_decide::health::apply_notes;
 use scrap_decide::preview;
 use scrap_decide::refusal::Refusal;
 use scrap_host::clock;
 use scrap_schema::access::Role;
 use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange, TRASH_KEPT};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition, Proposal};
-use scrap_schema::id::{GrainId, Name};
+use scrap_schema::id::GrainId;
 use scrap_schema::manifest::{Manifest, ManifestKind};
-use scrap_schema::node::NodeRole;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Labels;
 use serde_json::Value;
@@ -73,64 +73,15 @@ pub(super) async fn apply(State(api): State<Api>, request: ApiRequest) -> ApiRes
         if !dry && result.kind == "Grain" && result.operation.is_none() {
             result.operation = restart_failed_grain(&api, &request, &result.name).await;
         }
-        let item = items.iter().find(|item| kind_and_name(item) == (&result.kind, &result.name));
+        let item = items.iter().find(|item| item.kind_and_name() == (&result.kind, &result.name));
         if let Some(item) = item.filter(|_| result.action == ApplyAction::Updated) {
             result.changes = field_changes(&before, item);
             result.restart = restart_causes(&before, item);
         }
     }
     let changed = results.iter().any(|result| result.action != ApplyAction::Unchanged);
-    let mut notes = missing_copies(&before, &items, &results);
-    notes.extend(
-        api.with_view_input(|input| {
-            view::notes_about_grains(input, &before, &items, &results, !dry)
-        }),
-    );
+    let notes = api.with_view_input(|input| apply_notes(input, &before, &items, &results, !dry));
     Ok(json_response(index, ApplyView { changed, index, items: results, notes }))
-}
-
-/// Describes the policies of the changed objects that require more copies than the present nodes can keep.
-fn missing_copies(before: &Cluster, items: &[ApplyItem], results: &[ApplyResult]) -> Vec<String> {
-    let policies = before.policies.iter();
-    let mut copies: BTreeMap<&Name, u32> =
-        policies.map(|(name, state)| (name, state.policy.replicate.copies)).collect();
-    let mut used: BTreeSet<&Name> = BTreeSet::new();
-    for item in items {
-        let is_changed = results.iter().any(|result| {
-            kind_and_name(item) == (&result.kind, &result.name)
-                && result.action != ApplyAction::Unchanged
-        });
-        let policy = match item {
-            ApplyItem::Policy { name, policy } => {
-                copies.insert(name, policy.replicate.copies);
-                name
-            }
-            ApplyItem::Grain { text, .. } => &text.spec.protect,
-            ApplyItem::Node { .. } | ApplyItem::Network { .. } => continue,
-        };
-        if is_changed {
-            used.insert(policy);
-        }
-    }
-    let stores_data = before.present_nodes().filter(|node| node.role != NodeRole::Witness);
-    // One of these nodes has the grain itself.
-    let possible = stores_data.count().saturating_sub(1);
-    copies.retain(|policy, copies| {
-        used.contains(policy) && usize::try_from(*copies).is_ok_and(|copies| copies > possible)
-    });
-    copies.into_iter().map(|(policy, copies)| too_few_nodes(policy, copies, possible)).collect()
-}
-
-fn too_few_nodes(policy: &Name, required: u32, possible: usize) -> String {
-    let required = if required == 1 { "1 copy".to_owned() } else { format!("{required} copies") };
-    let nodes = match possible {
-        0 => "no other node".to_owned(),
-        1 => "only 1 other node".to_owned(),
-        several => format!("only {several} other nodes"),
-    };
-    format!(
-        "policy {policy} requires {required} of a grain, but {nodes} can keep one; add nodes with: scrapctl node add NAME"
-    )
 }
 
 /// Returns the policy that the manifest of a grain names, and the line of the manifest.
@@ -230,15 +181,6 @@ fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
         }
     };
     old.map_or_else(Vec::new, |old| differences(&old, &new))
-}
-
-fn kind_and_name(item: &ApplyItem) -> (&str, &Name) {
-    match item {
-        ApplyItem::Grain { text, .. } => ("Grain", &text.name),
-        ApplyItem::Policy { name, .. } => ("Policy", name),
-        ApplyItem::Node { name, .. } => ("Node", name),
-        ApplyItem::Network { name, .. } => ("Network", name),
-    }
 }
 
 fn as_manifest(text: &GrainDefinition) -> Manifest {

@@ -4,9 +4,7 @@
 mod blocked;
 mod cluster;
 mod grain;
-mod missing_label;
 mod node;
-mod notes;
 mod operation;
 mod place;
 mod quorum;
@@ -15,7 +13,6 @@ mod records;
 pub(crate) use cluster::cluster;
 pub(crate) use grain::{grain, grain_manifest};
 pub(crate) use node::{node, node_manifest};
-pub(crate) use notes::{cluster_status, notes_about_grains};
 pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};
 pub(crate) use quorum::{MembershipProgress, quorum};

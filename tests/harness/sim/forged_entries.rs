@@ -130,7 +130,7 @@ impl Forger<'_> {
                 let why = "forged".to_owned();
                 Command::AbortMigration { grain, epoch, operation, why }
             }
-            6 => Command::RollBackMigration { grain, epoch, operation },
+            6 => Command::RollBackMigration { grain, epoch, operation, why: None },
             _ => Command::EndMigration { grain, epoch, operation },
         })
     }

@@ -13,7 +13,7 @@ use super::operation_record::{enter, finish};
 use crate::cluster::{Cluster, DaemonVersion, Outcome, Stage};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
-use crate::rules::{START_FAILED, promotion, stopped_since};
+use crate::rules::{promotion, stopped_since};
 
 pub(super) fn begin_migration(
     change: &mut StateChange<'_>,
@@ -173,31 +173,24 @@ fn starting_migration(
     Err(Refusal::out_of_date("the grain is not starting on a new node"))
 }
 
-/// Returns why a grain does not run on its new owner, as the leader or the owner has reported it.
-fn failed_start(cluster: &Cluster, id: GrainId, operation: OperationId) -> Option<String> {
-    // Version 0.1.0 does not keep the reason, and every node must have the same state.
-    if !cluster.all_run(DaemonVersion::V0_1_1) {
-        return None;
-    }
-    let needs = cluster.operations.get(&operation).and_then(|it| it.needs.as_ref());
-    let reported = needs.filter(|needs| needs.kind == START_FAILED).map(|needs| &needs.what);
-    let health_error = cluster.grains.get(&id).and_then(|grain| grain.health_error.as_ref());
-    reported.or(health_error.map(|failure| &failure.why)).cloned()
-}
-
 pub(super) fn roll_back(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
     operation: OperationId,
+    why: Option<&str>,
 ) -> Result<Outcome, Refusal> {
     let (to, _) = starting_migration(change, id, epoch, operation)?;
-    let why = failed_start(change.cluster, id, operation);
     if is_move(change.cluster, operation) {
         enter(change, operation, Phase::Undo)?;
-        if let Some(running) = change.cluster.operations.get_mut(&operation) {
+        let health_error = change.grain(id)?.health_error.as_ref().map(|failure| &*failure.why);
+        let why = why.or(health_error).unwrap_or_default().to_owned();
+        // Version 0.1.0 does not keep the reason, and every node must have the same state.
+        if change.cluster.all_run(DaemonVersion::V0_1_1)
+            && let Some(running) = change.cluster.operations.get_mut(&operation)
+        {
             // The final message contains it.
-            running.summary.message = why.unwrap_or_default();
+            running.summary.message = why;
         }
     }
     let target = change.cluster.node_name(to);

@@ -47,8 +47,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         Command::AbortMigration { grain, epoch, operation, why } => {
             moves::abort(change, *grain, *epoch, *operation, why)
         }
-        Command::RollBackMigration { grain, epoch, operation } => {
-            moves::roll_back(change, *grain, *epoch, *operation)
+        Command::RollBackMigration { grain, epoch, operation, why } => {
+            moves::roll_back(change, *grain, *epoch, *operation, why.as_deref())
         }
         Command::EndMigration { grain, epoch, operation } => {
             moves::end(change, *grain, *epoch, *operation)

@@ -88,7 +88,7 @@ fn every_order_of_another_epoch_is_stale() {
             Command::BeginMigration { grain, epoch, operation, to },
             Command::QuiesceGrain { grain, epoch, operation },
             Command::AbortMigration { grain, epoch, operation, why: String::new() },
-            Command::RollBackMigration { grain, epoch, operation },
+            Command::RollBackMigration { grain, epoch, operation, why: None },
             Command::EndMigration { grain, epoch, operation },
             Command::DatasetCreated { grain, epoch },
             Command::GrainLeaseEnabled { grain, epoch, seen: None },

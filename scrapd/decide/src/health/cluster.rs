@@ -9,6 +9,7 @@ use scrap_schema::unit::Span;
 
 use super::grain::grain_state;
 use super::input::{ViewInput, is_stuck};
+use super::limits::memory_warning;
 use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
 use super::text::{count, names};
@@ -39,8 +40,6 @@ pub struct ClusterStatus {
 const LONG_DOWNTIME: Span = Span::from_secs(15);
 /// From this share of its disk limit on, a grain is reported.
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// Nodes round the memory of a grain up by at most this number of bytes.
-const MEMORY_ROUNDING: u64 = (1 << 20) - 1;
 
 /// A sentence and its severity.
 struct Reason {
@@ -307,20 +306,6 @@ fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
     } else {
         None
     }
-}
-
-/// Describes a container that uses more memory than its limit. This is only possible after the limit was lowered: its
-/// node keeps the old one, because the kernel would kill processes.
-fn memory_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
-    let limit = grain.spec.limits().filter(|_| grain.spec.template.is_system())?.memory;
-    let used = input.run_report(grain)?.memory;
-    let text = format!(
-        "grain {} uses {} of memory, more than its new limit of {}: the old limit applies until it uses less or is started again",
-        grain.name,
-        used.rounded(),
-        limit.rounded()
-    );
-    (used.0 > limit.0.saturating_add(MEMORY_ROUNDING)).then_some(text)
 }
 
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.

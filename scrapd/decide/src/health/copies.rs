@@ -4,7 +4,7 @@ use scrap_schema::node::NodeRole;
 
 use super::input::ViewInput;
 use super::text::names;
-use crate::cluster::Grain;
+use crate::cluster::{Cluster, Grain, Node};
 use crate::leader_plan::{Blocked, BlockedReason, Subject};
 
 /// Returns the number of copies that the policy of a grain requires.
@@ -15,8 +15,12 @@ pub(super) fn wanted(input: &ViewInput<'_>, grain: &Grain) -> usize {
 /// Returns the number of nodes that can keep copies of a grain. Nodes that are offline, drained or full count, because
 /// they can take copies again.
 pub(super) fn possible(input: &ViewInput<'_>, grain: &Grain) -> usize {
-    let nodes = input.cluster.present_nodes();
-    nodes.filter(|node| node.role != NodeRole::Witness && Some(node.id) != grain.owner).count()
+    storing_nodes(input.cluster).filter(|node| Some(node.id) != grain.owner).count()
+}
+
+/// Returns the nodes that store data.
+pub(super) fn storing_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.present_nodes().filter(|node| node.role != NodeRole::Witness)
 }
 
 /// Returns whether the leader waits for copies for which the cluster has no nodes.

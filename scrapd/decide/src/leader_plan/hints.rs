@@ -6,7 +6,7 @@ use scrap_schema::unit::Span;
 
 use super::blocked::{Blocked, BlockedReason, Subject};
 use crate::cluster::Cluster;
-use crate::rules::{failover_of, uncopied_data_hint};
+use crate::rules::{failover_of, missing_label_hint, uncopied_data_hint};
 
 /// Margins for a loss that grows until the operator has typed the command: for losses below one hour, and for longer
 /// ones.
@@ -49,6 +49,16 @@ impl Blocked {
         }
     }
 
+    /// Returns how to add a label that the grain requires and no node has.
+    fn missing_label(&self, cluster: &Cluster) -> Option<String> {
+        let grain = match self.subject {
+            Subject::Grain(grain) => cluster.grains.get(&grain),
+            Subject::Operation(operation) => cluster.grain_of_operation(operation),
+            Subject::Cluster | Subject::Node(_) => None,
+        };
+        missing_label_hint(cluster, grain?)
+    }
+
     /// Returns the command with which an operator confirms that a grain without a lease does not run on its owner.
     fn confirmation(&self, cluster: &Cluster, owner: &str) -> String {
         let node = cluster.nodes.values().find(|node| node.name.as_str() == owner);
@@ -69,7 +79,9 @@ impl Blocked {
     pub fn hint(&self, cluster: &Cluster) -> Option<String> {
         let name = self.command_argument(cluster);
         match &self.reason {
-            BlockedReason::NoPlace { .. } => Some(make_room(&name)),
+            BlockedReason::NoPlace { .. } => {
+                Some(self.missing_label(cluster).unwrap_or_else(|| make_room(&name)))
+            }
             BlockedReason::NoPlaceFor { grain, .. } => Some(make_room(grain)),
             BlockedReason::NeedsOperatorConfirmation { owner } => {
                 Some(self.confirmation(cluster, owner))

@@ -96,7 +96,7 @@ fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
     for work in works {
         let (mut world, operation) = landing(work.clone());
         let (grain, epoch) = (WEB, Epoch(2));
-        let back = Command::RollBackMigration { grain, epoch, operation };
+        let back = Command::RollBackMigration { grain, epoch, operation, why: None };
         assert_eq!(decided(&mut world), back);
         world.apply_ok(back);
         hand_over(&mut world, operation, 2, 1);
@@ -145,7 +145,7 @@ fn downtime_of_a_grain_that_goes_back_includes_its_time_on_the_target() {
         node.facts.version = version.to_owned();
         let (grain, first_stop) = (WEB, world.now.wall - Span::from_secs(1));
         wait(&mut world, 60);
-        world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation });
+        world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation, why: None });
         hand_over(&mut world, operation, 2, 1);
         let (epoch, at) = (Epoch(3), world.now.wall);
         world.apply_ok(Command::GrainStarted { grain, epoch, at, seen: None });
@@ -191,12 +191,9 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
         let trouble = text(trouble);
         let report = GrainReport { run: Some(run), trouble, ..data("2.1", true, epoch) };
         world.report(2, [(WEB, report)].into());
-        let commands = round(&mut world).commands.into_iter().filter(|it| {
-            matches!(it, Command::OperationStalled { .. } | Command::RollBackMigration { .. })
-        });
-        for command in commands {
-            world.apply_ok(command);
-        }
+        let mut commands = round(&mut world).commands.into_iter();
+        let back = commands.find(|it| matches!(it, Command::RollBackMigration { .. }));
+        world.apply_ok(back.unwrap());
         hand_over(&mut world, operation, 2, 1);
         let (epoch, at) = (Epoch(3), world.now.wall);
         world.apply_ok(Command::GrainStarted { grain, epoch, at, seen: None });
@@ -209,7 +206,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
 #[test]
 fn grain_goes_back_at_once_if_it_cannot_run_on_the_target() {
     let (mut world, operation) = landing(Work::Migrate { grain: WEB, to: None });
-    let back = Command::RollBackMigration { grain: WEB, epoch: Epoch(2), operation };
+    let back = Command::RollBackMigration { grain: WEB, epoch: Epoch(2), operation, why: None };
     for (data_epoch, goes_back) in [(1, false), (2, true)] {
         let migration = MigrationFacts { start_failed: true, ..MigrationFacts::default() };
         let report = GrainReport { migration, ..data("1.9", true, Epoch(data_epoch)) };
@@ -222,7 +219,7 @@ fn grain_goes_back_at_once_if_it_cannot_run_on_the_target() {
 fn drain_moves_a_grain_that_runs_on_no_node() {
     let (mut world, operation) = landing(Work::Drain { node: NodeId(1) });
     let grain = WEB;
-    world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation });
+    world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation, why: None });
     hand_over(&mut world, operation, 2, 1);
     let end = decided(&mut world);
     assert!(matches!(end, Command::EndMigration { .. }), "{end:?}");

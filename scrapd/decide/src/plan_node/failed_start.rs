@@ -15,30 +15,18 @@ use crate::rules::has_changed_owner;
 const EXITS_MAX: u32 = 3;
 
 /// Returns why the grain does not run, or `None` while it may still start. This node continues to start it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other operations only start the grain")]
 pub(super) fn reason(context: GrainContext<'_>, operation: &Operation) -> Option<String> {
     if !ends_with_start(operation) || context.grain.stage != Stage::Stable {
         return None;
     }
     let why = repeated_failure(context).or_else(|| health_failure(context))?;
-    Some(match operation.work {
-        Work::Restore { .. } => {
-            format!("the data is restored, but the grain does not run: {why}")
-        }
-        Work::Failover { .. } => {
-            format!("the grain continues from a copy, but does not run: {why}")
-        }
-        Work::Create { .. }
-        | Work::Start { .. }
-        | Work::Restart { .. }
-        | Work::Clone { .. }
-        | Work::Fork { .. }
-        | Work::Migrate { .. }
-        | Work::Promote { .. }
-        | Work::Stop { .. }
-        | Work::Drain { .. }
-        | Work::Snapshot { .. }
-        | Work::Discard { .. } => why,
-    })
+    let done = match operation.work {
+        Work::Restore { .. } => "the data is restored, but the grain does not run: ",
+        Work::Failover { .. } => "the grain continues from a copy, but does not run: ",
+        _ => "",
+    };
+    Some(format!("{done}{why}"))
 }
 
 /// Returns whether a grain that has moved to this node cannot run here. The leader does not wait any longer then. Failed

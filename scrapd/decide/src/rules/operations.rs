@@ -6,10 +6,6 @@ use scrap_schema::time::Timestamp;
 
 use crate::cluster::{Cluster, DaemonVersion, Grain, Stage};
 
-/// Kind of the [`OperationBlocker`](scrap_schema::operation::OperationBlocker) with which the leader records why a grain
-/// does not run on the target of its migration.
-pub(crate) const START_FAILED: &str = "start-failed";
-
 /// Checks whether an operation can still be cancelled.
 ///
 /// # Errors

@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
-use scrap_decide::cluster::{EpochRejection, Grain, Stage};
-use scrap_decide::plan_node::{ActionLock, DatasetRole};
+use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::plan_node::{ActionLock, HostFacts, accepts_files_at_rest, has_present_data};
 use scrap_decide::refusal::Refusal;
 use scrap_host::clock;
 use scrap_host::datasets::Datasets;
 use scrap_host::file_copy::FileCopy;
 use scrap_host::runtime::{ExecChild, Runtime};
-use scrap_schema::id::GrainId;
+use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::problem::Code;
+use scrap_schema::time::Now;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::handle::Reserved;
@@ -44,7 +45,7 @@ impl DataAtRest {
     ) -> ApiResult<Self> {
         let locks = take_locks(api, grain).await?;
         let known = api.read(|cluster| cluster.grains.get(&grain).cloned());
-        let known = known.filter(|known| has_present_data(api, grain) && is_idle(api, known));
+        let known = known.filter(|_| check(api, accepts_files_at_rest, grain));
         let Some(Grain { name, operation, .. }) = known else { return Err(not_running) };
         if let Some(operation) = operation {
             let (what, operation) = ("grain".to_owned(), operation.to_string());
@@ -65,7 +66,7 @@ impl DataAtRest {
 
     /// Checks that no other node has taken over the grain during the copy.
     pub(super) fn check_present(&self) -> ApiResult<()> {
-        if has_present_data(&self.api, self.grain) {
+        if check(&self.api, has_present_data, self.grain) {
             return Ok(());
         }
         let detail = "the node has lost its lease during the copy, so the grain may continue on another node without the copied files";
@@ -110,26 +111,10 @@ async fn take_locks(api: &Api, grain: GrainId) -> ApiResult<Vec<Reserved>> {
     })
 }
 
-/// Returns whether this node has the present data of a grain. While it holds its lease, no other node can have taken over
-/// the grain.
-fn has_present_data(api: &Api, grain: GrainId) -> bool {
-    api.read(|cluster| {
-        let Some(known) = cluster.grains.get(&grain) else { return false };
-        api.daemon.agent.with(|state| {
-            let Some(data) = state.facts.data.get(&grain) else { return false };
-            known.owner == Some(api.daemon.me)
-                && (data.role, data.epoch) == (DatasetRole::Owner, known.epoch)
-                && state.facts.lease.is_held(cluster.timing(), clock::boot_time())
-        })
-    })
-}
+/// A rule about a grain and its data on this node.
+type Rule = fn(NodeId, &Cluster, &HostFacts, Now, GrainId) -> bool;
 
-/// Returns whether a grain is an ordinary program that neither runs nor moves.
-fn is_idle(api: &Api, grain: &Grain) -> bool {
-    let run = api.daemon.agent.with(|state| state.facts.runs.get(&grain.id).cloned());
-    run.is_none_or(|run| !run.alive)
-        && !grain.spec.template.is_system()
-        && grain.trashed_until.is_none()
-        && grain.stage == Stage::Stable
-        && grain.declined == EpochRejection::No
+fn check(api: &Api, rule: Rule, grain: GrainId) -> bool {
+    let (me, now) = (api.daemon.me, clock::now());
+    api.read(|cluster| api.daemon.agent.with(|state| rule(me, cluster, &state.facts, now, grain)))
 }

@@ -1,6 +1,6 @@
 //! The metrics of the whole cluster, which only the leader has: nodes, grains and their copies. Pure.
 
-use scrap_decide::health::ViewInput;
+use scrap_decide::health::{ViewInput, cluster_status};
 use scrap_schema::api::{ClusterHealth, CopyView, FailoverView, GrainState, GrainView};
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
@@ -11,7 +11,7 @@ use crate::api::view;
 
 /// Adds the metrics of the cluster.
 pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
-    let health = view::cluster_status(input).health;
+    let health = cluster_status(input).health;
     let states = [ClusterHealth::Healthy, ClusterHealth::Degraded, ClusterHealth::Critical];
     let states =
         states.map(|state| sample([("state", health_word(state))], u8::from(state == health)));

@@ -5,12 +5,11 @@ use scrap_schema::api::{ClusterView, WaitingView};
 use scrap_schema::unit::Span;
 
 use super::blocked::blocked;
-use super::notes::cluster_status;
 
 /// Returns the view of the cluster, or `None` before it is formed.
 pub(crate) fn cluster(input: &ViewInput<'_>) -> Option<ClusterView> {
     let identity = input.cluster.identity.as_ref()?;
-    let status = cluster_status(input);
+    let status = health::cluster_status(input);
     let (worst_lag, worst_lag_grain) = status.worst_lag.unzip();
     Some(ClusterView {
         name: identity.name.clone(),

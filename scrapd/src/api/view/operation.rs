@@ -7,11 +7,9 @@ use scrap_decide::plan_cluster::Subject;
 use scrap_decide::preview::forecast_downtime;
 use scrap_schema::api::{OperationView, PhaseView, Progress, WaitingView};
 use scrap_schema::node::CopyReport;
-use scrap_schema::operation::{Operation, Phase, Summary, Work};
-use scrap_schema::problem::Code;
+use scrap_schema::operation::{Operation, Phase, Work};
 
 use super::blocked::blocked;
-use super::missing_label;
 
 /// Returns the view of an operation.
 pub(crate) fn operation(input: &ViewInput<'_>, operation: &Operation) -> OperationView {
@@ -30,21 +28,8 @@ pub(crate) fn operation(input: &ViewInput<'_>, operation: &Operation) -> Operati
         created: operation.created,
         created_index: operation.created_index,
         finished: operation.finished,
-        summary: summary(input, operation),
+        summary: operation.summary.clone(),
     }
-}
-
-/// Returns the result of an operation. If it has failed because of a label that no node has, the hint names the command
-/// that adds it.
-fn summary(input: &ViewInput<'_>, operation: &Operation) -> Summary {
-    let mut summary = operation.summary.clone();
-    let grain = operation.work.grain().and_then(|grain| input.cluster.grains.get(&grain));
-    if summary.code == Some(Code::NoPlacement)
-        && let Some(hint) = grain.and_then(|grain| missing_label::hint(input.cluster, grain))
-    {
-        summary.hint = Some(hint);
-    }
-    summary
 }
 
 fn target(operation: &Operation) -> String {

@@ -6,8 +6,6 @@ use scrap_schema::api::{CandidateView, PlacementView};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem;
 
-use super::missing_label;
-
 /// Returns all nodes: the suitable ones first, in the order of `ranking`, then the others by name. `current` is the
 /// node on which the grain runs.
 pub(crate) fn placement(
@@ -26,10 +24,13 @@ pub(crate) fn placement(
     let mut unsuitable: Vec<_> = ranking
         .unfit
         .iter()
-        .filter_map(|(id, reasons)| {
-            let node = input.node_name(*id)?;
-            let (reasons, current) = (unfit_reasons(input, &node, reasons), current == Some(*id));
-            Some(CandidateView { node, score: None, reasons, current })
+        .filter_map(|(node, reasons)| {
+            Some(CandidateView {
+                node: input.node_name(*node)?,
+                score: None,
+                reasons: unfit_reasons(reasons),
+                current: current == Some(*node),
+            })
         })
         .collect();
     unsuitable.sort_by(|one, other| one.node.cmp(&other.node));
@@ -40,8 +41,7 @@ pub(crate) fn placement(
 pub(crate) fn candidates(input: &ViewInput<'_>, ranking: &Ranking) -> Vec<problem::Candidate> {
     let candidate = |(node, reasons): (&NodeId, &Vec<Unfit>)| {
         let node: Name = input.node_name(*node)?;
-        let reasons = unfit_reasons(input, &node, reasons);
-        Some(problem::Candidate { node, reasons })
+        Some(problem::Candidate { node, reasons: unfit_reasons(reasons) })
     };
     ranking.unfit.iter().filter_map(candidate).collect()
 }
@@ -51,14 +51,6 @@ fn score_parts(candidate: &Candidate) -> Vec<String> {
     candidate.parts.iter().map(|part| format!("{:+} {}", part.points, part.what)).collect()
 }
 
-/// Returns why a node was rejected. If it lacks a label that no node has, adds the command that gives it the label.
-fn unfit_reasons(input: &ViewInput<'_>, node: &Name, reasons: &[Unfit]) -> Vec<String> {
-    let exists = |key: &str, value: &str| missing_label::exists(input.cluster, key, value);
-    let text = |reason: &Unfit| match reason {
-        Unfit::Label { key, wanted } if !exists(key, wanted) => {
-            format!("{reason} (to add it: scrapctl edit node {node})")
-        }
-        other => other.to_string(),
-    };
-    reasons.iter().map(text).collect()
+fn unfit_reasons(reasons: &[Unfit]) -> Vec<String> {
+    reasons.iter().map(ToString::to_string).collect()
 }

@@ -2,14 +2,11 @@
 
 use expect_test::expect;
 use scrap_decide::cluster::Liveness;
-use scrap_decide::place::{PlacementRequest, Purpose, place};
 use scrap_decide::plan_cluster::{Blocked, BlockedReason, Subject};
-use scrap_schema::api::{ApplyAction, ApplyResult, ClusterHealth, GrainState, NodeState};
-use scrap_schema::command::{ApplyItem, Command, GrainDefinition};
-use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
+use scrap_schema::api::{ClusterHealth, GrainState, NodeState};
+use scrap_schema::command::Command;
+use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::operation::Work;
-use scrap_schema::problem::Code;
-use scrap_schema::spec::Labels;
 use scrap_schema::unit::Bytes;
 
 use super::*;
@@ -226,48 +223,6 @@ fn cluster_view_has_the_health_of_the_cluster() {
 }
 
 #[test]
-fn program_above_its_new_memory_limit_needs_attention() {
-    let mut input = Fixture::with_web();
-    input.cluster.grains.get_mut(&WEB).unwrap().spec.resources.memory = Bytes(4 << 20);
-    let view = input.with_view_input(cluster).unwrap();
-    assert_eq!(view.health, ClusterHealth::Healthy, "{:?}", view.reasons);
-    let mut report = running();
-    report.run.as_mut().unwrap().limits_error = Some("it uses more".to_owned());
-    input.report_owner(report);
-    let view = input.with_view_input(cluster).unwrap();
-    assert_eq!(view.health, ClusterHealth::Degraded);
-    let expected = "grain web uses 30.0 MiB of memory, more than its limit of 4.0 MiB";
-    assert!(view.reasons[0].starts_with(expected), "{:?}", view.reasons);
-}
-
-#[test]
-fn apply_warns_of_a_memory_limit_below_the_used_memory() {
-    let input = Fixture::with_web();
-    let notes = |mib: u64| {
-        let (name, mut spec) = (input.web().name.clone(), input.web().spec.clone());
-        spec.resources.memory = Bytes(mib << 20);
-        let result = ApplyResult {
-            kind: "Grain".to_owned(),
-            name: name.clone(),
-            action: ApplyAction::Updated,
-            operation: None,
-            changes: Vec::new(),
-            restart: Vec::new(),
-        };
-        let (labels, annotations) = (Labels::new(), Labels::new());
-        let text = GrainDefinition { name, labels, annotations, spec };
-        let (new_id, operation) = (GrainId(8), OperationId(80));
-        let items = [ApplyItem::Grain { new_id, operation, text }];
-        let notes = |sight: &ViewInput<'_>| {
-            notes_about_grains(sight, &input.cluster, &items, &[result], true)
-        };
-        input.with_view_input(notes).len()
-    };
-    // The default of 64 MiB is no limit for a program.
-    assert_eq!([4, 30, 64, 128].map(notes), [1, 0, 0, 0]);
-}
-
-#[test]
 fn views_contain_blocked_work() {
     let mut input = Fixture::with_web();
     let (subject, owner) = (Subject::Grain(WEB), "n1".to_owned());
@@ -276,35 +231,4 @@ fn views_contain_blocked_work() {
     assert_eq!(waiting.subject, "grain web");
     assert_eq!(waiting.reason, "its owner, node n1, is not online");
     assert_eq!(input.with_view_input(cluster).unwrap().waiting, [waiting]);
-}
-
-#[test]
-fn hint_for_a_label_that_no_node_has_names_the_command_that_adds_it() {
-    let mut input = Fixture::with_web();
-    let (key, value) = ("disk".to_owned(), "ssd".to_owned());
-    let web = input.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.place.require.insert(key.clone(), value.clone());
-    let create = input.cluster.operations.get_mut(&CREATE).unwrap();
-    create.summary.code = Some(Code::NoPlacement);
-    let reason = BlockedReason::NoPlace { refusals: "x".to_owned() };
-    input.waiting.push(Blocked { subject: Subject::Grain(WEB), reason });
-    let texts = |input: &Fixture| {
-        input.with_view_input(|sight| {
-            let web = &sight.cluster.grains[&WEB];
-            let request = PlacementRequest::of(web, Purpose::Run);
-            let ranking = place(sight.cluster, sight.observed, request);
-            let refused = placement(sight, &ranking, None).nodes.pop().unwrap();
-            let waiting = grain(sight, web).status.waiting.unwrap();
-            let ended = operation(sight, &sight.cluster.operations[&CREATE]);
-            let hints = [waiting.hint, ended.summary.hint].map(Option::unwrap_or_default);
-            [hints.concat(), refused.reasons.concat()]
-        })
-    };
-    let [hints, reasons] = texts(&input);
-    assert_eq!(hints.matches("disk=ssd: add it to `labels` of a node").count(), 2, "{hints}");
-    assert_eq!(reasons, "lacks label disk=ssd (to add it: scrapctl edit node n3)");
-    input.cluster.nodes.get_mut(&NodeId(1)).unwrap().labels.insert(key, value);
-    let [hints, reasons] = texts(&input);
-    assert!(!hints.contains("disk=ssd"), "{hints}");
-    assert_eq!(reasons, "lacks label disk=ssd");
 }

@@ -72,7 +72,7 @@ fn each_step_of_a_move_needs_the_one_before() {
     world.apply_refused(release(ordered - 1));
     world.apply_ok(release(ordered));
     world.apply_refused(release(ordered));
-    world.apply_refused(Command::RollBackMigration { grain, epoch, operation });
+    world.apply_refused(Command::RollBackMigration { grain, epoch, operation, why: None });
     world.apply_refused(Command::EndMigration { grain, epoch, operation });
     world.apply_ok(hand_over(operation, 2, "1.9#"));
     let epoch = Epoch(2);

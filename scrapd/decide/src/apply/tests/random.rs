@@ -178,7 +178,7 @@ fn decisions() -> BoxedStrategy<Command> {
         1 => of().prop_map(|(grain, epoch, operation)| {
             Command::AbortMigration { grain, epoch, operation, why: "of a test".to_owned() }
         }),
-        1 => of().prop_map(|(grain, epoch, operation)| Command::RollBackMigration { grain, epoch, operation }),
+        1 => of().prop_map(|(grain, epoch, operation)| Command::RollBackMigration { grain, epoch, operation, why: None }),
         1 => of().prop_map(|(grain, epoch, operation)| {
             Command::EndMigration { grain, epoch, operation }
         }),

@@ -2,13 +2,16 @@
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
+use scrap_schema::operation::Work;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
 
 use super::{head, host, orders, running, standby};
 use crate::cluster::{EpochRejection, Grain, Stage};
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::plan_node::{ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts};
+use crate::plan_node::{
+    ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts, accepts_files_at_rest,
+};
 
 /// Creates the second epoch of the grain, on n2, from this snapshot.
 fn second_epoch(base: &str) -> TestCluster {
@@ -224,4 +227,23 @@ fn recovered_epoch_starts_from_the_earlier_base() {
         orders(&world, 2, &host)[0].starts_with("report: "),
         "the node does not reject the epoch"
     );
+}
+
+#[test]
+fn only_the_owner_of_a_stopped_program_accepts_files() {
+    let world = TestCluster::web(&[2]);
+    let accepts = |world: &TestCluster, node: u64, facts: &HostFacts| {
+        accepts_files_at_rest(NodeId(node), &world.cluster, facts, world.now, WEB)
+    };
+    let mut facts = host(&world, 1_000);
+    facts.data.insert(WEB, head("1.1", 1));
+    assert!(accepts(&world, 1, &facts));
+    assert!(!accepts(&world, 2, &facts), "the node does not own the grain");
+    let without_lease = HostFacts { lease: Default::default(), ..facts.clone() };
+    assert!(!accepts(&world, 1, &without_lease));
+    let mut moving = world.clone();
+    moving.begin(Work::Restart { grain: WEB });
+    assert!(!accepts(&moving, 1, &facts), "the grain is being restarted");
+    facts.runs.insert(WEB, running(1, true));
+    assert!(!accepts(&world, 1, &facts), "the program runs");
 }

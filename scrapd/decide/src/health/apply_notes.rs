@@ -1,0 +1,95 @@
+//! Warnings about a set of applied manifests: too few nodes for copies, too little memory, and data in the trash.
+
+use std::collections::BTreeSet;
+
+use scrap_schema::api::{ApplyAction, ApplyResult, data_in_trash};
+use scrap_schema::command::{ApplyItem, GrainDefinition};
+use scrap_schema::id::Name;
+
+use super::copies::storing_nodes;
+use super::input::ViewInput;
+use super::limits::above_memory_limit;
+use crate::cluster::Cluster;
+
+/// Returns the warnings about an applied set. `before` is the state before it. `exist`: the set was applied, so its new
+/// grains exist.
+#[must_use]
+pub fn apply_notes(
+    input: &ViewInput<'_>,
+    before: &Cluster,
+    items: &[ApplyItem],
+    results: &[ApplyResult],
+    exist: bool,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut policies = BTreeSet::new();
+    for item in items {
+        let (kind, name) = item.kind_and_name();
+        let result = results.iter().find(|it| it.kind == kind && it.name == *name);
+        let action = result.map_or(ApplyAction::Unchanged, |result| result.action);
+        if action == ApplyAction::Unchanged {
+            continue;
+        }
+        match item {
+            ApplyItem::Grain { text, .. } => {
+                policies.insert(&text.spec.protect);
+                notes.extend(match action == ApplyAction::Created {
+                    true => removed_data(before, &text.name, exist),
+                    false => lowered_memory(input, before, text),
+                });
+            }
+            ApplyItem::Policy { name, .. } => {
+                policies.insert(name);
+            }
+            ApplyItem::Node { .. } | ApplyItem::Network { .. } => (),
+        }
+    }
+    notes.extend(policies.into_iter().filter_map(|policy| missing_nodes(before, items, policy)));
+    notes
+}
+
+/// Describes a policy that requires more copies than the present nodes can keep.
+fn missing_nodes(before: &Cluster, items: &[ApplyItem], name: &Name) -> Option<String> {
+    let applied = items.iter().find_map(|item| match item {
+        ApplyItem::Policy { name: of, policy } => (of == name).then_some(policy),
+        ApplyItem::Grain { .. } | ApplyItem::Node { .. } | ApplyItem::Network { .. } => None,
+    });
+    let present = || before.policies.get(name).map(|state| &state.policy);
+    let copies = applied.or_else(present)?.replicate.copies;
+    // One of these nodes has the grain itself.
+    let possible = storing_nodes(before).count().saturating_sub(1);
+    if usize::try_from(copies).is_ok_and(|copies| copies <= possible) {
+        return None;
+    }
+    let required = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
+    let nodes = match possible {
+        0 => "no other node".to_owned(),
+        1 => "only 1 other node".to_owned(),
+        several => format!("only {several} other nodes"),
+    };
+    Some(format!(
+        "policy {name} requires {required} of a grain, but {nodes} can keep one; add nodes with: scrapctl node add NAME"
+    ))
+}
+
+/// Describes the data of the last removed grain with this name.
+fn removed_data(before: &Cluster, name: &Name, exists: bool) -> Option<String> {
+    let removed = before.grains.values().filter(|grain| grain.name == *name && grain.has_dataset);
+    let last = removed.max_by_key(|grain| grain.trashed_until)?;
+    Some(data_in_trash(name, last.id, last.trashed_until?, exists))
+}
+
+/// Describes a memory limit that is changed to less than the grain uses.
+fn lowered_memory(
+    input: &ViewInput<'_>,
+    before: &Cluster,
+    text: &GrainDefinition,
+) -> Option<String> {
+    let grain = before.grain_named(&text.name)?;
+    let limit = text.spec.limits()?.memory;
+    let is_changed = grain.spec.limits().is_none_or(|old| old.memory != limit);
+    // Some nodes can limit only containers.
+    let owner = grain.owner.and_then(|owner| input.observed.nodes.get(&owner))?;
+    let is_limited = grain.spec.template.is_system() || owner.limits.is_none();
+    if is_changed && is_limited { above_memory_limit(input, grain, limit) } else { None }
+}
