@@ -20,7 +20,6 @@ pub(crate) mod quorum;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod snapshots;
-pub(crate) mod start_hint;
 pub(crate) mod status;
 pub(crate) mod templates;
 pub(crate) mod text;

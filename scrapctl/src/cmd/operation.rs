@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use scrap_schema::api::{GrainView, NodeView, OperationView};
+use scrap_schema::api::{GrainState, GrainView, NodeView, OperationView};
 use scrap_schema::id::OperationId;
 use scrap_schema::operation::{OperationState, Phase};
 use scrap_schema::time::Timestamp;
@@ -17,7 +17,7 @@ use crate::cli::{OpCommand, OpLsArgs, OpState, Output, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, LogEnd};
 use crate::progress::ProgressView;
-use crate::render::{operations, start_hint};
+use crate::render::operations;
 
 /// How long a node delays its response while an operation is running. Short, so that progress is visible.
 const POLL: Duration = Duration::from_secs(1);
@@ -149,12 +149,24 @@ fn has_new_grain(operation: &OperationView) -> bool {
     ["create", "clone", "fork"].contains(&operation.kind.as_str())
 }
 
-/// Returns how to correct a grain that does not run. Returns `None` if it does not exist any more.
+/// Returns how to correct or remove a new grain. Returns `None` if it does not exist any more, or runs by now.
 async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String> {
-    let (_, grain) = operation.target.split_once('/')?;
+    let (_, grain) = operation.target.split_once('/').filter(|_| has_new_grain(operation))?;
     let call = ApiCall::get(&["grains", grain]).with_total_limit(DETAILS_WITHIN);
     let grain: GrainView = ctx.client.send_for_json(&call).await.ok()?;
-    start_hint::text(&grain, has_new_grain(operation))
+    if grain.status.state == GrainState::Running {
+        return None;
+    }
+    let name = &grain.metadata.name;
+    // The command often contains the port of the original.
+    let has_both = !grain.spec.env.is_empty() && !grain.spec.command.is_empty();
+    let note = match operation.kind == "clone" && has_both {
+        true => format!("`--env` does not change the command of {name}; "),
+        false => String::new(),
+    };
+    Some(format!(
+        "{note}correct {name} with `scrapctl edit grain {name}`, or remove it with `scrapctl rm {name}`"
+    ))
 }
 
 /// Returns the last lines that the program of a grain has written since its last start. Returns `None` if the grain or

@@ -78,21 +78,6 @@ fn grains_for_programs() {
 }
 
 #[test]
-fn trash_shows_which_of_the_grains_with_one_name_was_removed_when() {
-    let mut web = grain("web");
-    web.status.state = GrainState::Trashed;
-    web.status.trashed_until = Some(NOW);
-    table(
-        &grains::trash(&[web], &clock(), PLAIN),
-        false,
-        expect![[r#"
-        NAME  NODE     DISK  ID                          REMOVED              KEPT-UNTIL
-        web   ada   120M/1G  00000000000000000000000005  2026-11-14 00:00:00  2026-11-21 00:00:00
-    "#]],
-    );
-}
-
-#[test]
 fn a_grain_in_full() {
     expect![[r#"
         xmpp  running on ada, epoch 4

@@ -23,7 +23,7 @@ fn hint_without_a_cluster_names_installed_programs_only() {
 }
 
 #[test]
-fn failed_clone_names_the_port_that_its_command_contains() {
+fn failed_clone_explains_that_env_does_not_change_its_command() {
     let node = FakeNode::start(|seen, _| match seen.line.as_str() {
         "POST /v1/grains/web/clone" => {
             let mut clone = ended(OperationState::Failed);
@@ -47,7 +47,7 @@ fn failed_clone_names_the_port_that_its_command_contains() {
         exit 8
         -- stderr
         error: copy: clone failed in 7.0 s: node ada: the program ended 3 times
-          hint: `PORT=8081` does not change 8080 in the command of copy; correct copy with `scrapctl edit grain copy`, or remove it with `scrapctl rm copy`
+          hint: `--env` does not change the command of copy; correct copy with `scrapctl edit grain copy`, or remove it with `scrapctl rm copy`
     "#]]
     .assert_eq(&ran.all(&[]));
 }

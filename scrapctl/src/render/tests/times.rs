@@ -107,3 +107,18 @@ fn times_in_messages_are_local() {
         assert_eq!((local, text.contains('Z')), (messages, false), "{text}");
     }
 }
+
+#[test]
+fn trash_shows_which_of_the_grains_with_one_name_was_removed_when() {
+    let mut web = grain("web");
+    web.status.state = GrainState::Trashed;
+    web.status.trashed_until = Some(NOW);
+    table(
+        &grains::trash(&[web], &clock(), PLAIN),
+        false,
+        expect![[r#"
+        NAME  NODE     DISK  ID                          REMOVED              KEPT-UNTIL
+        web   ada   120M/1G  00000000000000000000000005  2026-11-14 00:00:00  2026-11-21 00:00:00
+    "#]],
+    );
+}
