@@ -11,6 +11,8 @@ mod health;
 mod hints;
 #[path = "cli/inventory.rs"]
 mod inventory;
+#[path = "cli/manifests.rs"]
+mod manifests;
 #[path = "cli/names.rs"]
 mod names;
 #[path = "cli/operations.rs"]

@@ -29,6 +29,7 @@ pub mod rules;
 pub mod runtime;
 pub mod scenario;
 pub mod script;
+mod script_words;
 pub mod streams;
 pub mod trace;
 

@@ -4,21 +4,14 @@ use scrap_decide::cluster::Outcome;
 use scrap_host::clock;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::operation::Summary;
 use scrap_schema::spec::FailoverMode;
 use scrapd::trust::NodeKey;
 use serde_json::{Value, json};
 
-use super::lab::{JSON, Lab, Reply, YAML, manifest};
+use super::lab::{JSON, Lab, Reply, manifest};
 
 fn operation(reply: &Reply) -> OperationId {
     reply.json()["id"].as_str().unwrap().parse().unwrap()
-}
-
-async fn finish(lab: &Lab, operation: OperationId) {
-    let summary = Summary { message: "done".to_owned(), ..Summary::default() };
-    let (failed, cancelled) = (false, false);
-    lab.propose(Command::FinishOperation { operation, failed, cancelled, summary }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,7 +132,7 @@ async fn waiting_ends_with_the_operation() {
     assert_eq!(short.json()["state"], "running");
 
     let path = format!("/v1/operations/{id}?wait=30s");
-    let (over, ()) = futures_util::future::join(lab.get(&path), finish(&lab, id)).await;
+    let (over, ()) = futures_util::future::join(lab.get(&path), lab.finish(id)).await;
     assert_eq!(over.ok(200).json()["state"], "succeeded");
 }
 
@@ -154,7 +147,7 @@ async fn a_request_that_waits_gets_the_end() {
         loop {
             let running = lab.get("/v1/operations?state=running").await.json();
             if let Some(id) = running[0]["id"].as_str() {
-                return finish(&lab, id.parse().unwrap()).await;
+                return lab.finish(id.parse().unwrap()).await;
             }
             changes.changed().await.unwrap();
         }
@@ -246,123 +239,6 @@ async fn a_purge_waits_until_the_grain_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_names_the_changes_that_restart_a_grain() {
-    let lab = Lab::one().await;
-    lab.grain("web").await;
-    let changed = manifest("web").replace("1000", "2000");
-    for (text, expected) in [
-        (manifest("web"), Value::Null),
-        (manifest("web").replace("\"app\":", "\"tier\":"), Value::Null),
-        (changed, json!(["/spec/command"])),
-    ] {
-        for path in ["/v1/apply?dryRun=true", "/v1/apply"] {
-            let reply = lab.post(path, &text).await.ok(200).json();
-            assert_eq!(reply["items"][0]["restart"], expected, "{path} {text}");
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_set_of_manifests_is_all_or_nothing() {
-    let lab = Lab::one().await;
-    lab.grain("web").await;
-    let set = "apiVersion: scrap/v1\nkind: Policy\nmetadata: {name: mine}\nspec: {replicate: {copies: 1}}\n---\n\
-               apiVersion: scrap/v1\nkind: Grain\nmetadata: {name: web, labels: {app: web}}\nspec: {command: [sleep, '5'], protect: mine}\n---\n\
-               apiVersion: scrap/v1\nkind: Grain\nmetadata: {name: mail, labels: {app: web}}\nspec: {command: [x]}\n";
-    let before = lab.index();
-    let dry = lab.send("POST", "/v1/apply?dryRun=true", &[YAML], set).await.ok(200).json();
-    assert_eq!(lab.index(), before, "a dry run changes nothing");
-    assert_eq!(dry["changed"], true);
-    let actions = |reply: &Value| -> Vec<String> {
-        let items = reply["items"].as_array().unwrap().iter();
-        items
-            .map(|item| {
-                format!("{} {}", item["name"].as_str().unwrap(), item["action"].as_str().unwrap())
-            })
-            .collect()
-    };
-    assert_eq!(actions(&dry), ["mine created", "web updated", "mail created"]);
-    assert_eq!(dry["items"][2]["operation"], Value::Null);
-    let pointers: Vec<_> = dry["items"][1]["changes"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|change| change["pointer"].clone())
-        .collect();
-    assert_eq!(pointers, [json!("/spec/command"), json!("/spec/protect")]);
-
-    let path = format!("/v1/apply?checkIndex={}", dry["index"]);
-    let done = lab.send("POST", &path, &[YAML], set).await.ok(200).json();
-    assert_eq!(actions(&done), actions(&dry));
-    assert_eq!(done["items"][1]["changes"], dry["items"][1]["changes"]);
-    let operation: OperationId = done["items"][2]["operation"].as_str().unwrap().parse().unwrap();
-    lab.get(&format!("/v1/operations/{operation}")).await.ok(200);
-    lab.send("POST", &path, &[YAML], set).await.ok(409);
-
-    let again = lab.send("POST", "/v1/apply", &[YAML], set).await.ok(200).json();
-    assert_eq!(again["changed"], false, "{again}");
-
-    let bad = format!(
-        "[{},{}]",
-        manifest("new"),
-        manifest("other").replace("\"spec\":{", "\"spec\":{\"protect\":\"nobody\",")
-    );
-    lab.send("POST", "/v1/apply", &[JSON], &bad).await.ok(400);
-    lab.get("/v1/grains/new").await.ok(404);
-
-    let unknown = set
-        .replace("metadata: {name: mail", "metadata: {name: chat")
-        .replace("command: [x]", "command: [x], protect: nobody");
-    let unknown = lab.send("POST", "/v1/apply", &[YAML], &unknown).await.ok(400).json();
-    assert_eq!(
-        (&unknown["code"], &unknown["errors"][0]["line"]),
-        (&json!("bad-manifest"), &json!(11))
-    );
-    lab.get("/v1/grains/chat").await.ok(404);
-
-    finish(&lab, operation).await;
-    let policy = r#"{"apiVersion":"scrap/v1","kind":"Policy","metadata":{"name":"more"},"spec":{"replicate":{"copies":2}}}"#;
-    let one = lab.post("/v1/apply", policy).await.ok(200).json();
-    assert_eq!(actions(&one), ["more created"]);
-    let node =
-        r#"{"apiVersion":"scrap/v1","kind":"Node","metadata":{"name":"n1","labels":{"a":"b"}}}"#;
-    let both = lab.post("/v1/apply", &format!("[{policy},{node}]")).await.ok(200).json();
-    assert_eq!(actions(&both), ["more unchanged", "n1 updated"]);
-
-    let gone = lab.send("DELETE", "/v1/grains/mail?dryRun=true", &[], "").await.ok(200).json();
-    assert_eq!(gone["refused"], Value::Null, "{gone}");
-    let pruned =
-        lab.send("POST", "/v1/apply?prune=app=web", &[JSON], &manifest("web")).await.ok(200).json();
-    assert_eq!(actions(&pruned), ["web updated", "mail pruned"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn apply_names_policies_that_need_more_nodes() {
-    let mut lab = Lab::one().await;
-    let notes = async |lab: &Lab, copies: u32| {
-        let policy = json!({
-            "apiVersion": "scrap/v1", "kind": "Policy", "metadata": {"name": "mine"},
-            "spec": {"replicate": {"copies": copies}},
-        });
-        let set = format!("[{policy},{}]", manifest("web"));
-        lab.post("/v1/apply?dryRun=true", &set).await.ok(200).json()["notes"].clone()
-    };
-    let note = |policy: &str, nodes: &str| {
-        format!(
-            "policy {policy} of a grain, but {nodes} can keep one; add nodes with: scrapctl node add NAME"
-        )
-    };
-    let (mine, standard) = ("mine requires 1 copy", "standard requires 2 copies");
-    let expected = [note(mine, "no other node"), note(standard, "no other node")];
-    assert_eq!(notes(&lab, 1).await, json!(expected));
-    assert_eq!(notes(&lab, 0).await, json!(expected[1..]));
-    lab.more(2).await;
-    assert_eq!(notes(&lab, 1).await, json!([note(standard, "only 1 other node")]));
-    lab.more(3).await;
-    assert_eq!(notes(&lab, 1).await, Value::Null);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn nodes_are_cordoned_drained_and_removed() {
     let lab = Lab::one().await;
     lab.grain("web").await;
@@ -406,7 +282,7 @@ async fn nodes_are_cordoned_drained_and_removed() {
         lab.send("DELETE", &format!("/v1/operations/{}", operation(&drain)), &[], "").await;
     assert_eq!(cancelled.ok(202).json()["cancellable"], false);
 
-    finish(&lab, operation(&drain)).await;
+    lab.finish(operation(&drain)).await;
     let again = lab.send("POST", "/v1/nodes/n2/drain", &[], "").await.ok(409).json();
     assert_eq!(again["code"], "wrong-state");
     assert_eq!(again["detail"], "node `n2` is drained already");

@@ -17,8 +17,9 @@ use scrap_host::mem::{MemDatasets, MemRuntime};
 use scrap_host::net::AnyNet;
 use scrap_host::secrets::SecretsDir;
 use scrap_schema::command::{AssignCause, Command, NewNode, Proposal};
-use scrap_schema::id::{ClusterId, Epoch, GrainId, NodeId};
+use scrap_schema::id::{ClusterId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{Addresses, NodeFacts, NodeRole, RuntimeKind};
+use scrap_schema::operation::Summary;
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
@@ -147,6 +148,13 @@ impl Lab {
         committed.outcome.unwrap()
     }
 
+    /// Ends an operation with success, as the leader would.
+    pub(crate) async fn finish(&self, operation: OperationId) {
+        let summary = Summary { message: "done".to_owned(), ..Summary::default() };
+        let (failed, cancelled) = (false, false);
+        self.propose(Command::FinishOperation { operation, failed, cancelled, summary }).await;
+    }
+
     /// Returns the log index that the first node has applied.
     pub(crate) fn index(&self) -> u64 {
         self.nodes[0].daemon.consensus.read(|cluster| cluster.index)
@@ -188,9 +196,7 @@ impl Lab {
         self.propose(Command::DatasetCreated { grain, epoch }).await;
         self.propose(Command::GrainStarted { grain, epoch, at: clock::wall(), seen: None }).await;
         let operation = reply.json()["id"].as_str().unwrap().parse().unwrap();
-        let summary = scrap_schema::operation::Summary::default();
-        let (failed, cancelled) = (false, false);
-        self.propose(Command::FinishOperation { operation, failed, cancelled, summary }).await;
+        self.finish(operation).await;
         grain
     }
 }

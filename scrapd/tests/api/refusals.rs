@@ -168,14 +168,7 @@ async fn prepared() -> Lab {
     lab.grain("idle").await;
     let reply = lab.post("/v1/grains/idle/stop", "").await.ok(202);
     let operation = reply.json()["id"].as_str().unwrap().parse().unwrap();
-    let summary = scrap_schema::operation::Summary::default();
-    lab.propose(scrap_schema::command::Command::FinishOperation {
-        operation,
-        failed: false,
-        cancelled: false,
-        summary,
-    })
-    .await;
+    lab.finish(operation).await;
     lab
 }
 

@@ -11,13 +11,13 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Snapshot};
-use scrap_schema::spec::{GrainNetwork, GrainSpec, Labels};
+use scrap_schema::spec::{GrainSpec, Labels};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, Span};
 
 use super::Sim;
-use super::initial_cluster::GrainSetting;
-use super::machine::{FailingService, wall};
+use super::machine::wall;
+use super::script_words::{failing_service, is_on, name, setting};
 
 /// One line of a script.
 #[derive(Debug, Clone)]
@@ -460,45 +460,4 @@ impl Sim {
         }
         lines
     }
-}
-
-fn name(text: &str) -> Result<Name> {
-    Ok(text.parse()?)
-}
-
-fn is_on(text: &str) -> Result<bool> {
-    match text {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        other => bail!("`{other}` is neither `on` nor `off`"),
-    }
-}
-
-/// Parses the service that failing health checks name: `service=NAME` or `service=NAME until-restart`.
-fn failing_service(words: &[&str]) -> Result<Option<FailingService>> {
-    let Some((service, rest)) = words.split_first() else { return Ok(None) };
-    let name = service.strip_prefix("service=").context("expected service=NAME")?.to_owned();
-    Ok(Some(FailingService { name, restart_helps: rest == ["until-restart"] }))
-}
-
-/// Parses the settings of a new grain: words `KEY=VALUE`.
-fn setting(words: &[&str]) -> Result<GrainSetting> {
-    let mut setting = GrainSetting::default();
-    for word in words {
-        let (key, value) = word.split_once('=').context("expected KEY=VALUE")?;
-        match key {
-            "policy" => setting.policy = value.parse()?,
-            "on" => setting.home = Some(value.parse()?),
-            "memory" => setting.memory = Some(value.parse()?),
-            "size" => setting.size = value.parse()?,
-            "write" => setting.write = value.parse()?,
-            "template" => setting.template = value.parse()?,
-            "network" => {
-                let (name, address, address6) = (value.parse()?, None, None);
-                setting.network = Some(GrainNetwork { name, address, address6 });
-            }
-            other => bail!("unknown setting `{other}` of a grain"),
-        }
-    }
-    Ok(setting)
 }
