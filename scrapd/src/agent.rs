@@ -1,31 +1,23 @@
 //! The agent's loop: collects the facts of this host, calls `plan_node`, and executes the actions that it returns.
 //! Makes no decisions itself.
 //!
-//! The facts are in one [`state::AgentState`] behind a mutex that is never held across an await. Each action runs in
-//! its own task and returns updates of the facts. Until then its [`ActionLock`] is taken. The agent plans nothing
-//! before this start of the daemon is registered and the registration is applied here, so an outdated state never
-//! starts anything (`docs/decisions/0004`).
+//! The facts are in one [`AgentState`](crate::agent_state::AgentState) behind a mutex that is never held across an
+//! await. Each action runs in its own task and returns updates of the facts. Until then its [`ActionLock`] is taken.
+//! The agent plans nothing before this start of the daemon is registered and the registration is applied here, so an
+//! outdated state never starts anything (`docs/decisions/0004`).
 mod actions;
 mod battery;
 mod child_datasets;
 mod clean_shutdown;
-pub(crate) mod copy_preparation;
-mod durations;
+mod copy_preparation;
 mod guard;
-pub mod handle;
 mod health;
-mod host_alerts;
 mod measure;
-pub(crate) mod network;
-mod prepared_copies;
 mod probes;
 mod renew;
 mod report;
-pub(crate) mod rescan;
 mod scrub;
-pub mod state;
 mod storage_scan;
-pub mod update;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,20 +32,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::execute;
-use crate::execute::datasets::scan_datasets;
+use crate::agent_state::handle::Handle;
+use crate::agent_state::update::Update;
+use crate::datasets::scan_datasets;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
+use crate::{execute, grain_network};
 use actions::{ROUND, freeze, plan, run_action};
 use measure::{list_runs, measure};
-use update::Update;
 
 pub(crate) use child_datasets::refresh_child_datasets;
 pub use clean_shutdown::{send_last_states, shutdown_time, stop_everything};
 pub use guard::bind_socket as bind_guard_socket;
 pub use guard::close_guard;
 pub use guard::receive_confirmations as receive_guard_confirmations;
-pub use handle::Handle;
 pub use renew::{Renewer, renewals};
 
 /// Pause after a round, so that several changes at once cause one round only.
@@ -99,7 +91,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     let mut measurement = None::<tokio::task::JoinHandle<()>>;
     let mut sent_deadline = guard::GuardDeadline::default();
     tasks.spawn(guard::supervise_guard(local.clone(), shutdown.clone()));
-    tasks.spawn(network::maintain_network(local.clone(), shutdown.clone()));
+    tasks.spawn(grain_network::maintain_network(local.clone(), shutdown.clone()));
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));

@@ -14,6 +14,7 @@ mod changes;
 mod child_datasets;
 mod cluster;
 mod connection_limit;
+mod daemon;
 mod error;
 mod events;
 mod exec;
@@ -72,12 +73,12 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 pub use crate::config::{ConnectionLimits, RateLimits};
-use crate::daemon::Daemon;
 use crate::raft::Consensus;
 use authorization::RequiredRole;
 use scrap_schema::access::Role;
 use state::Api;
 
+pub use daemon::Daemon;
 pub use limits::ClientLimits;
 pub(crate) use limits::client_prefix;
 pub use metrics::failovers::FailoverCounter;
@@ -151,7 +152,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Integration), routes!(cluster::info))
         .add(RequiredRole::Nothing, routes!(tokens::authority))
         .add(VIEWER, routes!(cluster::hash))
-        .add(RequiredRole::Some(Role::Integration), routes!(openapi::openapi))
+        .add(RequiredRole::Some(Role::Integration), routes!(openapi_document))
         .add(HANDLE, routes!(logs::logs))
         .add(HANDLE, routes!(exec::exec))
         .add(HANDLE, routes!(forward::forward))
@@ -242,6 +243,17 @@ pub fn openapi() -> OpenApi {
     let (led, mut all) = (leader_routes().into_openapi(), local_routes().into_openapi());
     all.merge(led.clone());
     openapi::complete(all, &led)
+}
+
+/// Returns this document.
+#[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", operation_id = "openapi",
+    responses((status = 200, description = "OpenAPI 3.1", body = Object)))]
+async fn openapi_document(head: input::Head) -> error::ApiResult {
+    head.query(&[])?;
+    let mut response = axum::response::Response::new(openapi_json().into());
+    let json = axum::http::HeaderValue::from_static("application/json");
+    response.headers_mut().insert(axum::http::header::CONTENT_TYPE, json);
+    Ok(response)
 }
 
 /// Returns the OpenAPI document as JSON. The text is created only once.

@@ -29,18 +29,18 @@ use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
 use tokio::net::{TcpListener, UnixListener};
-use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::agent;
+use crate::agent_state::handle::Handle;
 use crate::api::{self, ConnectionLimits, Listener};
 use crate::audit_buffer::AuditBuffer;
 use crate::certificates::CertificateManager;
 use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::local_node::Host;
 use crate::logging::chain;
-use crate::peer::trust_routes;
+use crate::peer_routes;
 use crate::raft::Consensus;
 use crate::trust::ClusterTlsAcceptor;
 
@@ -56,7 +56,7 @@ pub(crate) struct Backends {
     /// The backends.
     pub(crate) host: Arc<Host>,
     /// The facts about this host.
-    pub(crate) agent: agent::Handle,
+    pub(crate) agent: Handle,
     /// Size of the storage that contains the datasets.
     pub(crate) space: Bytes,
 }
@@ -82,7 +82,7 @@ pub(crate) struct Listeners {
     /// The audit entries of rejected clients.
     pub(crate) audit_buffer: AuditBuffer,
     /// The runtime of the API.
-    pub(crate) front: Handle,
+    pub(crate) front: tokio::runtime::Handle,
 }
 
 impl Listeners {
@@ -227,7 +227,7 @@ impl NotReadyListeners {
         why: &str,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
-        let routes = trust_routes(keeper.clone()).merge(keeper.consensus.routes());
+        let routes = peer_routes::trust::routes(keeper.clone()).merge(keeper.consensus.routes());
         core.spawn(api::serve(listeners.peer(&keeper.consensus)?, routes, stop.clone()));
         core.spawn(report_reason(keeper.clone(), why.to_owned(), stop.clone()));
         for entrance in listeners.api(&keeper.consensus)? {
@@ -267,7 +267,7 @@ async fn try_open(config: &Config, consensus: &Consensus) -> Result<Backends, Op
     let timing = consensus.read(|cluster| cluster.timing());
     let host = Arc::new(backends(config, timing).await.map_err(classify_error)?);
     let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
-    let agent = agent::Handle::default();
+    let agent = Handle::default();
     agent::scan_host(&host, &agent).await.map_err(|error| {
         let error = anyhow::anyhow!(chain(error.as_ref()));
         OpenFailure::Transient(

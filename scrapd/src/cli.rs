@@ -2,7 +2,6 @@
 //! or the error. Makes no decisions about clusters.
 
 mod addresses;
-pub(crate) mod stdout;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -23,7 +22,7 @@ use crate::setup::{self, CommandRefusal, START_COMMAND};
 use crate::trust::TrustError;
 use crate::{demo, logging, run};
 
-pub(crate) use stdout::print_line;
+use crate::stdout::print_line;
 
 /// Exit status if the command failed.
 const FAILED: u8 = 1;

@@ -1,7 +1,6 @@
 //! Carries out the actions that `plan_node` returned: one match over [`HostAction`]. Makes no decisions. Every action
 //! can be repeated safely.
 
-pub(crate) mod datasets;
 mod run;
 
 use std::collections::BTreeMap;
@@ -19,13 +18,13 @@ use scrap_schema::spec::Resources;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Bytes;
 
-use crate::agent::network::check_address_early;
-use crate::agent::update::{ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use crate::agent_state::update::{ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use crate::datasets::{hold_snapshot, orphan_facts, preserve_as_orphan, read_dataset, set_role};
+use crate::grain_network::check_address_early;
 use crate::local_node::{Host, LocalNode};
 use crate::{templates, transfer};
-use datasets::{hold_snapshot, orphan_facts, preserve_as_orphan, read_dataset, set_role};
 
-pub(crate) use run::{id_range, stop_and_verify};
+pub(crate) use run::stop_and_verify;
 
 /// A request to take a snapshot of the head of a grain.
 #[derive(Debug, Clone)]

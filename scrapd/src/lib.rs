@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
+pub mod agent_state;
 pub mod api;
 pub mod args;
 pub mod audit_buffer;
@@ -22,12 +23,14 @@ mod backends;
 pub mod certificates;
 pub mod cli;
 pub mod config;
-pub mod daemon;
 pub mod data_dir;
+mod datasets;
 mod demo;
 pub mod execute;
 pub mod facts;
 mod grain_log;
+mod grain_network;
+mod host_alerts;
 pub mod identity;
 mod last_run;
 pub mod leader;
@@ -36,11 +39,14 @@ pub mod logging;
 pub mod login;
 pub mod orphans;
 pub mod peer;
+pub mod peer_routes;
 pub mod raft;
 pub mod secrets;
 pub mod setup;
 pub mod snapshots;
+mod stdout;
 pub mod store;
+pub mod stream_limiter;
 mod systemd_notify;
 pub mod templates;
 pub mod terminal_session;
@@ -67,12 +73,11 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use api::{ClientLimits, ConnectionLimits, FailoverCounter};
+use api::{ClientLimits, ConnectionLimits, Daemon, FailoverCounter};
 use audit_buffer::AuditBuffer;
 use backends::Listeners;
 use certificates::CertificateManager;
 use config::{Config, OnShutdown};
-use daemon::Daemon;
 use identity::NodeIdentity;
 use last_run::LastRun;
 use local_node::LocalNode;
@@ -170,9 +175,9 @@ async fn run_node(
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
     let stop = ShutdownTokens::default();
-    let peer_routes = peer::trust_routes(daemon.keeper.clone()).merge(consensus.routes());
-    let peer_routes = peer_routes.merge(peer::routes(daemon.clone()));
-    let peers = api::serve(listeners.peer(&consensus)?, peer_routes, stop.peers.clone());
+    let routes = peer_routes::trust::routes(daemon.keeper.clone()).merge(consensus.routes());
+    let routes = routes.merge(peer_routes::routes(daemon.local_node(), daemon.leader.clone()));
+    let peers = api::serve(listeners.peer(&consensus)?, routes, stop.peers.clone());
     let peers = core.spawn(peers);
     if let Some(guards) = guards {
         core.spawn(agent::receive_guard_confirmations(local.clone(), guards, stop.peers.clone()));

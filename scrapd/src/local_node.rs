@@ -10,7 +10,7 @@ use scrap_host::net::AnyNet;
 use scrap_host::secrets::SecretsDir;
 use scrap_schema::id::{GrainId, Name, NodeId};
 
-use crate::agent::handle::Handle;
+use crate::agent_state::handle::Handle;
 use crate::certificates::CertificateManager;
 use crate::peer::client::PeerClient;
 use crate::raft::Consensus;

@@ -17,8 +17,8 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::agent::handle::{Handle, Views};
-use crate::execute::id_range;
+use crate::agent_state::handle::{Handle, Views};
+use crate::datasets::id_range;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::chain;
 use crate::peer::messages::SnapshotReport;
@@ -251,7 +251,7 @@ mod tests {
     use scrap_schema::time::Timestamp;
 
     use super::*;
-    use crate::agent::update::Update;
+    use crate::agent_state::update::Update;
 
     const WEB: GrainId = GrainId(7);
 

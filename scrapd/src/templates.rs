@@ -24,7 +24,7 @@ use scrap_schema::spec::IDS_DEFAULT;
 use tokio_stream::StreamExt as _;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
-use crate::agent::update::{ActionResult, Update};
+use crate::agent_state::update::{ActionResult, Update};
 use crate::config::RuntimeBackend;
 use crate::local_node::LocalNode;
 use crate::logging::{BoxError, chain};

@@ -8,7 +8,6 @@
 mod frames;
 mod receive;
 mod send;
-pub mod stream_limiter;
 mod template;
 
 use crate::peer::messages::OfferBody;

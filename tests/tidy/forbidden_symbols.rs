@@ -33,8 +33,9 @@ const DATABASES: &[&str] = &["scrapd/src/store.rs", "scrapd/src/store/"];
 const HTTP_SERVERS: &[&str] = &[
     "scrapd/src/api.rs",
     "scrapd/src/api/",
-    "scrapd/src/peer.rs",
-    "scrapd/src/peer/",
+    "scrapd/src/peer_routes.rs",
+    "scrapd/src/peer/client.rs",
+    "scrapd/src/peer_routes/",
     "scrapd/src/raft/server.rs",
     "scrapd/demo/src/bin/scrap-guestbook/",
 ];

@@ -11,10 +11,10 @@ use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
 use tracing::{debug, warn};
 
-use super::host_alerts::report_problem;
-use super::rescan::{ChangedBy, rescan_dataset};
-use super::update::{ActionResult, Update};
+use crate::agent_state::update::{ActionResult, Update};
+use crate::datasets::rescan::{ChangedBy, rescan_dataset};
 use crate::execute;
+use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 

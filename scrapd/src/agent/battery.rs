@@ -9,7 +9,7 @@ use scrap_host::machine;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
 use tokio_util::sync::CancellationToken;
 
-use super::host_alerts::propose_alert;
+use crate::host_alerts::propose_alert;
 use crate::local_node::LocalNode;
 
 /// Pause after an alert that was not committed, for example because this start is not registered yet.

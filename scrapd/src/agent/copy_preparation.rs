@@ -13,8 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::handle::Handle;
-use super::prepared_copies::{Preparation, PreparedCopies};
+use crate::agent_state::prepared_copies::{Preparation, PreparedCopies};
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 
@@ -76,37 +75,4 @@ fn next_preparation(local: &LocalNode) -> Option<Preparation> {
             .agent
             .with(|state| state.prepared_copies.as_mut()?.next(&state.facts, &migrating, now))
     })
-}
-
-/// Reports that this node receives the first copy of a grain, until this is dropped. Without this report, the leader
-/// could stop a migrating grain before this node has reported that the copy is not prepared.
-pub(crate) struct ExpectedCopy {
-    agent: Handle,
-    grain: GrainId,
-}
-
-impl ExpectedCopy {
-    /// Returns `None` if this node has data of the grain already, or does not prepare copies.
-    pub(crate) fn announce(agent: &Handle, grain: GrainId) -> Option<Self> {
-        let is_first = agent.with(|state| {
-            let has_data = state.facts.data.contains_key(&grain);
-            let copies = state.prepared_copies.as_mut().filter(|_| !has_data);
-            copies.is_some_and(|copies| copies.expect(grain))
-        });
-        if !is_first {
-            return None;
-        }
-        agent.wake();
-        Some(Self { agent: agent.clone(), grain })
-    }
-}
-
-impl Drop for ExpectedCopy {
-    fn drop(&mut self) {
-        self.agent.with(|state| {
-            if let Some(copies) = &mut state.prepared_copies {
-                copies.end_expected(self.grain);
-            }
-        });
-    }
 }

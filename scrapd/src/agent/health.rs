@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::probes::{Prober, WORD_MAX};
-use super::state::AgentState;
-use super::update::{CheckFailure, HealthCheckResult, Update};
+use crate::agent_state::AgentState;
+use crate::agent_state::update::{CheckFailure, HealthCheckResult, Update};
 use crate::local_node::LocalNode;
 
 /// First pause between two checks of a grain that is starting.

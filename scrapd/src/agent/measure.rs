@@ -14,8 +14,8 @@ use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::host_alerts;
-use super::update::{NodeUsageSample, Update};
+use crate::agent_state::update::{NodeUsageSample, Update};
+use crate::host_alerts;
 use crate::local_node::LocalNode;
 use crate::logging::{BoxError, chain};
 

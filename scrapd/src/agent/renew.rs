@@ -20,7 +20,7 @@ use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::update::Update;
+use crate::agent_state::update::Update;
 use crate::leader::{self, LeaderState};
 use crate::local_node::LocalNode;
 use crate::logging::chain;

@@ -13,8 +13,8 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use super::prepared_copies::PreparedCopies;
-use super::state::AgentState;
+use crate::agent_state::AgentState;
+use crate::agent_state::prepared_copies::PreparedCopies;
 use crate::local_node::LocalNode;
 
 /// Problem of a grain whose owner has lost the dataset. The owner never creates a new dataset for a grain that had one.

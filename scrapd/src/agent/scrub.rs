@@ -11,7 +11,7 @@ use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::host_alerts;
+use crate::host_alerts;
 use crate::local_node::LocalNode;
 
 /// Interval in which the node checks whether a scrub is due.

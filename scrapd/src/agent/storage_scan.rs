@@ -15,11 +15,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::child_datasets::report_child_datasets;
-use super::host_alerts::report_problem;
-use super::rescan::{ChangedBy, guids, may_change_dataset, rescan_dataset};
-use super::state::AgentState;
-use super::update::Update;
-use crate::execute::datasets::orphan_facts;
+use crate::agent_state::AgentState;
+use crate::agent_state::update::Update;
+use crate::datasets::orphan_facts;
+use crate::datasets::rescan::{ChangedBy, guids, may_change_dataset, rescan_dataset};
+use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 
 /// Pause between two scans. Each scan lists the whole pool once.

@@ -19,8 +19,7 @@ use utoipa::openapi::{
 use utoipa::{PartialSchema, ToSchema};
 
 use super::authorization::RequiredRole;
-use super::error::{ApiResult, PROBLEM_JSON};
-use super::input::Head;
+use super::error::PROBLEM_JSON;
 
 /// The plan of a dry run, or the operation that was started.
 #[derive(serde::Serialize, utoipa::ToSchema)]
@@ -65,17 +64,6 @@ const TAGGED: [&str; 7] = [
 const TOKEN_SCHEME: &str = "token";
 /// Schemas of operations. Responses with them have a header `Location`.
 const LOCATED: [&str; 2] = ["OperationView", "PlanOrOperation"];
-
-/// Returns this document.
-#[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster",
-    responses((status = 200, description = "OpenAPI 3.1", body = Object)))]
-pub(super) async fn openapi(head: Head) -> ApiResult {
-    head.query(&[])?;
-    let mut response = axum::response::Response::new(super::openapi_json().into());
-    let json = axum::http::HeaderValue::from_static("application/json");
-    response.headers_mut().insert(axum::http::header::CONTENT_TYPE, json);
-    Ok(response)
-}
 
 /// Adds what applies to all endpoints: problems, request ids, waiting, preconditions, idempotency keys and stale reads.
 /// `led` describes the endpoints that the leader handles.

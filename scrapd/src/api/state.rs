@@ -13,9 +13,9 @@ use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use serde::Serialize;
 
+use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
 use super::view::{self, Raft, ViewInput};
-use crate::daemon::Daemon;
 
 /// The state of every handler.
 #[derive(Clone)]

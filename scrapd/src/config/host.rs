@@ -9,8 +9,8 @@ use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 
 use super::reader::{Section, WithLine};
+use super::types::{DatasetsBackend, HostConfig, NetworkConfig, RuntimeBackend, ZfsConfig};
 use super::values::{DATASETS, RUNTIMES, absolute_path};
-use super::{DatasetsBackend, HostConfig, NetworkConfig, RuntimeBackend, ZfsConfig};
 
 /// Longer than the monthly interval in which Linux distributions scrub pools themselves.
 const SCRUB_EVERY: Span = Span::from_secs(35 * 24 * 3600);

@@ -3,8 +3,8 @@
 use scrap_schema::access::Role;
 use scrap_schema::unit::Span;
 
-use super::LoginConfig;
 use super::reader::{Section, WithLine};
+use super::types::LoginConfig;
 use super::values::absolute_path;
 
 /// The roles that a group can have. Their names are the keys.

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use scrap_schema::timing::Timing;
 
 use super::limits::{ConnectionLimits, LimitsConfig, RateLimits};
+use super::types::{Config, HostConfig, LoginConfig};
 use super::values::{DATASETS, FORMATS, ON_SHUTDOWN, ROLES, RUNTIMES};
-use super::{Config, HostConfig, LoginConfig};
 
 /// Returns the word for a value.
 fn word<T: PartialEq + Copy>(words: &[(&'static str, T)], value: T) -> &'static str {

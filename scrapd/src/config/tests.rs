@@ -1,8 +1,12 @@
 //! Tests the values of a configuration, and the texts of its errors.
 
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
 use expect_test::{Expect, expect};
 use scrap_schema::access::Role;
-use scrap_schema::timing::Preset;
+use scrap_schema::spec::Labels;
+use scrap_schema::timing::{Preset, Timing};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::*;

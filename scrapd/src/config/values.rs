@@ -16,9 +16,10 @@ use toml::de::DeTable;
 use super::fault::ConfigFault;
 use super::limits::{ConnectionLimits, LimitsConfig, RateLimits};
 use super::reader::{Findings, Section, WithLine};
-use super::{
-    Config, DatasetsBackend, Listen, OnShutdown, RaftPace, Reserve, RuntimeBackend, host, login,
+use super::types::{
+    Config, DatasetsBackend, Listen, OnShutdown, RaftPace, Reserve, RuntimeBackend,
 };
+use super::{host, login};
 use crate::logging::{LogConfig, LogFormat};
 
 /// Maximum length of `run_dir`. The folder contains sockets, whose paths are limited to about 100 bytes.

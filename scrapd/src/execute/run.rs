@@ -6,15 +6,16 @@ use scrap_decide::cluster::Grain;
 use scrap_decide::plan_node::StopReason;
 use scrap_host::clock;
 use scrap_host::datasets::Datasets;
-use scrap_host::runtime::{IdRange, Runtime, RuntimeError, Start, StopOutcome, System};
+use scrap_host::runtime::{Runtime, RuntimeError, Start, StopOutcome, System};
 use scrap_host::secrets::INSIDE;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
-use crate::agent::network::{after_start, before_start};
-use crate::agent::update::{ActionResult, Update};
+use crate::agent_state::update::{ActionResult, Update};
+use crate::datasets::id_range;
+use crate::grain_network::{after_start, before_start};
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 use crate::secrets;
@@ -147,14 +148,6 @@ pub(super) async fn prepare(local: &LocalNode, grain: GrainId) -> Result<(), Box
     let Some(ids) = ids else { return Ok(()) };
     let data = local.host.datasets.path(grain);
     Ok(local.host.runtime.prepare(grain, &data, ids).await?)
-}
-
-/// Returns the range of user and group ids of a grain that runs as a container.
-pub(crate) fn id_range(grain: &Grain) -> Option<IdRange> {
-    grain
-        .ids
-        .filter(|_| grain.spec.template.is_system())
-        .map(|base| IdRange { base, count: grain.spec.ids() })
 }
 
 pub(super) async fn stop(

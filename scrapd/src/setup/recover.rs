@@ -17,11 +17,11 @@ use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem::Exit;
 
 use super::refusal::{CommandRefusal, START_COMMAND, refusal};
-use crate::cli::stdout::print_line;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::identity::{IdentityError, NodeIdentity, RECOVERING, STALE_GENERATION};
 use crate::raft::{self, Consensus, OfflineRaftState, RaftSettings, SurvivorReport};
+use crate::stdout::print_line;
 use crate::trust::{AUTHORITY_KEY, Files, Trust};
 
 /// Limit for the election, in which this node is the only voter.

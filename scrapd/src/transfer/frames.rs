@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::agent::state::SendProgress;
+use crate::agent_state::SendProgress;
 
 /// Time without data after which the other side of a stream is considered gone, in either direction. A machine that
 /// loses its power does not close its connections.

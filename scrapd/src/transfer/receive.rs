@@ -16,15 +16,15 @@ use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::Guid;
 use thiserror::Error;
 
-use super::stream_limiter::StreamPermit;
-use super::{frames, stream_limiter};
-use crate::agent::copy_preparation::ExpectedCopy;
-use crate::agent::rescan::{ChangedBy, rescan_dataset};
-use crate::agent::update::Update;
-use crate::execute::datasets::{hold_snapshot, preserve_as_orphan, read_dataset, set_role};
+use super::frames;
+use crate::agent_state::expected_copy::ExpectedCopy;
+use crate::agent_state::update::Update;
+use crate::datasets::rescan::{ChangedBy, rescan_dataset};
+use crate::datasets::{hold_snapshot, preserve_as_orphan, read_dataset, set_role};
 use crate::local_node::LocalNode;
 use crate::logging::BoxError;
 use crate::peer::messages::{OfferBody, StreamReceipt};
+use crate::stream_limiter::{self, StreamPermit};
 
 /// Size of the buffer between the network and the dataset.
 const PIPE: usize = 1 << 20;

@@ -14,13 +14,13 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::frames;
 use super::frames::IDLE;
-use super::stream_limiter::StreamPermit;
-use super::{frames, stream_limiter};
-use crate::agent::state::SendProgress;
+use crate::agent_state::SendProgress;
 use crate::local_node::LocalNode;
 use crate::logging::BoxError;
 use crate::peer::messages::OfferBody;
+use crate::stream_limiter::{self, StreamPermit};
 
 /// Maximum number of snapshots that a sender lists. They are in the header of its request.
 const LINE_MAX: usize = 1024;

@@ -17,10 +17,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::frames;
 use super::receive::cause_of;
 use super::send::{FRAMES, PIPE, StreamSource, read};
-use super::stream_limiter::StreamPermit;
-use crate::agent::state::SendProgress;
+use crate::agent_state::SendProgress;
 use crate::local_node::LocalNode;
 use crate::logging::{BoxError, chain};
+use crate::stream_limiter::StreamPermit;
 
 /// Limit for the time that a request for a template waits because of other streams.
 const TURN: Duration = Duration::from_secs(30);

@@ -23,14 +23,14 @@ use scrap_schema::operation::Summary;
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
+use scrapd::api::Daemon;
 use scrapd::api::{ConnectionLimits, Listener, RateLimits};
 use scrapd::certificates::CertificateManager;
-use scrapd::daemon::Daemon;
 use scrapd::local_node::Host;
 use scrapd::peer::client::PeerClient;
 use scrapd::raft::{Consensus, RaftSettings, Timers};
 use scrapd::trust::{Authority, Caller, CertificateSubject, Files, NodeKey, Trust};
-use scrapd::{agent, api, leader, peer};
+use scrapd::{api, leader, peer_routes};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -296,7 +296,7 @@ impl Node {
             keeper,
             consensus: consensus.clone(),
             leader: leader::LeaderState::default(),
-            agent: agent::Handle::default(),
+            agent: scrapd::agent_state::handle::Handle::default(),
             host: Arc::new(memory_host(&root.join(number.to_string()), number)),
             runtime: scrapd::config::RuntimeBackend::Mem,
             peers,
@@ -320,8 +320,10 @@ impl Node {
             consensus.trust().acceptor().unwrap(),
             ConnectionLimits::default(),
         );
-        let routes = consensus.routes().merge(peer::routes(daemon.clone()));
-        let routes = routes.merge(peer::trust_routes(daemon.keeper.clone()));
+        let routes = consensus
+            .routes()
+            .merge(peer_routes::routes(daemon.local_node(), daemon.leader.clone()));
+        let routes = routes.merge(peer_routes::trust::routes(daemon.keeper.clone()));
         tokio::spawn(api::serve(sealed, routes, stop.clone()));
         let router = api::routes(daemon.clone());
         let sealed = Listener::Sealed(

@@ -17,9 +17,9 @@ use scrap_schema::unit::Bytes;
 use scrapd::api::{ConnectionLimits, Listener};
 use scrapd::logging::BoxError;
 use scrapd::peer::messages::{HEADER_OFFER, OfferBody};
-use scrapd::transfer::stream_limiter::{FULL_MAX, StreamPermit};
+use scrapd::stream_limiter::{FULL_MAX, StreamPermit};
 use scrapd::trust::Caller;
-use scrapd::{api, peer};
+use scrapd::{api, peer_routes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -46,7 +46,8 @@ async fn silent_sender(node: &Node, grain: GrainId, offer: &OfferBody) -> TcpStr
     let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     // The identity from the certificate of the sender.
     let caller = Caller::Node(offer.sender, 0);
-    let router = peer::routes(node.daemon.clone()).layer(Extension(caller));
+    let router = peer_routes::routes(node.daemon.local_node(), node.daemon.leader.clone())
+        .layer(Extension(caller));
     let entrance = Listener::Sealed(
         listener,
         node.daemon.consensus.trust().acceptor().unwrap(),
@@ -104,7 +105,7 @@ async fn receiver_records_snapshot_when_sender_dies_before_response() {
         .extension(Caller::Node(NodeId(1), 0))
         .body(Body::from_stream(body))
         .unwrap();
-    let answer = peer::routes(daemon.clone()).oneshot(request);
+    let answer = peer_routes::routes(daemon.local_node(), daemon.leader.clone()).oneshot(request);
     tokio::select! {
         biased;
         _ = all_taken => (),

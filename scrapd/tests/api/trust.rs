@@ -9,7 +9,7 @@ use scrap_schema::id::{BootId, Epoch, NodeId};
 use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Timestamp};
-use scrapd::daemon::Daemon;
+use scrapd::api::Daemon;
 use scrapd::peer::messages::{CertificateRequest, HEADER_OFFER, OfferBody};
 use scrapd::trust::{Authority, CertificateSubject};
 use tokio_util::sync::CancellationToken;

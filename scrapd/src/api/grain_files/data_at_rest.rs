@@ -18,7 +18,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::time::Now;
 use tokio::time::{sleep, timeout};
 
-use crate::agent::handle::Reserved;
+use crate::agent_state::handle::Reserved;
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::state::Api;
 use crate::logging::chain;

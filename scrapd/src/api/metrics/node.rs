@@ -6,7 +6,7 @@ use scrap_schema::unit::Bytes;
 
 use super::exposition::MetricType::{Counter, Gauge};
 use super::exposition::{Exposition, sample, seconds, unix_time};
-use crate::daemon::Daemon;
+use crate::api::daemon::Daemon;
 
 /// A grain that runs on this node.
 struct RunningGrain {

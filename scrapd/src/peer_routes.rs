@@ -1,5 +1,7 @@
 //! The routes for lease renewals, queries about copies, streams, templates and secrets.
 
+pub mod trust;
+
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -18,14 +20,15 @@ use scrap_schema::id::{GrainId, NodeId, TemplateId};
 use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
 
-use super::messages::{HEADER_OFFER, LogQuery, OfferBody, PREFETCH};
 use crate::agent::refresh_child_datasets;
-use crate::daemon::Daemon;
+use crate::leader::{self, LeaderState};
+use crate::local_node::LocalNode;
 use crate::logging::chain;
+use crate::peer::messages::{HEADER_OFFER, LogQuery, OfferBody, PREFETCH};
 use crate::raft::require_cluster_node;
 use crate::transfer::{self, CATCH_UP, IDLE};
 use crate::trust::Caller;
-use crate::{grain_log, leader, secrets, snapshots};
+use crate::{grain_log, secrets, snapshots};
 
 /// Maximum size of a renewal: a report about a few thousand grains.
 const RENEWAL_MAX: usize = 16 << 20;
@@ -33,8 +36,8 @@ const RENEWAL_MAX: usize = 16 << 20;
 const REASON_MAX: usize = 16 << 10;
 
 /// Returns the routes for other nodes, except those of the consensus and of certificates.
-pub fn routes(daemon: Arc<Daemon>) -> Router {
-    let cluster_guard = from_fn_with_state(daemon.consensus.clone(), require_cluster_node);
+pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
+    let cluster_guard = from_fn_with_state(local.consensus.clone(), require_cluster_node);
     Router::new()
         .route("/peer/renew", post(renew).layer(DefaultBodyLimit::max(RENEWAL_MAX)))
         .route("/peer/not-ready", post(not_ready).layer(DefaultBodyLimit::max(REASON_MAX)))
@@ -48,33 +51,35 @@ pub fn routes(daemon: Arc<Daemon>) -> Router {
         .route("/peer/templates/{template}", get(template))
         .route("/peer/secrets/{grain}/{known}", get(secrets_of))
         .route("/peer/logs/{grain}", get(log_of))
+        .layer(Extension(leader))
         .layer(cluster_guard)
-        .with_state(daemon)
+        .with_state(local)
 }
 
 /// Rejects a call for another node than its sender. Nodes may only make calls for themselves.
-fn wrong_sender(daemon: &Daemon, caller: Caller, resource: &str) -> Response {
+fn wrong_sender(local: &LocalNode, caller: Caller, resource: &str) -> Response {
     tracing::warn!(
-        caller = daemon.consensus.describe_caller(caller),
+        caller = local.consensus.describe_caller(caller),
         what = resource,
         "rejected a request that a node made for another node: check the software on that node"
     );
     refusal(StatusCode::FORBIDDEN, format!("a node may not use {resource} of another node"))
 }
 
-pub(super) fn refusal(status: StatusCode, why: String) -> Response {
+fn refusal(status: StatusCode, why: String) -> Response {
     (status, why).into_response()
 }
 
 async fn renew(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
+    Extension(reports): Extension<LeaderState>,
     Json(renewal): Json<Renewal>,
 ) -> Response {
     if caller.node() != Some(renewal.node) {
-        return wrong_sender(&daemon, caller, "the lease");
+        return wrong_sender(&local, caller, "the lease");
     }
-    match leader::renew(&daemon.consensus, &daemon.leader, renewal).await {
+    match leader::renew(&local.consensus, &reports, renewal).await {
         Ok(answer) => Json(answer).into_response(),
         Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
     }
@@ -82,14 +87,15 @@ async fn renew(
 
 /// Records why the calling node is not ready.
 async fn not_ready(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
+    Extension(reports): Extension<LeaderState>,
     Json(why): Json<String>,
 ) -> Response {
     let Some(node) = caller.node() else {
         return refusal(StatusCode::UNAUTHORIZED, "only nodes may report this".to_owned());
     };
-    match leader::record_not_ready(&daemon.consensus, &daemon.leader, node, why) {
+    match leader::record_not_ready(&local.consensus, &reports, node, why) {
         Ok(()) => Json(()).into_response(),
         Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
     }
@@ -100,13 +106,13 @@ fn grain_id(text: &str) -> Result<GrainId, Box<Response>> {
         .map_err(|error| Box::new(refusal(StatusCode::BAD_REQUEST, error.to_string())))
 }
 
-async fn copy(State(daemon): State<Arc<Daemon>>, Path(grain): Path<String>) -> Response {
+async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
     let grain = match grain_id(&grain) {
         Ok(grain) => grain,
         Err(response) => return *response,
     };
     let copy: Result<Vec<Guid>, &str> =
-        daemon.agent.with(|state| match state.facts.data.get(&grain) {
+        local.agent.with(|state| match state.facts.data.get(&grain) {
             // The first stream can be an increment from a template that this node has.
             None => Ok(state.facts.templates.values().copied().collect()),
             Some(data) => match data.role {
@@ -124,17 +130,15 @@ async fn copy(State(daemon): State<Arc<Daemon>>, Path(grain): Path<String>) -> R
     }
 }
 
-async fn snapshots_of(State(daemon): State<Arc<Daemon>>, Path(grain): Path<String>) -> Response {
+async fn snapshots_of(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
     match grain_id(&grain) {
-        Ok(grain) => {
-            Json(snapshots::list(&daemon.agent, &daemon.host, grain).await).into_response()
-        }
+        Ok(grain) => Json(snapshots::list(&local.agent, &local.host, grain).await).into_response(),
         Err(response) => *response,
     }
 }
 
 async fn reserve_snapshot(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Path((grain, guid)): Path<(String, String)>,
 ) -> Response {
     let grain = match grain_id(&grain) {
@@ -145,38 +149,38 @@ async fn reserve_snapshot(
         Ok(guid) => guid,
         Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
     };
-    match snapshots::reserve(&daemon.agent, grain, guid).await {
+    match snapshots::reserve(&local.agent, grain, guid).await {
         Ok(exists) => Json(exists).into_response(),
         Err(busy) => refusal(StatusCode::CONFLICT, busy.to_string()),
     }
 }
 
 /// Reports the child datasets on this node, and answers when the replicated state contains them.
-async fn child_datasets(State(daemon): State<Arc<Daemon>>) -> Response {
-    match refresh_child_datasets(&daemon.local_node()).await {
+async fn child_datasets(State(local): State<Arc<LocalNode>>) -> Response {
+    match refresh_child_datasets(&local).await {
         Ok(()) => Json(()).into_response(),
         Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
     }
 }
 
 /// Describes what snapshots of a grain on this node do not contain.
-async fn left_out(State(daemon): State<Arc<Daemon>>, Path(grain): Path<String>) -> Response {
+async fn left_out(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
     let grain = match grain_id(&grain) {
         Ok(grain) => grain,
         Err(response) => return *response,
     };
-    match daemon.host.datasets.left_out(grain).await {
+    match local.host.datasets.left_out(grain).await {
         Ok(left_out) => Json(left_out).into_response(),
         Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
     }
 }
 
-async fn resume_token(State(daemon): State<Arc<Daemon>>, Path(grain): Path<String>) -> Response {
+async fn resume_token(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
     let grain = match grain_id(&grain) {
         Ok(grain) => grain,
         Err(response) => return *response,
     };
-    match daemon.host.datasets.resume_token(grain).await {
+    match local.host.datasets.resume_token(grain).await {
         Ok(token) => Json(token).into_response(),
         Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
     }
@@ -185,7 +189,7 @@ async fn resume_token(State(daemon): State<Arc<Daemon>>, Path(grain): Path<Strin
 /// Returns the secrets of a grain to the node that owns it. They are at least as new as the log index `applied`, which
 /// the caller has applied.
 async fn secrets_of(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path((grain, applied)): Path<(String, u64)>,
 ) -> Response {
@@ -194,11 +198,10 @@ async fn secrets_of(
         Err(response) => return *response,
     };
     let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
-    if let Err(response) = authorize(&daemon, caller, applied, accepts, "secrets of a grain").await
-    {
+    if let Err(response) = authorize(&local, caller, applied, accepts, "secrets of a grain").await {
         return *response;
     }
-    match secrets::open(&daemon.keeper, grain) {
+    match secrets::open(&local.keeper, grain) {
         Ok(Some(opened)) => Json(opened).into_response(),
         Ok(None) => refusal(
             StatusCode::CONFLICT,
@@ -210,7 +213,7 @@ async fn secrets_of(
 
 /// Returns what this node has written to the log of a grain to the node that owns the grain.
 async fn log_of(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path(grain): Path<String>,
     Query(LogQuery { applied, tail }): Query<LogQuery>,
@@ -220,13 +223,12 @@ async fn log_of(
         Err(response) => return *response,
     };
     let accepts = |cluster: &Cluster, node| may_read_log(cluster, node, grain);
-    if let Err(response) = authorize(&daemon, caller, applied, accepts, "the log of a grain").await
-    {
+    if let Err(response) = authorize(&local, caller, applied, accepts, "the log of a grain").await {
         return *response;
     }
-    match grain_log::find_range(&daemon.host, grain, tail).await {
+    match grain_log::find_range(&local.host, grain, tail).await {
         Ok(range) => {
-            let lines = grain_log::stamped_lines(daemon.host.clone(), grain, range);
+            let lines = grain_log::stamped_lines(local.host.clone(), grain, range);
             Body::from_stream(lines).into_response()
         }
         Err(error) if matches!(error.cause, RuntimeCause::NotRunning) => {
@@ -239,23 +241,23 @@ async fn log_of(
 /// Checks that the calling node may read a resource. Decides with a state that is at least as new as the log index
 /// `applied`, which the caller has applied.
 async fn authorize(
-    daemon: &Daemon,
+    local: &LocalNode,
     caller: Caller,
     applied: u64,
     accepts: impl Fn(&Cluster, NodeId) -> bool,
     resource: &str,
 ) -> Result<(), Box<Response>> {
-    if !daemon.consensus.wait_applied(applied, CATCH_UP).await {
+    if !local.consensus.wait_applied(applied, CATCH_UP).await {
         let why = "this node has not applied all log entries that the caller has applied";
         return Err(Box::new(refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())));
     }
     let accepted =
-        caller.node().is_some_and(|node| daemon.consensus.read(|cluster| accepts(cluster, node)));
-    if accepted { Ok(()) } else { Err(Box::new(wrong_sender(daemon, caller, resource))) }
+        caller.node().is_some_and(|node| local.consensus.read(|cluster| accepts(cluster, node)));
+    if accepted { Ok(()) } else { Err(Box::new(wrong_sender(local, caller, resource))) }
 }
 
 async fn template(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Response {
@@ -264,14 +266,14 @@ async fn template(
         Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
     };
     let is_needed = query.as_deref() != Some(PREFETCH);
-    match transfer::offer_template(daemon.local_node(), id, is_needed).await {
+    match transfer::offer_template(local, id, is_needed).await {
         Ok(body) => body.into_response(),
         Err(error) => refusal(StatusCode::CONFLICT, chain(error.as_ref())),
     }
 }
 
 async fn stream(
-    State(daemon): State<Arc<Daemon>>,
+    State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path(grain): Path<String>,
     headers: HeaderMap,
@@ -289,12 +291,12 @@ async fn stream(
         }
     };
     if caller.node() != Some(offer.sender) {
-        return wrong_sender(&daemon, caller, "a stream");
+        return wrong_sender(&local, caller, "a stream");
     }
     // A separate task, because the request is cancelled if the sender fails. The received data must be recorded even
     // then. Otherwise a failover would consider this copy older than it is.
     let work = tokio::spawn(async move {
-        transfer::receive(&daemon.local_node(), grain, &offer, body.into_data_stream(), IDLE).await
+        transfer::receive(&local, grain, &offer, body.into_data_stream(), IDLE).await
     });
     match work.await {
         Ok(Ok(received)) => Json(received).into_response(),

@@ -1,14 +1,18 @@
 //! Reads and changes datasets, and returns the facts that result. The agent, the actions and the streams use these
 //! functions.
 
+pub(crate) mod rescan;
+
+use scrap_decide::cluster::Grain;
 use scrap_decide::plan_node::{OrphanFacts, hold_tag};
 use scrap_host::clock;
 use scrap_host::datasets::{Dataset, DatasetId, DatasetRole, Datasets};
+use scrap_host::runtime::IdRange;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::snapshot::{Guid, SnapshotName};
 use scrap_schema::unit::Bytes;
 
-use crate::agent::update::{ActionResult, Update};
+use crate::agent_state::update::{ActionResult, Update};
 use crate::local_node::Host;
 use crate::logging::{BoxError, chain};
 
@@ -115,4 +119,12 @@ pub(crate) async fn hold_snapshot(
 ) -> ActionResult {
     let dataset = host.datasets.hold(grain, common, &hold_tag(node)).await?;
     Ok(vec![Update::Data(grain, Some(dataset))])
+}
+
+/// Returns the range of user and group ids of a grain that runs as a container.
+pub(crate) fn id_range(grain: &Grain) -> Option<IdRange> {
+    grain
+        .ids
+        .filter(|_| grain.spec.template.is_system())
+        .map(|base| IdRange { base, count: grain.spec.ids() })
 }

@@ -29,38 +29,38 @@ pub(crate) struct PreparedCopies {
 
 /// The next change of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Preparation {
-    pub(super) grain: GrainId,
+pub(crate) struct Preparation {
+    pub(crate) grain: GrainId,
     /// The newest snapshot of the copy.
     newest: Guid,
     /// Whether the copy should be prepared. If not, its prepared files are removed.
-    pub(super) prepared: bool,
+    pub(crate) prepared: bool,
 }
 
 impl PreparedCopies {
     /// Records that the first copy of a grain is being received. Returns whether this was not known.
-    pub(super) fn expect(&mut self, grain: GrainId) -> bool {
+    pub(crate) fn expect(&mut self, grain: GrainId) -> bool {
         self.expected.insert(grain)
     }
 
     /// Records the end of such a stream.
-    pub(super) fn end_expected(&mut self, grain: GrainId) {
+    pub(crate) fn end_expected(&mut self, grain: GrainId) {
         self.expected.remove(&grain);
     }
 
     /// Returns the grains whose first copy is being received.
-    pub(super) fn expected(&self) -> &BTreeSet<GrainId> {
+    pub(crate) fn expected(&self) -> &BTreeSet<GrainId> {
         &self.expected
     }
 
     /// Returns whether a promotion should wait, because the copy of a grain will soon be prepared.
-    pub(super) fn is_pending(&self, facts: &HostFacts, grain: GrainId) -> bool {
+    pub(crate) fn is_pending(&self, facts: &HostFacts, grain: GrainId) -> bool {
         let is_known = self.ready.contains_key(&grain) || self.postponed.contains_key(&grain);
         self.expected.contains(&grain) || newest_of_copy(facts, grain).is_some() && !is_known
     }
 
     /// Returns the next change that a copy needs. Grains that migrate to this node come first.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         facts: &HostFacts,
         migrating: &BTreeSet<GrainId>,
@@ -86,7 +86,7 @@ impl PreparedCopies {
     }
 
     /// Records the result of a change.
-    pub(super) fn record(&mut self, done: Preparation, succeeded: bool, now: BootTime) {
+    pub(crate) fn record(&mut self, done: Preparation, succeeded: bool, now: BootTime) {
         if done.prepared && succeeded {
             self.ready.insert(done.grain, done.newest);
             self.postponed.remove(&done.grain);

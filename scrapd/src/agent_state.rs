@@ -21,10 +21,10 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 use tracing::warn;
 
+use self::durations::{Durations, SMALL_STREAM};
 use self::failures::SpecVersion;
-use super::durations::{Durations, SMALL_STREAM};
-use super::prepared_copies::PreparedCopies;
-use super::update::{NodeUsageSample, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use self::prepared_copies::PreparedCopies;
+use self::update::{NodeUsageSample, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
 use runs::LogStart;
 
 /// Time after which the data on failed storage counts as lost.
@@ -98,9 +98,9 @@ pub struct AgentState {
 #[derive(Debug, Default)]
 pub(crate) struct RaisedAlerts {
     /// The last alert about each subject, and its time.
-    pub(super) messages: BTreeMap<String, (String, BootTime)>,
+    pub(crate) messages: BTreeMap<String, (String, BootTime)>,
     /// The last reported state of the storage. When the daemon starts, it is assumed to be healthy.
-    pub(super) pool: PoolFacts,
+    pub(crate) pool: PoolFacts,
 }
 
 /// Resources that a running grain used at the last measurement.
@@ -398,7 +398,12 @@ fn to_facts(dataset: Dataset, dirty: Option<Dirty>) -> DataFacts {
     }
 }
 
+pub(crate) mod durations;
+pub(crate) mod expected_copy;
 mod failures;
+pub mod handle;
+pub(crate) mod prepared_copies;
 mod runs;
 #[cfg(test)]
 mod tests;
+pub mod update;

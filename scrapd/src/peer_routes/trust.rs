@@ -10,10 +10,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 
-use super::listener::refusal;
-use super::messages::CertificateRequest;
+use super::refusal;
 use crate::certificates::CertificateManager;
 use crate::logging::chain;
+use crate::peer::messages::CertificateRequest;
 use crate::raft::require_cluster_node;
 use crate::trust::Caller;
 

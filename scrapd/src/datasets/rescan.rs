@@ -1,4 +1,4 @@
-//! Part of `agent`: reads the dataset of a grain again after an action or a stream has failed, because an operator or
+//! Reads the dataset of a grain again after an action or a stream has failed, because an operator or
 //! another program can have changed it. Reports lost data as an alert.
 
 use std::collections::BTreeSet;
@@ -8,9 +8,9 @@ use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use tracing::{debug, warn};
 
-use super::host_alerts::report_problem;
-use super::state::AgentState;
-use crate::execute::datasets::read_dataset;
+use crate::agent_state::AgentState;
+use crate::datasets::read_dataset;
+use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 
@@ -70,7 +70,7 @@ fn has_exclusive_access(state: &AgentState, grain: GrainId) -> bool {
 }
 
 /// Returns whether an action with this lock can change the dataset of the grain.
-pub(super) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
+pub(crate) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
     match lock {
         ActionLock::Dataset(of)
         | ActionLock::Snapshots(of)
@@ -85,7 +85,7 @@ pub(super) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
     }
 }
 
-pub(super) fn guids(snapshots: &[Snapshot]) -> BTreeSet<Guid> {
+pub(crate) fn guids(snapshots: &[Snapshot]) -> BTreeSet<Guid> {
     snapshots.iter().map(|snapshot| snapshot.guid).collect()
 }
 

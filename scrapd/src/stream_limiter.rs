@@ -92,7 +92,7 @@ impl DirectionLimits {
 
 /// Waits until a stream to `receiver` is permitted. If it becomes the final increment of a migration meanwhile, it does
 /// not wait any longer.
-pub(super) async fn wait_for_permit(
+pub(crate) async fn wait_for_permit(
     consensus: &Consensus,
     limits: &DirectionLimits,
     grain: GrainId,

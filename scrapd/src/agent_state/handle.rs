@@ -8,17 +8,17 @@ use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{Notify, RwLock};
 
-use super::state::AgentState;
 use super::update::Update;
-use crate::transfer::stream_limiter::StreamLimiter;
+use crate::agent_state::AgentState;
+use crate::stream_limiter::StreamLimiter;
 
 /// The facts of the agent, shared with the listeners.
 #[derive(Clone, Default)]
 pub struct Handle {
     state: Arc<Mutex<AgentState>>,
-    pub(super) news: Arc<Notify>,
+    pub(crate) news: Arc<Notify>,
     /// Wakes the renewals after the reports for the leader were updated.
-    pub(super) reports_updated: Arc<Notify>,
+    pub(crate) reports_updated: Arc<Notify>,
     /// Limits the number of streams in both directions.
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.

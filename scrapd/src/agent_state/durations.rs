@@ -1,4 +1,4 @@
-//! Part of `agent`: measures how long the parts of a migration take for each grain. The leader forecasts the downtime
+//! Measures how long the parts of a migration take for each grain. The leader forecasts the downtime
 //! of the next one from that.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
 /// Streams below this size show the time that every stream takes. Longer ones show the transfer rate.
-pub(super) const SMALL_STREAM: u64 = 1 << 20;
+pub(crate) const SMALL_STREAM: u64 = 1 << 20;
 
 /// The last durations of each grain on this node.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct Durations {
 
 impl Durations {
     /// Returns what was measured for a grain.
-    pub(super) fn of(&self, grain: GrainId) -> MigrationFacts {
+    pub(crate) fn of(&self, grain: GrainId) -> MigrationFacts {
         self.measured.get(&grain).copied().unwrap_or_default()
     }
 
@@ -31,7 +31,7 @@ impl Durations {
     }
 
     /// Records that a grain answers for the first time since its start. Ignores grains that an earlier daemon started.
-    pub(super) fn end_start(&mut self, grain: GrainId, now: BootTime) {
+    pub(crate) fn end_start(&mut self, grain: GrainId, now: BootTime) {
         if let Some(began) = self.starting.remove(&grain) {
             self.measured.entry(grain).or_default().start = Some(now.since(began));
         }
@@ -48,12 +48,12 @@ impl Durations {
     }
 
     /// Records a small increment that a copy has stored.
-    pub(super) fn record_increment(&mut self, grain: GrainId, took: Span) {
+    pub(crate) fn record_increment(&mut self, grain: GrainId, took: Span) {
         self.measured.entry(grain).or_default().increment = Some(took);
     }
 
     /// Forgets the grains for which `is_known` returns false.
-    pub(super) fn retain(&mut self, is_known: impl Fn(GrainId) -> bool) {
+    pub(crate) fn retain(&mut self, is_known: impl Fn(GrainId) -> bool) {
         self.measured.retain(|grain, _| is_known(*grain));
         self.starting.retain(|grain, _| is_known(*grain));
     }

@@ -1,4 +1,4 @@
-//! The parts of a running daemon that its listeners share. Contains no logic. Modules below the listeners receive only
+//! The parts of a running daemon that the handlers of the API share. Contains no logic. All other modules receive only
 //! the handles that they need.
 
 use std::path::PathBuf;
@@ -10,9 +10,10 @@ use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::time::BootTime;
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::{self, Renewer};
-use crate::api::limits::ClientLimits;
-use crate::api::metrics::failovers::FailoverCounter;
+use super::limits::ClientLimits;
+use super::metrics::failovers::FailoverCounter;
+use crate::agent::Renewer;
+use crate::agent_state::handle::Handle;
 use crate::audit_buffer::AuditBuffer;
 use crate::certificates::CertificateManager;
 use crate::config::RuntimeBackend;
@@ -22,7 +23,7 @@ use crate::login::Login;
 use crate::peer::client::PeerClient;
 use crate::raft::Consensus;
 
-/// One daemon. Its listeners share it.
+/// One daemon.
 pub struct Daemon {
     /// The id of this node.
     pub me: NodeId,
@@ -37,7 +38,7 @@ pub struct Daemon {
     /// The reports that the leader has received, and its blocked work. Empty on a node that does not lead.
     pub leader: leader::LeaderState,
     /// The agent's facts about this host.
-    pub agent: agent::Handle,
+    pub agent: Handle,
     /// The host backends.
     pub host: Arc<Host>,
     /// The runtime of the grains on this node.

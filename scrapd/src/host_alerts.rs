@@ -10,12 +10,12 @@ use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;
 use tracing::warn;
 
-use super::state::RaisedAlerts;
+use crate::agent_state::RaisedAlerts;
 use crate::local_node::LocalNode;
 
 /// Reports a problem, unless the last report about `subject` has the same message and is recent. `subject` is the part
 /// of the host that has the problem, such as `network`. The event contains only the message.
-pub(super) async fn report_problem(local: &LocalNode, subject: &str, message: String) {
+pub(crate) async fn report_problem(local: &LocalNode, subject: &str, message: String) {
     let now = clock::boot_time();
     let is_due = local.agent.with(|state| is_due(&state.raised_alerts, subject, &message, now));
     if is_due && propose_alert(local, HostAlert { what: message.clone(), well: false }).await {
@@ -25,7 +25,7 @@ pub(super) async fn report_problem(local: &LocalNode, subject: &str, message: St
 
 /// Reports how the state of the storage differs from the last reported one. If the report is not committed, the next
 /// call repeats it.
-pub(super) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
+pub(crate) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
     if let Some(alert) = local.agent.with(|state| pool_alert(&state.raised_alerts.pool, pool))
         && !propose_alert(local, alert).await
     {
@@ -36,7 +36,7 @@ pub(super) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
 
 /// Proposes an alert to the cluster, which records it as an event. Returns whether it was committed. Does nothing and
 /// returns `false` while this start of the daemon is not registered.
-pub(super) async fn propose_alert(local: &LocalNode, alert: HostAlert) -> bool {
+pub(crate) async fn propose_alert(local: &LocalNode, alert: HostAlert) -> bool {
     let Some(boot) = local.agent.with(|state| state.boot) else { return false };
     let HostAlert { what, well } = alert;
     let command = Command::ReportHostAlert { node: local.me, boot, what, well };

@@ -16,8 +16,8 @@ use scrap_schema::spec::{Labels, Limits, Policy};
 use scrap_schema::time::Timestamp;
 
 use super::failures::RETRY_FIRST;
+use super::update::{CheckFailure, HealthCheckResult};
 use super::*;
-use crate::agent::update::{CheckFailure, HealthCheckResult};
 
 const WEB: GrainId = GrainId(7);
 

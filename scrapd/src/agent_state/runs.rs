@@ -15,7 +15,7 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
 use super::AgentState;
-use crate::agent::update::{CheckFailure, HealthCheckResult};
+use super::update::{CheckFailure, HealthCheckResult};
 
 /// Where the output of a requested start begins in the log of a grain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

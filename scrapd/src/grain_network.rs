@@ -20,8 +20,8 @@ use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::host_alerts::report_problem;
-use super::update::Update;
+use crate::agent_state::update::Update;
+use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 use crate::logging::{BoxError, chain};
 
@@ -35,7 +35,7 @@ const FREE_FOR: Span = Span::from_secs(60);
 
 /// Keeps the network in the required state until `shutdown` is cancelled. Does nothing if grains have no network of
 /// their own on this node.
-pub(super) async fn maintain_network(local: Arc<LocalNode>, shutdown: CancellationToken) {
+pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: CancellationToken) {
     if matches!(local.host.net, AnyNet::Off) {
         return;
     }
