@@ -39,7 +39,7 @@ fn expand(prefix: &str, tree: &str, paths: &mut Vec<String>) {
     }
 }
 
-/// Returns the paths in `use` statements, and all other paths that begin with `crate`, `super` or `self`.
+/// Returns the paths in `use` statements, and all other paths. The path in `pub(in …)` is no import.
 fn paths(code: &str) -> Vec<String> {
     let mut paths = Vec::new();
     let mut rest = String::new();
@@ -56,11 +56,9 @@ fn paths(code: &str) -> Vec<String> {
     }
     rest.push_str(&code[from..]);
     let is_path = |it: char| it.is_alphanumeric() || it == '_' || it == ':';
+    let rest = rest.replace("pub(in ", "pub_in_");
     let others = rest.split(|it: char| !is_path(it)).filter(|path| path.contains("::"));
-    let starts = ["crate::", "super::", "self::"];
-    paths.extend(
-        others.filter(|path| starts.iter().any(|it| path.starts_with(it))).map(String::from),
-    );
+    paths.extend(others.map(String::from));
     paths
 }
 
@@ -114,6 +112,17 @@ fn imports(sources: &[SourceFile], crate_dir: &str) -> Imports {
     imports
 }
 
+/// Returns the imports between the top-level modules, each with all of its parts.
+fn top_level(imports: &Imports) -> Imports {
+    let top = |module: &String| module.split("::").next().unwrap_or_default().to_owned();
+    let mut grouped = Imports::new();
+    for (module, imported) in imports {
+        let others = imported.iter().map(top).filter(|other| *other != top(module));
+        grouped.entry(top(module)).or_default().extend(others);
+    }
+    grouped
+}
+
 /// Returns all modules that a module imports, directly or through others.
 fn all_imports(imports: &Imports, from: &str) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
@@ -128,8 +137,8 @@ fn all_imports(imports: &Imports, from: &str) -> BTreeSet<String> {
     reached
 }
 
-/// Returns the cycles of more than [`CYCLE_MAX`] modules.
-fn cycles(imports: &Imports) -> Vec<String> {
+/// Returns the cycles of more than `limit` modules.
+fn cycles(imports: &Imports, limit: usize) -> Vec<String> {
     let all: BTreeMap<&str, BTreeSet<String>> =
         imports.keys().map(|module| (module.as_str(), all_imports(imports, module))).collect();
     let cycle = |(module, reached): (&&str, &BTreeSet<String>)| {
@@ -137,7 +146,7 @@ fn cycles(imports: &Imports) -> Vec<String> {
         reached.iter().filter(back).cloned().collect::<Vec<String>>()
     };
     let cycles: BTreeSet<Vec<String>> = all.iter().map(cycle).collect();
-    let long = cycles.into_iter().filter(|cycle| cycle.len() > CYCLE_MAX);
+    let long = cycles.into_iter().filter(|cycle| cycle.len() > limit);
     long.map(|cycle| format!("these modules import each other: {}", cycle.join(", "))).collect()
 }
 
@@ -152,12 +161,30 @@ fn modules_form_layers() {
             source("c", "use std::fmt; use super::d::*;"),
             source("d", last),
         ];
-        cycles(&imports(&sources, "x/"))
+        cycles(&imports(&sources, "x/"), CYCLE_MAX)
     };
     assert_eq!(ring("use crate::a::A;"), ["these modules import each other: a, b, c, d"]);
     assert_eq!(ring("use crate::c::A;"), [""; 0]);
     assert_eq!(ring("#[cfg(test)]\nmod tests {\nuse crate::a::A;\n}"), [""; 0]);
     let sources = SourceFile::all(&root());
-    let found = LAYERED.iter().flat_map(|crate_dir| cycles(&imports(&sources, crate_dir)));
-    assert_no_violations(found.collect());
+    let found = LAYERED.map(|crate_dir| cycles(&imports(&sources, crate_dir), CYCLE_MAX));
+    assert_no_violations(found.concat());
+}
+
+#[test]
+fn top_level_modules_have_no_cycle() {
+    let source = |name: &str, text: &str| SourceFile::new(&format!("x/{name}.rs"), text);
+    let sources = [
+        source("a", "mod part; fn f() { part::g() }"),
+        source("a/part", "use crate::b::part::B;"),
+        source("b", "use crate::a::A;"),
+        source("b/part", "pub(in crate::b) struct B;"),
+    ];
+    let files = imports(&sources, "x/");
+    assert_eq!(files["a"], ["a::part".to_owned()].into());
+    assert_eq!(cycles(&files, 1), [""; 0]);
+    assert_eq!(cycles(&top_level(&files), 1), ["these modules import each other: a, b"]);
+    let sources = SourceFile::all(&root());
+    let found = LAYERED.map(|crate_dir| cycles(&top_level(&imports(&sources, crate_dir)), 1));
+    assert_no_violations(found.concat());
 }
