@@ -236,7 +236,8 @@ pub enum NodeState {
     /// It is fenced: no grain that needs the lease runs there any more.
     Fenced,
     /// It has shut down cleanly, or has never registered.
-    Away,
+    #[serde(rename = "away")]
+    ShutDown,
 }
 
 /// Present state of a node.

@@ -11,14 +11,14 @@ pub enum AuditKind {
     /// A change that a client requested.
     Done,
     /// A report of a node about its clients: a session inside a grain, or the import of a template.
-    Told,
+    Reported,
     /// A rejected request.
     Refused,
 }
 
 impl AuditKind {
     /// All kinds.
-    pub const ALL: [Self; 3] = [Self::Done, Self::Told, Self::Refused];
+    pub const ALL: [Self; 3] = [Self::Done, Self::Reported, Self::Refused];
 }
 
 /// An action of a client, or a rejected request.
@@ -45,8 +45,8 @@ pub struct AuditEntry {
     pub refused: Option<String>,
     /// Whether the entry relies on the report of a node. Otherwise it describes a change that the cluster itself has
     /// made.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub told: bool,
+    #[serde(rename = "told", default, skip_serializing_if = "std::ops::Not::not")]
+    pub reported: bool,
     /// Number of identical actions within some seconds.
     #[serde(default = "once", skip_serializing_if = "is_once")]
     pub times: u32,
@@ -84,9 +84,9 @@ impl AuditEntry {
     /// Returns the kind of the entry, which determines its hash chain.
     #[must_use]
     pub fn kind(&self) -> AuditKind {
-        match (&self.refused, self.told) {
+        match (&self.refused, self.reported) {
             (Some(_), _) => AuditKind::Refused,
-            (None, true) => AuditKind::Told,
+            (None, true) => AuditKind::Reported,
             (None, false) => AuditKind::Done,
         }
     }
@@ -100,7 +100,7 @@ impl AuditEntry {
         for number in numbers {
             hasher.update(&number.to_be_bytes());
         }
-        hasher.update(&[u8::from(self.told)]);
+        hasher.update(&[u8::from(self.reported)]);
         let own = [Some(self.by.as_str()), Some(self.what.as_str())];
         let rest = [&self.before, &self.after, &self.refused].map(Option::as_deref);
         for text in [Some(before)].into_iter().chain(own).chain(rest) {
@@ -157,7 +157,7 @@ mod tests {
                 before,
                 after,
                 refused: None,
-                told: false,
+                reported: false,
                 times,
                 chain,
             };
@@ -186,7 +186,7 @@ mod tests {
         }
         // The changed entry belongs to another chain now, and is missing in its former one.
         let mut all = entries();
-        all[1].told = true;
+        all[1].reported = true;
         assert_eq!(first_broken_entry(&all).map(|it| it.index), Some(3));
         let mut all = entries();
         all.remove(1);

@@ -169,7 +169,12 @@ pub enum Command {
         seen: Option<u64>,
     },
     /// Suspects an unresponsive node. From now on the leader rejects its renewals, and the countdown runs.
-    SuspectNode { node: NodeId, boot: BootId, last_heard: Timestamp },
+    SuspectNode {
+        node: NodeId,
+        boot: BootId,
+        #[serde(rename = "last_heard")]
+        last_contact: Timestamp,
+    },
     /// Commits one tick of the countdown.
     #[serde(rename = "tick-node")]
     AdvanceFenceCountdown { node: NodeId, boot: BootId, tick: u32 },
@@ -185,8 +190,8 @@ pub enum Command {
         boot: BootId,
         what: String,
         /// The report is about the end of a problem.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        well: bool,
+        #[serde(rename = "well", default, skip_serializing_if = "std::ops::Not::not")]
+        harmless: bool,
     },
     /// Sets whether a node gets new grains and copies.
     SetCordon { node: NodeId, cordoned: bool },
@@ -431,14 +436,14 @@ pub enum Command {
         seen: Option<u64>,
     },
     /// Reports that the owner cannot begin its epoch, because it does not have the state from which the epoch starts.
-    /// `sure` confirms an earlier report: the owner has applied that report, runs nothing of the grain, and will never
-    /// begin the epoch.
+    /// `verified` confirms an earlier report: the owner has applied that report, runs nothing of the grain, and will
+    /// never begin the epoch.
     #[serde(rename = "grain-declined")]
     EpochRejected {
         grain: GrainId,
         epoch: Epoch,
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        sure: bool,
+        #[serde(rename = "sure", default, skip_serializing_if = "std::ops::Not::not")]
+        verified: bool,
     },
     /// Reports that a node does not have an orphan any more. An operator has discarded it, or it is the present state
     /// of its grain again.

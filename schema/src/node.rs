@@ -379,7 +379,8 @@ pub struct GrainReport {
     /// For the owner: the state of each copy.
     pub copies: BTreeMap<NodeId, CopyReport>,
     /// The last problem of the grain, until it is solved.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
     /// Whether the grain was killed when it was stopped, because it had not ended in time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub killed: bool,
@@ -465,5 +466,6 @@ pub struct CopyReport {
     /// Number of streams to this copy that the daemon of the owner has completed.
     pub rounds: u32,
     /// Why the copy makes no progress.
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
 }

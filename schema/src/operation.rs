@@ -320,8 +320,8 @@ pub struct Loss {
     pub window_ms: u64,
     /// Time of the owner's last renewal, on the owner's clock. If the owner failed then, nothing was written later.
     /// Absent if the owner is online.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub heard: Option<Timestamp>,
+    #[serde(rename = "heard", default, skip_serializing_if = "Option::is_none")]
+    pub last_contact: Option<Timestamp>,
     /// Bytes that were written and not copied, according to the last report of the owner. More can have followed.
     /// Absent without such a report.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -336,8 +336,8 @@ impl Loss {
     /// lease has expired.
     #[must_use]
     pub fn describe_loss_at_last_renewal(&self) -> Option<String> {
-        let heard = self.heard.filter(|heard| *heard < self.until)?;
-        let less = heard.max(self.from).since(self.from);
+        let last_contact = self.last_contact.filter(|last_contact| *last_contact < self.until)?;
+        let less = last_contact.max(self.from).since(self.from);
         let is_less = less.ms() < self.window_ms;
         is_less.then(|| {
             format!(

@@ -165,9 +165,8 @@ macro_rules! codes {
         /// Code of a problem. The list is fixed; newer versions only add codes. `scrapctl` and the
         /// documents call `changed` `precondition-failed`, `who-are-you` `unauthenticated`, and `not-trusted` `forbidden`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, utoipa::ToSchema)]
-        #[schema(rename_all = "kebab-case")]
         pub enum Code {
-            $($(#[doc = $meaning])+ $code,)+
+            $($(#[doc = $meaning])+ #[schema(rename = $slug)] $code,)+
         }
 
         impl Code {
@@ -304,10 +303,10 @@ codes! {
     NotAMember: "not-a-member", "The node belongs to no cluster", Unreachable,
         "Create a cluster with `scrapd init`, or join one with `scrapd join`.";
     /// The client is not authenticated. Its token is missing, unknown, revoked or expired.
-    WhoAreYou: "who-are-you", "The client is not authenticated", Denied,
+    Unauthenticated: "who-are-you", "The client is not authenticated", Denied,
         "Use a token: `scrapctl token create NAME` prints the command that stores it. On a node of the cluster, `scrapctl` needs no token.";
     /// The client is not permitted to do this.
-    NotTrusted: "not-trusted", "The client is not permitted to do this", Denied,
+    Forbidden: "not-trusted", "The client is not permitted to do this", Denied,
         "`detail` names the missing permission. An admin can create a token that has it: `scrapctl token create NAME --role ROLE`.";
     /// The requested events are no longer available. `oldest` is the first index that is.
     Gone: "gone", "These events are no longer available", Failed,
@@ -329,8 +328,8 @@ impl Code {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Changed => "precondition-failed",
-            Self::WhoAreYou => "unauthenticated",
-            Self::NotTrusted => "forbidden",
+            Self::Unauthenticated => "unauthenticated",
+            Self::Forbidden => "forbidden",
             // All other codes have one name.
             other => other.slug(),
         }

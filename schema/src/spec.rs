@@ -82,11 +82,11 @@ pub struct GrainSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// Name of the policy that protects the grain.
-    #[serde(default = "default_policy")]
-    pub protect: Name,
+    #[serde(rename = "protect", default = "default_policy")]
+    pub policy: Name,
     /// Requirements and preferences for the node of the grain.
-    #[serde(default, skip_serializing_if = "Placement::is_empty")]
-    pub place: Placement,
+    #[serde(rename = "place", default, skip_serializing_if = "Placement::is_empty")]
+    pub placement: Placement,
     /// How the grain is stopped.
     #[serde(default)]
     pub stop: Stop,

@@ -196,7 +196,7 @@ impl AgentState {
                     self.facts.templates.remove(&template);
                 }
             },
-            Update::Network(troubles) => self.network = troubles,
+            Update::Network(problems) => self.network = problems,
             Update::Pool(pool) => self.facts.pool = Some(pool),
             Update::StorageFailed(false) => {
                 (self.storage_failed_since, self.is_storage_lost) = (None, false);

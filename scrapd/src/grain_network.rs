@@ -82,9 +82,9 @@ async fn check_network(
     known: &[String],
 ) -> Vec<String> {
     let problems = local.host.net.find_problems(attachments).await;
-    for trouble in &problems {
-        if !known.contains(&chain(trouble)) {
-            warn!(%trouble, "the network configuration of grains was changed or has a problem");
+    for problem in &problems {
+        if !known.contains(&chain(problem)) {
+            warn!(%problem, "the network configuration of grains was changed or has a problem");
         }
     }
     report_problems(local, &problems).await;

@@ -18,7 +18,7 @@ use crate::local_node::LocalNode;
 pub(crate) async fn report_problem(local: &LocalNode, subject: &str, message: String) {
     let now = clock::boot_time();
     let is_due = local.agent.with(|state| is_due(&state.raised_alerts, subject, &message, now));
-    if is_due && propose_alert(local, HostAlert { what: message.clone(), well: false }).await {
+    if is_due && propose_alert(local, HostAlert { what: message.clone(), harmless: false }).await {
         local.agent.with(|state| record_report(&mut state.raised_alerts, subject, message, now));
     }
 }
@@ -38,8 +38,8 @@ pub(crate) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
 /// returns `false` while this start of the daemon is not registered.
 pub(crate) async fn propose_alert(local: &LocalNode, alert: HostAlert) -> bool {
     let Some(boot) = local.agent.with(|state| state.boot) else { return false };
-    let HostAlert { what, well } = alert;
-    let command = Command::ReportHostAlert { node: local.me, boot, what, well };
+    let HostAlert { what, harmless } = alert;
+    let command = Command::ReportHostAlert { node: local.me, boot, what, harmless };
     let result = local.consensus.propose(Proposal::own(clock::wall(), command)).await;
     if let Err(error) = &result {
         warn!(%error, "cannot report an alert to the cluster");

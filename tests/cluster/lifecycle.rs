@@ -86,7 +86,11 @@ async fn clean_shutdown_fails_over_without_countdown() -> anyhow::Result<()> {
     cluster.node_mut("bob")?.stop().await?;
     assert!(cluster.node("bob")?.grain_processes().is_empty());
     let node = cluster.api.node("bob").await?;
-    assert_eq!(node.status.state, NodeState::Away, "node bob has not reported its clean shutdown");
+    assert_eq!(
+        node.status.state,
+        NodeState::ShutDown,
+        "node bob has not reported its clean shutdown"
+    );
     let grain = cluster
         .wait_for_grain("book", "runs on another node", |grain| {
             grain.status.epoch > epoch && grain.status.state == GrainState::Running
@@ -109,7 +113,7 @@ async fn clean_shutdown_waits_for_slow_grains() -> anyhow::Result<()> {
     let [_, done] = start_slow_grain(&cluster, 5).await?;
     cluster.node_mut("bob")?.stop().await?;
     assert!(done.exists(), "grain slow was killed before it had stopped cleanly");
-    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::Away);
+    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
     let moved = |grain: &GrainView| {
         grain.status.last_failover.is_some() && grain.status.state == GrainState::Running
     };
@@ -133,7 +137,7 @@ async fn clean_shutdown_waits_for_a_stop_in_progress() -> anyhow::Result<()> {
         .await?;
     cluster.node_mut("bob")?.stop().await?;
     assert!(done.exists(), "grain slow was killed before it had stopped cleanly");
-    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::Away);
+    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
     cluster.end().await
 }
 
@@ -183,7 +187,7 @@ async fn node_reports_no_clean_shutdown_when_keepers_are_unreachable() -> anyhow
     let bob = cluster.node_mut("bob")?;
     std::fs::rename(bob.dir.join("run"), bob.dir.join("gone"))?;
     bob.stop().await?;
-    assert_ne!(cluster.api.node("bob").await?.status.state, NodeState::Away);
+    assert_ne!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
     wait_for_failover(&cluster, "bob").await?;
     watch.end()?;
     cluster.end().await
@@ -205,7 +209,7 @@ async fn node_reports_no_clean_shutdown_while_a_grain_starts() -> anyhow::Result
     wait_for(SOON, "node bob starts grain book", async || Ok(started_file.exists().then_some(())))
         .await?;
     cluster.node_mut("bob")?.stop().await?;
-    assert_ne!(cluster.api.node("bob").await?.status.state, NodeState::Away);
+    assert_ne!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
     cluster.end().await
 }
 

@@ -35,7 +35,7 @@ async fn start_with_books() -> anyhow::Result<(LocalCluster, Guestbook, Guestboo
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = Guestbook::new("book", cluster.port()?)?.prefer_node("bob");
     let mut single = Guestbook::new("alone", cluster.port()?)?.prefer_node("cy");
-    "none".clone_into(&mut single.protect);
+    "none".clone_into(&mut single.policy);
     let none = policy(0).replace("name: test", "name: none");
     let place = "  place: {prefer: bob}\n";
     let books =

@@ -24,7 +24,7 @@ async fn shutdown_of_a_machine_hands_its_grains_over_without_loss() -> anyhow::R
     assert!(bob.grain_processes().is_empty());
     let guard = bob.dir.join("run/guard");
     assert!(guard.symlink_metadata().is_err(), "scrap-guard runs without a daemon and grains");
-    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::Away);
+    assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
     let moved = |grain: &GrainView| {
         let node = grain.status.node.as_ref();
         grain.status.state == GrainState::Running && node.is_some_and(|it| it.as_str() != "bob")

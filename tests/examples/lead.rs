@@ -43,7 +43,7 @@ fn main() {
 
     let mut dead = cluster.clone();
     for node in dead.nodes.values_mut().take(100) {
-        node.liveness = Liveness::Fenced { last_heard: Timestamp(NOW.wall.0 - 200_000) };
+        node.liveness = Liveness::Fenced { last_contact: Timestamp(NOW.wall.0 - 200_000) };
     }
     measure("lead: 100 nodes fenced, their grains fail over", &dead, &observed, &mut print_time);
 
@@ -125,15 +125,15 @@ fn world() -> (Cluster, Observed) {
     cluster.derive();
     let mut observed = Observed::default();
     for id in 1..=NODES {
-        observed.nodes.insert(NodeId(id), heard());
+        observed.nodes.insert(NodeId(id), node_report());
     }
     for grain in cluster.grains.values() {
         for node in grain.standbys.iter().copied().chain(grain.owner) {
             let owner = grain.owner == Some(node);
             let standbys = grain.standbys.iter().filter(|_| owner);
             let copies = standbys.map(|standby| (*standby, copy())).collect();
-            if let Some(heard) = observed.nodes.get_mut(&node) {
-                heard.grains.insert(grain.id, report(owner, copies));
+            if let Some(node_report) = observed.nodes.get_mut(&node) {
+                node_report.grains.insert(grain.id, report(owner, copies));
             }
         }
     }
@@ -199,7 +199,7 @@ fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
         child_datasets: Default::default(),
         has_dataset: true,
         armed: true,
-        declined: EpochRejection::No,
+        epoch_rejection: EpochRejection::No,
         started: Some(NOW.wall),
         operation: None,
         rolled_back_by: None,
@@ -237,8 +237,8 @@ fn spec(id: u64) -> GrainSpec {
         ingress: Vec::new(),
         egress: Egress::default_rules(),
         health: None,
-        protect: Policy::standard_name(),
-        place: Placement { apart_from, ..Placement::default() },
+        policy: Policy::standard_name(),
+        placement: Placement { apart_from, ..Placement::default() },
         stop: Stop::default(),
         running: true,
     }
@@ -250,7 +250,7 @@ fn snapshot(seq: u64) -> Snapshot {
     Snapshot { name, guid: Guid(seq), created }
 }
 
-fn heard() -> NodeReport {
+fn node_report() -> NodeReport {
     NodeReport {
         boot: BootId(1),
         last: NOW.boot,
@@ -274,7 +274,7 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
     let (used, dirty) = (Bytes(1 << 20), Bytes(0));
     let data = DataReport { owner, epoch, head, used, live: None, dirty, current_to: None };
     let (data, migration) = (Some(data), MigrationFacts::default());
-    GrainReport { data, run: None, copies, trouble: None, killed: false, migration }
+    GrainReport { data, run: None, copies, problem: None, killed: false, migration }
 }
 
 fn copy() -> CopyReport {
@@ -285,7 +285,7 @@ fn copy() -> CopyReport {
         sending: None,
         rate: Bytes(100 << 20),
         rounds: 9,
-        trouble: None,
+        problem: None,
     }
 }
 

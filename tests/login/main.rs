@@ -115,7 +115,7 @@ async fn groups_of_the_provider_determine_roles() -> anyhow::Result<()> {
     assert_eq!((token.token.role, token.token.grains.len()), (Role::Admin, 0));
     let refused = log_in_on_device(&api, "eve").await?;
     let problem: Problem = serde_json::from_str(&refused.body)?;
-    assert!(problem.code == Code::NotTrusted && problem.detail.contains("eve"), "{problem:?}");
+    assert!(problem.code == Code::Forbidden && problem.detail.contains("eve"), "{problem:?}");
     wait_for(SOON, "the rejected login is in the audit log", async || {
         let audit: AuditView = cluster.api.get("/v1/audit").await?;
         let is_of_eve = |it: &scrap_schema::audit::AuditEntry| it.by.starts_with("eve of http");

@@ -159,8 +159,8 @@ pub struct CopyView {
     /// Whether the node of the copy is reachable.
     pub reachable: bool,
     /// Why the copy makes no progress.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble", skip_serializing_if = "Option::is_none", default)]
+    pub problem: Option<String>,
 }
 
 /// Resource usage of a grain.

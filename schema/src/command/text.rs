@@ -153,10 +153,10 @@ impl fmt::Display for Command {
             Self::GrainHealth { grain, health_error: None, .. } => {
                 write!(f, "grain {grain} is healthy again")
             }
-            Self::EpochRejected { grain, epoch, sure: false } => {
+            Self::EpochRejected { grain, epoch, verified: false } => {
                 write!(f, "the owner of grain {grain} cannot begin epoch {epoch}")
             }
-            Self::EpochRejected { grain, epoch, sure: true } => {
+            Self::EpochRejected { grain, epoch, verified: true } => {
                 write!(f, "the owner of grain {grain} will never begin epoch {epoch}")
             }
             Self::OrphanRemoved { grain, orphan_epoch, node, head_again, .. } => {

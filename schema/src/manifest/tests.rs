@@ -349,14 +349,14 @@ prop_compose! {
         env in prop::collection::btree_map("[A-RT-Z][A-Z0-9_]{0,5}", text(), 0..4),
         cpu in 10_u64..1_000_000,
         memory in (4_u64 << 20)..u64::MAX,
-        protect in name(),
+        policy in name(),
         require in labels(),
         timeout in 0_u64..600_000,
         running: bool,
     ) -> GrainSpec {
         let mut spec: GrainSpec = serde_json::from_str("{}").unwrap();
         spec.command = [vec!["run".to_owned()], arguments].concat();
-        (spec.env, spec.protect, spec.running, spec.place.require) = (env, protect, running, require);
+        (spec.env, spec.policy, spec.running, spec.placement.require) = (env, policy, running, require);
         (spec.resources.cpu, spec.resources.memory) = (MilliCpu(cpu), Bytes(memory));
         spec.stop.timeout = Span::from_ms(timeout);
         spec

@@ -50,8 +50,8 @@ fn every_code_reads_back_and_is_unique() {
 fn renamed_codes_keep_their_old_name_in_json() {
     for (code, json, name) in [
         (Code::Changed, "changed", "precondition-failed"),
-        (Code::WhoAreYou, "who-are-you", "unauthenticated"),
-        (Code::NotTrusted, "not-trusted", "forbidden"),
+        (Code::Unauthenticated, "who-are-you", "unauthenticated"),
+        (Code::Forbidden, "not-trusted", "forbidden"),
     ] {
         assert_eq!(serde_json::to_value(code).unwrap(), json);
         assert_eq!(code.name(), name);

@@ -67,7 +67,7 @@ impl Validate for GrainSpec {
             faults.extend(prefix_pointers("/health", health.validate()));
             faults.extend(self.services());
         }
-        faults.extend(prefix_pointers("/place", self.place.validate()));
+        faults.extend(prefix_pointers("/place", self.placement.validate()));
         if self.stop.timeout > STOP_TIMEOUT_MAX {
             let detail = format!("{} is too long for a stop", self.stop.timeout);
             let hint = format!("use at most {STOP_TIMEOUT_MAX}");

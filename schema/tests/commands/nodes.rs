@@ -21,7 +21,7 @@ pub(crate) fn of_nodes() -> Vec<Command> {
         Command::AddNode { node: new_node(), token: None },
         Command::AddNode { node: new_node(), token: Some(name("door")) },
         register(addresses, facts),
-        Command::SuspectNode { node: NODE, boot: BOOT, last_heard: AT },
+        Command::SuspectNode { node: NODE, boot: BOOT, last_contact: AT },
         Command::AdvanceFenceCountdown { node: NODE, boot: BOOT, tick: 4 },
         Command::FenceNode { node: NODE, boot: BOOT },
         Command::LeaveNode { node: NODE, boot: BOOT },

@@ -131,9 +131,9 @@ pub(crate) fn of_systems() -> Vec<Command> {
             node: NODE,
             boot: BOOT,
             what: "a table is gone".to_owned(),
-            well: false,
+            harmless: false,
         },
-        Command::EpochRejected { grain: GRAIN, epoch: EPOCH, sure: false },
+        Command::EpochRejected { grain: GRAIN, epoch: EPOCH, verified: false },
         Command::PinCopyBase {
             grain: GRAIN,
             epoch: EPOCH,
@@ -141,6 +141,6 @@ pub(crate) fn of_systems() -> Vec<Command> {
             snapshot: None,
             silent: true,
         },
-        Command::EpochRejected { grain: GRAIN, epoch: EPOCH, sure: true },
+        Command::EpochRejected { grain: GRAIN, epoch: EPOCH, verified: true },
     ]
 }

@@ -65,7 +65,13 @@ pub(crate) fn text() -> GrainDefinition {
 
 pub(crate) fn loss() -> Loss {
     let until = AT + Span::from_secs(9);
-    Loss { from: AT, until, window_ms: 9_000, heard: Some(AT), last_known_bytes: Some(Bytes(4096)) }
+    Loss {
+        from: AT,
+        until,
+        window_ms: 9_000,
+        last_contact: Some(AT),
+        last_known_bytes: Some(Bytes(4096)),
+    }
 }
 
 pub(crate) fn register(addresses: Addresses, facts: NodeFacts) -> Command {

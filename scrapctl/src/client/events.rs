@@ -119,7 +119,7 @@ impl<'a> Follow<'a> {
 
     async fn receive(&mut self) -> Result<(), CommandFailure> {
         let Some((response, parser)) = &mut self.stream else { return Ok(()) };
-        let trouble = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
+        let problem = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
             Ok(Ok(Some(chunk))) => match parser.push(&chunk) {
                 Ok(messages) => {
                     self.waiting.extend(messages);
@@ -132,7 +132,7 @@ impl<'a> Follow<'a> {
             Err(_) => "the stream timed out".to_owned(),
         };
         self.stream = None;
-        self.client.report_retry(&format!("{trouble}; reconnecting"));
+        self.client.report_retry(&format!("{problem}; reconnecting"));
         // Wait, so that a node that ends every stream immediately does not get thousands of requests per second.
         tokio::time::sleep(Duration::from_millis(250)).await;
         Ok(())

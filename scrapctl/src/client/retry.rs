@@ -88,8 +88,8 @@ fn retry_class(code: Code) -> RetryClass {
         | Code::LastNode
         | Code::NotCancellable
         | Code::OperationFailed
-        | Code::WhoAreYou
-        | Code::NotTrusted
+        | Code::Unauthenticated
+        | Code::Forbidden
         | Code::Gone
         | Code::Unsupported
         | Code::Internal => RetryClass::No,

@@ -66,7 +66,9 @@ fn store_connection_string(
 /// Ends a login on every node. It is not an error if the login has expired.
 async fn end_login(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
     match ctx.client.send(&ApiCall::delete(&["login", token.as_str()], None)).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::WhoAreYou => Ok(()),
+        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::Unauthenticated => {
+            Ok(())
+        }
         answer => answer.map(drop),
     }
 }

@@ -144,7 +144,7 @@ fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
         }),
         copies_cell(&grain.status, theme),
         grain.status.lag_ms.map_or_else(none, |ms| Cell::raw(short_span(ms), ms)).tone(lag_tone),
-        Cell::new(grain.spec.protect.as_str()),
+        Cell::new(grain.spec.policy.as_str()),
         Cell::new(grain.status.epoch.to_string()),
         used.map_or_else(none, |used| Cell::new(used.restarts.to_string())),
         Cell::new(labels(&grain.metadata.labels)),
@@ -202,7 +202,7 @@ fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
         return Cell::empty(theme);
     }
     let lacks_data = status.conditions.iter().any(|condition| condition.reason == "NotCopied");
-    let has_problem = |copy: &CopyView| !copy.reachable || copy.trouble.is_some() || lacks_data;
+    let has_problem = |copy: &CopyView| !copy.reachable || copy.problem.is_some() || lacks_data;
     let text = copies.iter().map(|copy| {
         let lag = copy.lag_ms.map_or(theme.dash().to_owned(), short_span);
         let mark = if has_problem(copy) { "!" } else { "" };
@@ -290,7 +290,7 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         let addresses = join(status.second_address, status.second_address6);
         field("2nd address", &format!("{addresses} ({})", network.name));
     }
-    field("policy", spec.protect.as_str());
+    field("policy", spec.policy.as_str());
     if !spec.command.is_empty() {
         let words: Vec<String> = spec.command.iter().map(|word| clean(word)).collect();
         field("command", &words.join(" "));
@@ -389,8 +389,8 @@ fn add_copies(text: &mut String, grain: &GrainView, clock: &LocalClock, theme: T
         if !copy.reachable {
             text.push_str(&format!(", {}", theme.paint(Tone::Bad, "not reachable")));
         }
-        if let Some(trouble) = &copy.trouble {
-            text.push_str(&format!(", {}", theme.paint(Tone::Warn, &clock.localize(trouble))));
+        if let Some(problem) = &copy.problem {
+            text.push_str(&format!(", {}", theme.paint(Tone::Warn, &clock.localize(problem))));
         }
         text.push('\n');
     }

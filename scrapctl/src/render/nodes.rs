@@ -35,14 +35,14 @@ pub(crate) fn state(state: NodeState) -> (&'static str, Tone) {
         NodeState::Online => ("online", Tone::Good),
         NodeState::Suspect => ("unresponsive", Tone::Warn),
         NodeState::Fenced => ("fenced", Tone::Bad),
-        NodeState::Away => ("shut-down", Tone::Dim),
+        NodeState::ShutDown => ("shut-down", Tone::Dim),
     }
 }
 
 /// Returns the name of a state in CSV, which is stable: the same as in JSON.
 pub(crate) fn stable_state(of: NodeState) -> &'static str {
     match of {
-        NodeState::Away => "away",
+        NodeState::ShutDown => "away",
         NodeState::Suspect => "suspect",
         NodeState::Online | NodeState::Fenced => state(of).0,
     }

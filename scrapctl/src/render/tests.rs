@@ -38,7 +38,7 @@ fn stopped_grain() -> GrainView {
 
 #[test]
 fn grains_as_a_table() {
-    let all = [stopped_grain(), troubled_grain(), grain("xmpp")];
+    let all = [stopped_grain(), grain_with_problems(), grain("xmpp")];
     table(
         &grains::grid(&all, PLAIN),
         false,
@@ -69,7 +69,7 @@ fn grains_as_a_table() {
 
 #[test]
 fn grains_for_programs() {
-    let all = [troubled_grain(), grain("xmpp")];
+    let all = [grain_with_problems(), grain("xmpp")];
     expect![[r#"
         name,state,node,cpu_cores,memory_bytes,disk_bytes,copies,lag_ms,policy,epoch,restarts,labels,id,template,address
         mail-alice,moving,ada,0.012,39845888,125829120,bob:840000 cy:,840000,standard,4,0,"app=mail,owner=alice",00000000000000000000000005,process,
@@ -142,7 +142,7 @@ fn a_grain_in_trouble() {
         waiting: grain mail-alice: bob does not answer
           hint: look at bob: scrapctl node info bob
         operation: scrapctl op attach 00000000000000000000000009
-    "#]].assert_eq(&grains::info(&troubled_grain(), &clock(), PLAIN));
+    "#]].assert_eq(&grains::info(&grain_with_problems(), &clock(), PLAIN));
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn nodes_as_a_table_and_in_full() {
 #[test]
 fn only_csv_has_the_state_of_the_api() {
     let mut bob = node("bob");
-    bob.status.state = NodeState::Away;
+    bob.status.state = NodeState::ShutDown;
     bob.spec.cordoned = true;
     let grid = nodes::grid(&[bob], PLAIN);
     let columns = vec!["state".to_owned()];
@@ -463,8 +463,8 @@ fn all_views_escape_control_characters() {
     let mut cluster = cluster();
     cluster.reasons = vec!["x".to_owned()];
     cluster.notices = vec!["x".to_owned()];
-    cluster.waiting = troubled_grain().status.waiting.into_iter().collect();
-    let grain = poison(&troubled_grain());
+    cluster.waiting = grain_with_problems().status.waiting.into_iter().collect();
+    let grain = poison(&grain_with_problems());
     let texts = [
         grains::info(&grain, &clock, PLAIN),
         grains::grid(&[grain], PLAIN).table(&list, true, PLAIN).unwrap(),

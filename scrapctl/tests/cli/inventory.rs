@@ -8,7 +8,7 @@ use scrap_schema::problem::Code;
 use serde_json::Value;
 
 use crate::fake::FakeNode;
-use crate::values::{grain, node, troubled_grain};
+use crate::values::{grain, grain_with_problems, node};
 use crate::{ok, problem, run};
 
 fn node_with(nodes: Vec<NodeView>, grains: Vec<GrainView>) -> FakeNode {
@@ -26,7 +26,7 @@ fn inventory_groups_grains_by_node_state_and_labels() {
     for (key, value) in [("app.kind", "web/static"), ("2nd", ""), ("node", "bob")] {
         web.metadata.labels.insert(key.to_owned(), value.to_owned());
     }
-    let fake = node_with(vec![node("ada")], vec![web, troubled_grain()]);
+    let fake = node_with(vec![node("ada")], vec![web, grain_with_problems()]);
     let ran = run(&[&fake.address], &["inventory", "--list"]);
     assert_eq!((ran.status, ran.stderr.as_str()), (0, ""));
     expect![[r#"
@@ -132,7 +132,7 @@ fn node_and_grain_of_the_same_name_are_two_hosts() {
 #[test]
 fn inventory_of_a_limited_token_has_only_its_grains() {
     let fake = FakeNode::start(|seen, _| match seen.line.as_str() {
-        "GET /v1/nodes" => problem(Code::NotTrusted, 403, "only for all grains"),
+        "GET /v1/nodes" => problem(Code::Forbidden, 403, "only for all grains"),
         _ => ok(&vec![grain("web")]),
     });
     let ran = run(&[&fake.address], &["inventory"]);

@@ -8,11 +8,11 @@ use scrap_schema::operation::OperationState;
 use scrap_schema::problem::Code;
 
 use crate::fake::{FakeNode, Reaction};
-use crate::values::{EVIL, ended, grain, node, operation, policy, troubled_grain};
+use crate::values::{EVIL, ended, grain, grain_with_problems, node, operation, policy};
 use crate::{CommandOutput, accepted, command, ok, problem, run, run_in, run_with_stdin};
 
 fn node_with_grains() -> FakeNode {
-    FakeNode::start(|_, _| ok(&vec![grain("web"), troubled_grain()]))
+    FakeNode::start(|_, _| ok(&vec![grain("web"), grain_with_problems()]))
 }
 
 #[test]
@@ -34,16 +34,16 @@ fn lists_have_many_forms() {
         "name,lag_ms\nweb,9000\nmail-alice,840000\n"
     );
     let read: Vec<GrainView> = serde_json::from_str(&ls(&["-o", "json"])).unwrap();
-    assert_eq!(read, [grain("web"), troubled_grain()]);
+    assert_eq!(read, [grain("web"), grain_with_problems()]);
     let read: Vec<GrainView> = serde_saphyr::from_str(&ls(&["-o", "yaml"])).unwrap();
-    assert_eq!(read, [grain("web"), troubled_grain()]);
+    assert_eq!(read, [grain("web"), grain_with_problems()]);
 }
 
 #[test]
 fn top_prints_tables_once_without_a_terminal() {
     let fake = FakeNode::start(|seen, _| match seen.line.as_str() {
         "GET /v1/nodes" => ok(&vec![node("ada")]),
-        _ => ok(&vec![grain("web"), troubled_grain()]),
+        _ => ok(&vec![grain("web"), grain_with_problems()]),
     });
     let top = |args: &[&str]| {
         let ran = run(&[&fake.address], &[&["top"], args].concat());

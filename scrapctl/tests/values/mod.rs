@@ -59,7 +59,7 @@ pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
         snapshot: lag_ms.map(|_| Guid(7)),
         pending: Some(Bytes(0)),
         reachable: true,
-        trouble: None,
+        problem: None,
     }
 }
 
@@ -81,8 +81,8 @@ pub(crate) fn grain(of: &str) -> GrainView {
         ingress: Vec::new(),
         egress: Egress::default_rules(),
         health: None,
-        protect: Policy::standard_name(),
-        place: scrap_schema::spec::Placement::default(),
+        policy: Policy::standard_name(),
+        placement: scrap_schema::spec::Placement::default(),
         stop: scrap_schema::spec::Stop::default(),
         running: true,
     };
@@ -131,7 +131,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
 }
 
 /// Returns a grain with all kinds of problems and changes in progress.
-pub(crate) fn troubled_grain() -> GrainView {
+pub(crate) fn grain_with_problems() -> GrainView {
     let mut grain = grain("mail-alice");
     grain.metadata.labels = labels(&[("app", "mail"), ("owner", "alice")]);
     let status = &mut grain.status;
@@ -146,7 +146,7 @@ pub(crate) fn troubled_grain() -> GrainView {
         CopyView {
             reachable: false,
             pending: Some(Bytes(3 * MIB)),
-            trouble: Some("node bob is suspect".to_owned()),
+            problem: Some("node bob is suspect".to_owned()),
             ..copy("bob", Some(840_000))
         },
         copy("cy", None),
@@ -182,7 +182,7 @@ pub(crate) fn loss() -> Loss {
         from: ago(86_412),
         until: ago(86_400),
         window_ms: 12_000,
-        heard: None,
+        last_contact: None,
         last_known_bytes: Some(Bytes(180 << 10)),
     }
 }

@@ -136,7 +136,7 @@ impl Cluster {
     /// Returns the policy that a spec names.
     #[must_use]
     pub fn policy_of_spec(&self, spec: &GrainSpec) -> Cow<'_, Policy> {
-        match self.policies.get(&spec.protect) {
+        match self.policies.get(&spec.policy) {
             Some(state) => Cow::Borrowed(&state.policy),
             None => Cow::Owned(Policy::standard()),
         }

@@ -131,7 +131,7 @@ fn promotion_limit_reached(view: PlannerInput<'_>, node: NodeId, plan: &ClusterP
 /// the grain had stopped, and is the newest one that the owner has reported.
 fn is_last_state(view: PlannerInput<'_>, grain: &Grain, owner: NodeId, head: &Snapshot) -> bool {
     let liveness = view.cluster.nodes.get(&owner).map(|node| &node.liveness);
-    let Some(Liveness::ShutDown { last_heard: stopped }) = liveness else { return false };
+    let Some(Liveness::ShutDown { last_contact: stopped }) = liveness else { return false };
     let report = view.observed.report(owner, grain.id).and_then(|report| report.data.as_ref());
     let newest = report.and_then(|data| data.head.as_ref());
     newest.is_some_and(|newest| newest.guid == head.guid) && head.created >= *stopped

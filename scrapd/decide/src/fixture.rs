@@ -175,7 +175,7 @@ impl TestCluster {
     /// Makes a node unresponsive and ends its countdown.
     pub(crate) fn fence(&mut self, number: u64) {
         let (node, boot) = (NodeId(number), BootId(1));
-        self.apply_ok(Command::SuspectNode { node, boot, last_heard: self.now.wall });
+        self.apply_ok(Command::SuspectNode { node, boot, last_contact: self.now.wall });
         for tick in 1..=Timing::default().ticks {
             self.apply_ok(Command::AdvanceFenceCountdown { node, boot, tick });
         }
@@ -265,8 +265,8 @@ pub(crate) fn text(name: &str) -> GrainDefinition {
         ingress: Vec::new(),
         egress: Egress::default_rules(),
         health: None,
-        protect: "prompt".parse().unwrap(),
-        place: Placement::default(),
+        policy: "prompt".parse().unwrap(),
+        placement: Placement::default(),
         stop: Stop::default(),
         running: true,
     };
@@ -322,7 +322,7 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
         data: Some(data),
         run: None,
         copies: BTreeMap::new(),
-        trouble: None,
+        problem: None,
         killed: false,
         migration: Default::default(),
     }
@@ -337,7 +337,7 @@ pub(crate) fn copy_seen(common: &str, current_to: Timestamp, pending: u64) -> Co
         sending: None,
         rate: Bytes(0),
         rounds: 1,
-        trouble: None,
+        problem: None,
     }
 }
 

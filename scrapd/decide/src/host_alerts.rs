@@ -15,7 +15,7 @@ const REPEAT_AFTER: Span = Span::from_secs(600);
 /// Returns whether a node reports `what`. `last` is its previous alert, with the time.
 #[must_use]
 pub fn should_report(last: Option<(&str, BootTime)>, what: &str, now: BootTime) -> bool {
-    last.is_none_or(|(told, at)| told != what || now.since(at) >= REPEAT_AFTER)
+    last.is_none_or(|(last_text, at)| last_text != what || now.since(at) >= REPEAT_AFTER)
 }
 
 /// The scrub intervals of nodes differ by multiples of this. If all nodes scrubbed at once, all grains would be slower.
@@ -55,7 +55,7 @@ pub struct HostAlert {
     /// The message.
     pub what: String,
     /// Whether it reports that a problem is over.
-    pub well: bool,
+    pub harmless: bool,
 }
 
 /// Returns an alert if the storage of a node has changed since the state that the node reported last.
@@ -83,12 +83,14 @@ pub fn pool_alert(previous: &PoolFacts, current: &PoolFacts) -> Option<HostAlert
         }
         _ => None,
     };
-    let well = current.state == PoolState::Online && current.errors == 0;
-    let why = current.what.as_ref().filter(|_| !well);
+    let harmless = current.state == PoolState::Online && current.errors == 0;
+    let why = current.what.as_ref().filter(|_| !harmless);
     let why = why.map_or_else(String::new, |what| format!(": {what}"));
     let message: Vec<String> = state.into_iter().chain(errors).collect();
-    (!message.is_empty())
-        .then(|| HostAlert { what: format!("its storage {}{why}", message.join(" and ")), well })
+    (!message.is_empty()).then(|| HostAlert {
+        what: format!("its storage {}{why}", message.join(" and ")),
+        harmless,
+    })
 }
 
 #[cfg(test)]
@@ -194,7 +196,7 @@ mod tests {
             (pool(Online, 2, ""), pool(Online, 0, ""), "+its storage has no known errors any more"),
         ] {
             let found = pool_alert(&previous, &now)
-                .map(|news| format!("{}{}", if news.well { "+" } else { "" }, news.what));
+                .map(|news| format!("{}{}", if news.harmless { "+" } else { "" }, news.what));
             assert_eq!(found.unwrap_or_default(), news, "{previous:?} {now:?}");
         }
     }

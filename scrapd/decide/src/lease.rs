@@ -106,14 +106,14 @@ fn plan_node_fencing(
                 let granted_before = mutant::is(Mutant::ForgetsGrants);
                 let newest = |wall: Timestamp| if granted_before { wall } else { wall.max(began) };
                 // This leader has received no renewal of the node, so the only upper bound for its last write is now.
-                let last_heard = report.map_or(now.wall, |report| newest(report.wall));
-                plan.commands.push(Command::SuspectNode { node: node.id, boot, last_heard });
+                let last_contact = report.map_or(now.wall, |report| newest(report.wall));
+                plan.commands.push(Command::SuspectNode { node: node.id, boot, last_contact });
             }
         }
         Liveness::Suspect { .. } if mutant::is(Mutant::NoFence) => {
             plan.commands.push(Command::FenceNode { node: node.id, boot });
         }
-        Liveness::Suspect { ticks, last_heard } => {
+        Liveness::Suspect { ticks, last_contact } => {
             let ticked = observed.elapsed(TimerKey::Tick(node.id, ticks), now.boot) >= timing.tick
                 || mutant::is(Mutant::CountsAtOnce);
             match (ticked, ticks < timing.ticks) {
@@ -129,7 +129,7 @@ fn plan_node_fencing(
                 (false, true) => (),
             }
             let renewed_until = observed.renewed_before_cold_start(cluster, node.id);
-            let is_earlier = renewed_until.is_some_and(|until| until < last_heard);
+            let is_earlier = renewed_until.is_some_and(|until| until < last_contact);
             let is_new =
                 node.cold_start_since.is_none() && observed.is_cold_start(cluster, node.id);
             if is_new || is_earlier {

@@ -211,15 +211,15 @@ fn pre_copy(
     let begun = TimerKey::Warming(grain.id);
     let long_enough = view.observed.elapsed(begun, view.now.boot) >= PRE_COPY_MAX;
     // A copy that has received data before can be complete enough although the target receives nothing now.
-    let trouble = view.observed.transfer_problem(grain, to);
+    let problem = view.observed.transfer_problem(grain, to);
     let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
-    if let Some(why) = trouble.clone().filter(|_| failing >= PRE_COPY_MAX) {
+    if let Some(why) = problem.clone().filter(|_| failing >= PRE_COPY_MAX) {
         return abort(grain, operation, why, plan);
     }
     // Otherwise the target would create the files while the grain is stopped.
     let report = view.observed.report(to, grain.id);
     let unprepared = report.is_some_and(|report| report.migration.unprepared);
-    let complete = trouble.is_none() && copy.is_some_and(|copy| copy.common.is_some());
+    let complete = problem.is_none() && copy.is_some_and(|copy| copy.common.is_some());
     let fits = copy.is_some_and(|copy| predict(copy) <= SWITCH_WITHIN)
         && lag.is_some_and(|lag| lag <= FRESH);
     if complete && (fits && !unprepared || long_enough) {
@@ -289,9 +289,9 @@ fn assign_released(
         });
         return;
     }
-    let trouble = view.observed.transfer_problem(grain, to);
+    let problem = view.observed.transfer_problem(grain, to);
     let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
-    let fails = trouble.filter(|_| failing >= START_WITHIN);
+    let fails = problem.filter(|_| failing >= START_WITHIN);
     if let Some(why) = obstacle(view, grain, to, operation).or(fails) {
         return abort(grain, operation, why, plan);
     }

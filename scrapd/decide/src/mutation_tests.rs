@@ -187,8 +187,8 @@ fn renewal_of_an_earlier_start_does_not_count() {
     world.apply_ok(registration(node.id, BootId(2), node.addresses, node.facts));
     world.wait(20_000);
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
-    let (node, boot, last_heard) = (NodeId(3), BootId(2), world.now.wall);
-    let suspects = Command::SuspectNode { node, boot, last_heard };
+    let (node, boot, last_contact) = (NodeId(3), BootId(2), world.now.wall);
+    let suspects = Command::SuspectNode { node, boot, last_contact };
     assert!(plan.commands.contains(&suspects), "{:?}", plan.commands);
 }
 
@@ -290,8 +290,8 @@ fn the_log_names_a_copy_while_it_is_behind() {
     world.wait(10_000);
     world.observed.since = world.now.boot;
     let now = world.now.wall;
-    let seen = |common, seconds: i64, trouble: Option<&str>| CopyReport {
-        trouble: trouble.map(str::to_owned),
+    let seen = |common, seconds: i64, problem: Option<&str>| CopyReport {
+        problem: problem.map(str::to_owned),
         ..copy_seen(common, Timestamp(now.0 - 1000 * seconds), 0)
     };
     let cut = Some("connection refused");

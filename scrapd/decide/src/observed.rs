@@ -363,7 +363,7 @@ impl Observed {
     pub fn offline_for(&self, node: &Node, now: Now) -> Span {
         let by_mark = self.elapsed(TimerKey::Silent(node.id), now.boot);
         // The time in which all nodes were off does not count.
-        let since = node.liveness.last_heard().max(node.cold_start_since);
+        let since = node.liveness.last_contact().max(node.cold_start_since);
         since.map_or(Span::ZERO, |since| now.wall.since(since).max(by_mark))
     }
 
@@ -380,17 +380,17 @@ impl Observed {
     /// Returns the report of a node about a grain.
     #[must_use]
     pub fn report(&self, node: NodeId, grain: GrainId) -> Option<&GrainReport> {
-        self.nodes.get(&node).and_then(|heard| heard.grains.get(&grain))
+        self.nodes.get(&node).and_then(|renewal| renewal.grains.get(&grain))
     }
 
     /// Returns whether the owner of a grain has reported that it has no data of the grain any more: its disk was
     /// replaced, or an operator removed the data.
     #[must_use]
     pub fn has_lost_data(&self, grain: &Grain) -> bool {
-        let heard = grain.owner.and_then(|owner| self.nodes.get(&owner));
-        let report = heard.and_then(|heard| heard.grains.get(&grain.id));
+        let renewal = grain.owner.and_then(|owner| self.nodes.get(&owner));
+        let report = renewal.and_then(|renewal| renewal.grains.get(&grain.id));
         grain.has_dataset
-            && heard.is_some_and(|heard| heard.full)
+            && renewal.is_some_and(|renewal| renewal.full)
             && report.is_none_or(|report| report.data.is_none())
     }
 
@@ -415,7 +415,7 @@ impl Observed {
     /// Returns why a copy receives no data. `None`: a stream is being sent, or the last one succeeded.
     pub(crate) fn transfer_problem(&self, grain: &Grain, node: NodeId) -> Option<String> {
         let copy = self.copy(grain, node).filter(|copy| copy.sending.is_none())?;
-        copy.trouble.clone()
+        copy.problem.clone()
     }
 
     /// Returns for how long the owner can have written what would be lost if it failed now and the copy on `node` were

@@ -197,10 +197,10 @@ pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain, owner: String) -> 
     if let Some(waits) = missing_template(view, grain, &owner) {
         return waits;
     }
-    if grain.declined != EpochRejection::No {
-        return BlockedReason::Declined { owner };
+    if grain.epoch_rejection != EpochRejection::No {
+        return BlockedReason::EpochRejected { owner };
     }
-    BlockedReason::Starting { owner, trouble: start_failure(view, grain) }
+    BlockedReason::Starting { owner, problem: start_failure(view, grain) }
 }
 
 /// Returns why a grain does not run, as its owner reports it: an action has failed, or the program ends again and again.
@@ -209,7 +209,7 @@ pub(crate) fn start_failure(view: PlannerInput<'_>, grain: &Grain) -> Option<Str
     let run = report.run.as_ref().filter(|run| run.epoch == grain.epoch && run.unstable);
     let exit = run.and_then(|run| run.last_exit.as_ref());
     let exit = exit.map(|exit| format!("its program ends again and again ({exit})"));
-    report.trouble.clone().or(exit)
+    report.problem.clone().or(exit)
 }
 
 /// Returns the reason to wait if a grain has no data yet and its owner does not have the template.
@@ -290,7 +290,7 @@ fn failover_end(
         Some(_) => End::Waits(Some(starting(view, grain, owner))),
         None if operation.cancel_requested => End::Cancelled("nothing was changed".to_owned()),
         None if grain.owner.is_some_and(|owner| view.is_online(owner))
-            && grain.declined != EpochRejection::Confirmed =>
+            && grain.epoch_rejection != EpochRejection::Confirmed =>
         {
             End::Failed(format!("node {owner} is back: no failover is needed"))
         }
@@ -339,7 +339,7 @@ mod tests {
     fn hint_names_a_label_that_no_node_has() {
         let mut world = TestCluster::nodes(1);
         let (grain, operation, mut text) = (WEB, OperationId(7), text("web"));
-        text.spec.place.require.insert("disk".to_owned(), "ssd".to_owned());
+        text.spec.placement.require.insert("disk".to_owned(), "ssd".to_owned());
         world.apply_ok(Command::CreateGrain { grain, operation, text });
         let reason = BlockedReason::NoPlace { refusals: "n1 lacks it".to_owned() };
         let blocked = Blocked { subject: Subject::Grain(WEB), reason };

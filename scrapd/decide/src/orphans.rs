@@ -40,7 +40,7 @@ pub(crate) fn offline_orphan_reason(
         false => !matches!(grain.stage, Stage::Cloning { .. }),
     });
     (!begun && !view.is_online(key.node))
-        .then(|| BlockedReason::OrphanAway { node: view.cluster.node_name(key.node) })
+        .then(|| BlockedReason::OrphanNodeOffline { node: view.cluster.node_name(key.node) })
 }
 
 /// Begins the promotion that an operator has requested. Returns whether the grain needs no other decision in this
@@ -60,12 +60,12 @@ pub(crate) fn begin(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPla
     };
     let owner = grain.owner.and_then(|owner| view.cluster.nodes.get(&owner));
     // An owner that has rejected the epoch runs nothing of the grain.
-    let is_rejected = grain.declined == EpochRejection::Confirmed;
+    let is_rejected = grain.epoch_rejection == EpochRejection::Confirmed;
     let owner_lives = owner.is_some_and(|owner| owner.liveness.is_online()) && !is_rejected;
     if !view.is_online(key.node) {
         if owner_lives {
             let node = view.cluster.node_name(key.node);
-            plan.wait(Subject::Grain(id), BlockedReason::OrphanAway { node });
+            plan.wait(Subject::Grain(id), BlockedReason::OrphanNodeOffline { node });
         }
         // If the owner is offline as well, the grain does not wait for the orphan: a copy may be promoted.
         return owner_lives;
@@ -127,8 +127,8 @@ pub(crate) fn plan_discards(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
         } else {
             let reason = offline_orphan_reason(view, operation).unwrap_or_else(|| {
                 let report = view.observed.report(key.node, key.grain);
-                let trouble = report.and_then(|report| report.trouble.clone());
-                BlockedReason::Removing { node: view.cluster.node_name(key.node), trouble }
+                let problem = report.and_then(|report| report.problem.clone());
+                BlockedReason::Removing { node: view.cluster.node_name(key.node), problem }
             });
             plan.wait(Subject::Operation(id), reason);
         }

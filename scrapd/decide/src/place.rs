@@ -357,7 +357,7 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     let (node, load, wanted) = (candidate.node, candidate.load, view.wanted);
     unfit.extend(lacks_kind(view, candidate));
     unfit.extend(lacks_network(wanted.spec, &node.facts));
-    for (key, value) in &wanted.spec.place.require {
+    for (key, value) in &wanted.spec.placement.require {
         if node.labels.get(key) != Some(value) {
             unfit.push(Unfit::Label { key: key.clone(), wanted: value.clone() });
         }
@@ -444,7 +444,7 @@ fn score(
             add(COPY_POINTS, &|| "has a copy".to_owned());
         }
     }
-    if wanted.spec.place.prefer.as_ref().is_some_and(|name| node.has_name(name)) {
+    if wanted.spec.placement.prefer.as_ref().is_some_and(|name| node.has_name(name)) {
         add(PREFER_POINTS, &|| "is preferred".to_owned());
     }
     // A copy protects the data on any node, but a failover needs a node that can run the grain.

@@ -64,13 +64,13 @@ fn plan_grain(
         return migrate::step(view, grain, plan);
     }
     let Some(owner) = grain.owner else { return };
-    if grain.declined == EpochRejection::Confirmed || !view.is_online(owner) {
+    if grain.epoch_rejection == EpochRejection::Confirmed || !view.is_online(owner) {
         if !orphans::begin(view, grain, plan) {
             fail_over::decide(view, grain, owner, loads, plan);
         }
-    } else if grain.declined == EpochRejection::Reported {
+    } else if grain.epoch_rejection == EpochRejection::Reported {
         let owner = view.cluster.node_name(owner);
-        plan.wait(Subject::Grain(grain.id), BlockedReason::Declined { owner });
+        plan.wait(Subject::Grain(grain.id), BlockedReason::EpochRejected { owner });
     } else if arm::disable_unneeded_lease(view, grain, plan) {
         // The owner has to apply this before anything else changes.
     } else if grain.stage == Stage::Stable {

@@ -190,9 +190,9 @@ pub fn failover(
 fn end_countdown(cluster_with_request: &mut Cluster, owner: Option<NodeId>) -> bool {
     let owner = owner.and_then(|owner| cluster_with_request.nodes.get_mut(&owner));
     if let Some(node) = owner
-        && let Liveness::Suspect { last_heard, .. } = node.liveness
+        && let Liveness::Suspect { last_contact, .. } = node.liveness
     {
-        node.liveness = Liveness::Fenced { last_heard };
+        node.liveness = Liveness::Fenced { last_contact };
         return true;
     }
     false
@@ -303,7 +303,7 @@ fn common_limit(one: &Loss, other: &Loss) -> Loss {
         from: one.from.min(other.from),
         until: one.until.max(other.until),
         window_ms: one.window_ms.max(other.window_ms),
-        heard: one.heard.max(other.heard),
+        last_contact: one.last_contact.max(other.last_contact),
         // This is a minimum, and there is none for both.
         last_known_bytes: None,
     }

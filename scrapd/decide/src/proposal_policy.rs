@@ -207,17 +207,20 @@ mod tests {
     fn user_name_is_accepted_only_for_local_requests() {
         let world = TestCluster::web(&[2]);
         let (node, now) = (NodeId(2), Timestamp(7));
-        let heard = |command| {
+        let verdict_for = |command| {
             let key = IdempotencyKey { key: "k".to_owned(), fingerprint: "f".to_owned() };
             let (key, by) = (Some(key), Some("root on n2".to_owned()));
             let proposal = Proposal { key, by, ..Proposal::own(Timestamp(1), command) };
-            let heard = authorize_proposal(&world.cluster, node, proposal, now).unwrap();
-            assert_eq!((heard.at, heard.key), (now, None));
-            heard.by
+            let verdict_for = authorize_proposal(&world.cluster, node, proposal, now).unwrap();
+            assert_eq!((verdict_for.at, verdict_for.key), (now, None));
+            verdict_for.by
         };
         let boot = BootId(1);
         let what = "its disk is full".to_owned();
-        assert_eq!(heard(Command::ReportHostAlert { node, boot, what, well: false }), None);
+        assert_eq!(
+            verdict_for(Command::ReportHostAlert { node, boot, what, harmless: false }),
+            None
+        );
         let template = Command::AddTemplate {
             template: TemplateId(1),
             name: "debian".parse().unwrap(),
@@ -228,7 +231,7 @@ mod tests {
             description: None,
             node,
         };
-        assert_eq!(heard(template).as_deref(), Some("root on n2, reported by n2"));
+        assert_eq!(verdict_for(template).as_deref(), Some("root on n2, reported by n2"));
     }
 
     #[test]

@@ -136,7 +136,7 @@ pub fn if_lost(
         let votes = usize::from(voters.contains(&node.id));
         let left = Quorum { answering: quorum.answering.saturating_sub(votes), ..quorum };
         let mut lost = NodeLossImpact { control: left.holds(), ..NodeLossImpact::default() };
-        set_liveness(&mut without, node.id, Liveness::Fenced { last_heard: now.wall });
+        set_liveness(&mut without, node.id, Liveness::Fenced { last_contact: now.wall });
         let view = PlannerInput { cluster: &without, observed, now };
         for grain in without.grains.values().filter(|grain| grain.should_run()) {
             classify_grain(view, grain, node.id, &mut loads, &mut lost);

@@ -145,10 +145,9 @@ fn suggested_command(
         | BlockedReason::NoCopy { owner }
         | BlockedReason::Stopping { owner }
         | BlockedReason::Working { owner }
-        | BlockedReason::Declined { owner } => node(owner),
-        BlockedReason::OrphanAway { node: at } | BlockedReason::Removing { node: at, .. } => {
-            node(at)
-        }
+        | BlockedReason::EpochRejected { owner } => node(owner),
+        BlockedReason::OrphanNodeOffline { node: at }
+        | BlockedReason::Removing { node: at, .. } => node(at),
         BlockedReason::Warming { to, .. }
         | BlockedReason::PreparingCopy { to }
         | BlockedReason::SendingFinalIncrement { to, .. } => node(to),

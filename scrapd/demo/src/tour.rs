@@ -228,7 +228,7 @@ async fn power_cut(
     let path = format!("/v1/nodes/{owner}");
     api.wait_for(&path, READY, |view: NodeView| match view.status.state {
         NodeState::Online => Ok(()),
-        other @ (NodeState::Suspect | NodeState::Fenced | NodeState::Away) => {
+        other @ (NodeState::Suspect | NodeState::Fenced | NodeState::ShutDown) => {
             Err(format!("node {} is {other:?}", view.metadata.name))
         }
     })

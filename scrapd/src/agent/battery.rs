@@ -28,7 +28,7 @@ pub(super) async fn report_battery(local: Arc<LocalNode>, shutdown: Cancellation
         });
         if alert != reported {
             let is_committed = match alert.clone() {
-                Some(what) => propose_alert(&local, HostAlert { what, well: false }).await,
+                Some(what) => propose_alert(&local, HostAlert { what, harmless: false }).await,
                 None => true,
             };
             if is_committed {

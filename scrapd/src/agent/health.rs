@@ -321,9 +321,9 @@ mod tests {
             activity,
             words: words.to_owned(),
         };
-        let well =
+        let harmless =
             [service("a", Activity::Active, "run"), service("b", Activity::Inactive, "down")];
-        assert_eq!(describe_unhealthy(&well), "");
+        assert_eq!(describe_unhealthy(&harmless), "");
         let nginx = service("nginx", Activity::Changing, "down (normally up, want up)");
         assert_eq!(
             describe_unhealthy(&[nginx]),

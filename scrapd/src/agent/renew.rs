@@ -411,13 +411,13 @@ mod tests {
 
     #[test]
     fn renewal_contains_only_changed_reports() {
-        let report = |trouble: &str| {
-            let trouble = Some(trouble.to_owned());
+        let report = |problem: &str| {
+            let problem = Some(problem.to_owned());
             let (copies, migration) = (BTreeMap::new(), MigrationFacts::default());
-            GrainReport { data: None, run: None, copies, trouble, killed: false, migration }
+            GrainReport { data: None, run: None, copies, problem, killed: false, migration }
         };
         let all = |reports: &[(u128, &str)]| -> BTreeMap<GrainId, GrainReport> {
-            reports.iter().map(|(grain, trouble)| (GrainId(*grain), report(trouble))).collect()
+            reports.iter().map(|(grain, problem)| (GrainId(*grain), report(problem))).collect()
         };
         let last_report =
             LastReport { reports: all(&[(1, "a"), (2, "b"), (3, "c")]), ..LastReport::default() };
@@ -452,10 +452,10 @@ mod tests {
                 sending,
                 rate: Bytes(0),
                 rounds,
-                trouble: None,
+                problem: None,
             };
             let (copies, migration) = ([(NodeId(2), copy)].into(), MigrationFacts::default());
-            GrainReport { data: None, run: None, copies, trouble: None, killed: false, migration }
+            GrainReport { data: None, run: None, copies, problem: None, killed: false, migration }
         };
         let received = report(Some((1, 9)), 1);
         for (sending, rounds, expected) in [

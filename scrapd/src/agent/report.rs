@@ -60,7 +60,7 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         data: data.map(|data| data_report(state, id, data)),
         run: run_report(state, id),
         copies,
-        trouble: grain_problem(state, id, is_dataset_missing),
+        problem: grain_problem(state, id, is_dataset_missing),
         killed: state.facts.runs.get(&id).is_some_and(|run| !run.alive && run.killed),
         migration: migration_facts(me, cluster, state, id),
     }
@@ -175,7 +175,7 @@ fn copy_report(
         sending: stream.sending.as_ref().map(|sending| sending.read()),
         rate: stream.rate,
         rounds: stream.rounds,
-        trouble: stream.waits.or_else(|| {
+        problem: stream.waits.or_else(|| {
             let failed = failed.filter(|failure| failure.attempts > 1 && !up_to_date);
             failed.map(|failure| failure.why.clone())
         }),
@@ -235,7 +235,7 @@ mod tests {
             }
             state.facts.copies.insert((grain, node), copy_facts);
             let report = copy_report(grain, node, copy_snapshots, &data, &state);
-            (report.common, report.pending, report.trouble.is_some())
+            (report.common, report.pending, report.problem.is_some())
         };
         assert_eq!(reported(None, None), (Some(Guid(2)), Bytes(0), false));
         assert_eq!(reported(Some(&[1]), Some(&[Guid(1)])), (Some(Guid(1)), Bytes(0), true));

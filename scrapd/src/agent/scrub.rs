@@ -41,7 +41,7 @@ async fn scrub_if_due(local: &LocalNode, every: Span) {
             let message = format!(
                 "started a scrub of its storage (`zpool scrub`), because there was none in the last {every}"
             );
-            host_alerts::propose_alert(local, HostAlert { what: message, well: true }).await;
+            host_alerts::propose_alert(local, HostAlert { what: message, harmless: true }).await;
         }
         Ok(false) => (),
         Err(error) => {

@@ -87,7 +87,7 @@ pub(super) async fn apply(State(api): State<Api>, request: ApiRequest) -> ApiRes
 /// Returns the policy that the manifest of a grain names, and the line of the manifest.
 fn policy_line(manifest: &Manifest) -> Option<(String, u32)> {
     match &manifest.kind {
-        ManifestKind::Grain(spec) => Some((spec.protect.to_string(), manifest.line)),
+        ManifestKind::Grain(spec) => Some((spec.policy.to_string(), manifest.line)),
         ManifestKind::Policy(_) | ManifestKind::Node(_) | ManifestKind::Network(_) => None,
     }
 }

@@ -56,12 +56,12 @@ pub(super) async fn authenticate(
 async fn authenticate_without_token(api: &Api, caller: Caller, headers: &HeaderMap) -> Principal {
     match caller {
         Caller::Anonymous if api.daemon.login.is_some() => unauthenticated_client(
-            ApiError::new(Code::WhoAreYou, "there is no token")
+            ApiError::new(Code::Unauthenticated, "there is no token")
                 .hint("log in with `scrapctl login`. Programs send a token as `Authorization: Bearer scrap_…`"),
         ),
         Caller::Anonymous => missing_token("there is no token"),
         Caller::Plaintext => unauthenticated_client(
-            ApiError::new(Code::WhoAreYou, "this port requires TLS, but the request was sent without it")
+            ApiError::new(Code::Unauthenticated, "this port requires TLS, but the request was sent without it")
                 .hint("use `https://`. If the request contained a token, revoke it: it was sent unencrypted"),
         ),
         Caller::Node(node, _) => authenticate_forwarded(api, node, headers).await,
@@ -83,14 +83,14 @@ fn unauthenticated_client(why: ApiError) -> Principal {
 fn missing_token(why: &str) -> Principal {
     let hint = "send a token as `Authorization: Bearer scrap_…`. For `scrapctl`, add the line that \
                 `scrapctl token create NAME` prints: `scrapctl context add NAME LINE`";
-    unauthenticated_client(ApiError::new(Code::WhoAreYou, why).hint(hint))
+    unauthenticated_client(ApiError::new(Code::Unauthenticated, why).hint(hint))
 }
 
 /// Returns the client of a token that is unknown or has expired.
 fn invalid_token(token: &Name, why: &str) -> Principal {
     match is_login(token) {
         true => unauthenticated_client(
-            ApiError::new(Code::WhoAreYou, why).hint("log in again: `scrapctl login`"),
+            ApiError::new(Code::Unauthenticated, why).hint("log in again: `scrapctl login`"),
         ),
         false => missing_token(why),
     }

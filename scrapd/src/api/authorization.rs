@@ -106,7 +106,7 @@ pub(super) async fn authenticate_layer(
     let response = next.run(request).await;
     // A forwarded request is recorded by the node that rejected it.
     if let Some(problem) = response.extensions().get::<Problem>()
-        && matches!(problem.code, Code::WhoAreYou | Code::NotTrusted)
+        && matches!(problem.code, Code::Unauthenticated | Code::Forbidden)
         && response.extensions().get::<AlreadyAudited>().is_none()
         && api.daemon.limits.may_audit_refusal(&client)
     {

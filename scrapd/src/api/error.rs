@@ -76,8 +76,8 @@ pub(super) fn status(code: Code) -> StatusCode {
         | Code::UnknownOutcome
         | Code::NotAMember => StatusCode::SERVICE_UNAVAILABLE,
         Code::Timeout => StatusCode::GATEWAY_TIMEOUT,
-        Code::WhoAreYou => StatusCode::UNAUTHORIZED,
-        Code::NotTrusted => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::Forbidden => StatusCode::FORBIDDEN,
         Code::Gone => StatusCode::GONE,
         Code::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
         Code::Unsupported => StatusCode::NOT_IMPLEMENTED,
@@ -291,7 +291,7 @@ impl From<Refusal> for ApiError {
             Refusal::LossTooLarge { again, .. } => {
                 with(Code::LossTooLarge, &format!("to accept that loss: {again}"))
             }
-            Refusal::NotInvited { .. } => with(Code::NotTrusted, INVITE).mark_audited(),
+            Refusal::NotInvited { .. } => with(Code::Forbidden, INVITE).mark_audited(),
             Refusal::Invalid { .. } => with(
                 Code::BadManifest,
                 "`scrapctl explain KIND` lists the fields of a manifest, such as `scrapctl explain grain`",
@@ -479,7 +479,7 @@ impl IntoResponse for ApiError {
         let mut response = (status, Json(&*self.problem)).into_response();
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
-        if self.problem.code == Code::WhoAreYou {
+        if self.problem.code == Code::Unauthenticated {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if let Some(seconds) = self.retry_after {

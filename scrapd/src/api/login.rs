@@ -54,7 +54,7 @@ fn failure(api: &Api, error: &LoginError) -> ApiError {
                 .hint("use a token instead: `scrapctl token create NAME` on a node")
         }
         LoginError::Refused(_) => {
-            ApiError::new(Code::NotTrusted, detail).hint("log in again: `scrapctl login`")
+            ApiError::new(Code::Forbidden, detail).hint("log in again: `scrapctl login`")
         }
         LoginError::Strange(_) => {
             ApiError::new(Code::BadRequest, detail).hint("start a new login with `POST /v1/login`")
@@ -127,7 +127,7 @@ pub(super) async fn end(State(api): State<Api>, mut request: ApiRequest) -> ApiR
 fn grant_for(login: &Login, person: &Person) -> ApiResult<Grant> {
     let Some(role) = login.role(person) else {
         let detail = format!("{} is not in a group that has a role in this cluster", person.name);
-        return Err(ApiError::new(Code::NotTrusted, detail).hint(
+        return Err(ApiError::new(Code::Forbidden, detail).hint(
             "add the user at the identity provider to a group that has a role in the section [login] of scrapd.toml",
         ));
     };
@@ -135,7 +135,7 @@ fn grant_for(login: &Login, person: &Person) -> ApiResult<Grant> {
     if role == Role::Owner {
         grains.insert("owner".to_owned(), person.name.clone());
         if let Some(fault) = validate_labels(&grains).first() {
-            return Err(ApiError::new(Code::NotTrusted, fault.detail.clone())
+            return Err(ApiError::new(Code::Forbidden, fault.detail.clone())
                 .hint("the label `owner` of a grain contains the name of the user: use a simpler name at the identity provider, or another `name_claim`"));
         }
     }

@@ -54,7 +54,7 @@ impl Principal {
         let detail = format!(
             "{who} is limited to grains with {grains}, but this request needs access to all grains"
         );
-        Err(ApiError::new(Code::NotTrusted, detail)
+        Err(ApiError::new(Code::Forbidden, detail)
             .hint("use a token that is not limited to some grains"))
     }
 
@@ -74,7 +74,7 @@ impl Principal {
             None => format!("{} has no role in this cluster", self.who),
         };
         let failure = ApiError::new(
-            Code::NotTrusted,
+            Code::Forbidden,
             format!("{has}, but this request requires the role {needed}"),
         );
         Err(failure.hint(match &self.source {
@@ -136,7 +136,7 @@ impl Principal {
             return Ok(());
         }
         let detail = format!("{} is limited to grains with {}", self.who, selector(&self.grains));
-        Err(ApiError::new(Code::NotTrusted, detail)
+        Err(ApiError::new(Code::Forbidden, detail)
             .hint("the grain must have these labels, before and after the change"))
     }
 
@@ -162,7 +162,7 @@ impl Principal {
         let detail = format!(
             "{who} is limited to grains with {grains}, and may not add the secret `{name}` to them"
         );
-        Err(ApiError::new(Code::NotTrusted, detail).hint(
+        Err(ApiError::new(Code::Forbidden, detail).hint(
             "let an operator whose token is not limited to some grains add it to `spec.secrets`",
         ))
     }

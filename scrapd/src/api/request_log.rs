@@ -73,7 +73,7 @@ fn log(method: &Method, asks_whether_well: bool, response: &Response) {
         }
         Some(problem)
             if asks_whether_well
-                || matches!(problem.code, Code::WhoAreYou | Code::TooManyRequests) =>
+                || matches!(problem.code, Code::Unauthenticated | Code::TooManyRequests) =>
         {
             tracing::debug!(status, code = %problem.code, detail, "request refused");
         }

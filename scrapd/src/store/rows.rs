@@ -44,7 +44,7 @@ pub(crate) fn name_of(key: &Key) -> RowName {
         Key::Audit(kind, index, place) => {
             let kind = match kind {
                 AuditKind::Done => "audit",
-                AuditKind::Told => "told",
+                AuditKind::Reported => "told",
                 AuditKind::Refused => "refusal",
             };
             (kind, format!("{index}.{place}"))

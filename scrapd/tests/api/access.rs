@@ -311,8 +311,8 @@ async fn connection_string_works_on_every_node() {
         let tokens = client.get(format!("{invitation}/v1/tokens")).send().await.unwrap();
         assert_eq!(tokens.status().as_u16(), 403);
         let plain = scrap_wire::plain_client().build().unwrap();
-        let well = plain.get(format!("http://{server}/livez")).send().await.unwrap();
-        assert_eq!(well.status().as_u16(), 200);
+        let response = plain.get(format!("http://{server}/livez")).send().await.unwrap();
+        assert_eq!(response.status().as_u16(), 200);
         let clear = plain.get(format!("http://{server}/v1/grains")).bearer_auth("scrap_x");
         let clear = clear.send().await.unwrap();
         assert_eq!(clear.status().as_u16(), 401);

@@ -137,7 +137,7 @@ impl Account {
                 epoch: *epoch,
                 reported_ms: failover.loss.as_ref().map_or(0, |loss| loss.window_ms),
                 if_dead_ms: failover.loss.as_ref().map_or(0, |loss| {
-                    loss.heard.unwrap_or(loss.until).min(loss.until).since(loss.from).ms()
+                    loss.last_contact.unwrap_or(loss.until).min(loss.until).since(loss.from).ms()
                 }),
                 real_ms: u64::try_from(real).unwrap_or_default(),
                 entries: times.len(),
@@ -164,7 +164,7 @@ mod tests {
             from: Timestamp(from),
             until: Timestamp(until),
             window_ms: u64::try_from(until - from).expect("forward"),
-            heard: None,
+            last_contact: None,
             last_known_bytes: None,
         });
         let failover = FailoverView {

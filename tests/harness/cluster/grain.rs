@@ -36,7 +36,7 @@ pub struct Guestbook {
     /// Node that it prefers.
     pub prefer: Option<String>,
     /// Name of its policy.
-    pub protect: String,
+    pub policy: String,
     http: Client,
 }
 
@@ -67,8 +67,8 @@ impl Guestbook {
         // A client waits for half a second, and opens a new connection for every request.
         let http = scrap_wire::plain_client().timeout(Duration::from_millis(500));
         let http = http.pool_max_idle_per_host(0).build()?;
-        let (name, protect) = (name.to_owned(), "test".to_owned());
-        Ok(Self { name, port, prefer: None, protect, http })
+        let (name, policy) = (name.to_owned(), "test".to_owned());
+        Ok(Self { name, port, prefer: None, policy, http })
     }
 
     /// Sets the node that it prefers.
@@ -92,11 +92,11 @@ impl Guestbook {
              command: [{program}]\n  env: {{PORT: \"{port}\"}}\n  \
              resources: {{cpu: 0.1, memory: 64MiB, disk: 16MiB}}\n  health:\n    \
              http: {{port: {port}, path: /healthz}}\n    every: 200ms\n    grace: 20s\n  \
-             protect: {protect}\n  stop: {{timeout: 3s}}\n{placement}",
+             protect: {policy}\n  stop: {{timeout: 3s}}\n{placement}",
             name = self.name,
             program = program("scrap-guestbook")?.display(),
             port = self.port,
-            protect = self.protect,
+            policy = self.policy,
         ))
     }
 
@@ -137,18 +137,18 @@ pub fn entries_in(path: &Path) -> anyhow::Result<Vec<GuestbookEntry>> {
 
 /// Returns the manifest of a grain that does nothing.
 #[must_use]
-pub fn idle_grain(name: &str, protect: &str) -> String {
+pub fn idle_grain(name: &str, policy: &str) -> String {
     format!(
         "apiVersion: scrap/v1\nkind: Grain\nmetadata:\n  name: {name}\n  labels: {{app: idle}}\nspec:\n  \
-         command: [sleep, infinity]\n  protect: {protect}\n  stop: {{timeout: 1s}}\n  \
+         command: [sleep, infinity]\n  protect: {policy}\n  stop: {{timeout: 1s}}\n  \
          resources: {{cpu: 0.1, memory: 64MiB, disk: 1MiB}}\n"
     )
 }
 
 /// Returns the manifest of a grain that does not run. It reserves little, so that a small machine has room for many.
 #[must_use]
-pub fn stopped_grain(name: &str, protect: &str) -> String {
+pub fn stopped_grain(name: &str, policy: &str) -> String {
     let grain =
-        idle_grain(name, protect).replace("cpu: 0.1, memory: 64MiB", "cpu: 0.01, memory: 4MiB");
+        idle_grain(name, policy).replace("cpu: 0.1, memory: 64MiB", "cpu: 0.01, memory: 4MiB");
     grain.replace("  protect", "  running: false\n  protect")
 }

@@ -198,7 +198,7 @@ fn change_grain_state(
             return Some("its lease setting is inverted");
         }
         7 => {
-            grain.declined = EpochRejection::Reported;
+            grain.epoch_rejection = EpochRejection::Reported;
             return Some("its epoch was rejected");
         }
         _ => {

@@ -149,7 +149,7 @@ impl Forger<'_> {
                 let last = self.snapshot()?;
                 Command::GrainReleased { grain, epoch, operation, last, stopping: at, quiesced }
             }
-            5 => Command::EpochRejected { grain, epoch, sure: self.random.below(2) == 0 },
+            5 => Command::EpochRejected { grain, epoch, verified: self.random.below(2) == 0 },
             6 => {
                 let (health_error, restart) = (Some("forged".to_owned()), None);
                 Command::GrainHealth { grain, epoch, health_error, restart, seen }
@@ -166,7 +166,7 @@ impl Forger<'_> {
         let node = self.node();
         let (boot, seen, at) = (self.boot(node), self.applied_index(), wall(self.sim.now));
         match self.random.below(9) {
-            0 => Command::SuspectNode { node, boot, last_heard: at },
+            0 => Command::SuspectNode { node, boot, last_contact: at },
             1 => {
                 let tick = u32::try_from(self.random.below(8)).unwrap_or_default();
                 Command::AdvanceFenceCountdown { node, boot, tick }

@@ -160,8 +160,8 @@ impl GrainSetting {
                     ..Check::default()
                 })
             }),
-            protect: self.policy.clone(),
-            place: Placement {
+            policy: self.policy.clone(),
+            placement: Placement {
                 prefer: self.home.clone(),
                 apart_from: self.apart_from.clone(),
                 ..Placement::default()

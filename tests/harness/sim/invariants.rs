@@ -37,7 +37,7 @@ impl LogSummary {
             }
             Command::GrainReleased { grain, epoch, .. }
             // The epoch has never begun on that node.
-            | Command::EpochRejected { grain, epoch, sure: true } => {
+            | Command::EpochRejected { grain, epoch, verified: true } => {
                 self.released.insert((*grain, *epoch));
             }
             // The grain runs again on its owner.
@@ -120,7 +120,7 @@ impl LogSummary {
                 })
             }
             AssignCause::Failover { .. } => {
-                let never_started = old.declined != EpochRejection::No;
+                let never_started = old.epoch_rejection != EpochRejection::No;
                 if !old.armed && !off && !never_started && !owner_declared_off(before, old) {
                     return Some(
                         "its lease is disabled and its owner is not confirmed off".to_owned(),

@@ -397,7 +397,7 @@ impl SimMachine {
             Some((*node, copy_report(dataset, (*node, known), (dirty, clean_since), write, base)))
         });
         let (copies, migration) = (to_map(copies), MigrationFacts::default());
-        GrainReport { data, run, copies, trouble: None, killed: false, migration }
+        GrainReport { data, run, copies, problem: None, killed: false, migration }
     }
 }
 
@@ -438,7 +438,7 @@ fn copy_report(
         sending: None,
         rate: Bytes(known.rate),
         rounds: known.rounds,
-        trouble: known.error.clone(),
+        problem: known.error.clone(),
     }
 }
 

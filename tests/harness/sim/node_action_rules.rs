@@ -249,7 +249,7 @@ impl<'a> PlanInput<'a> {
             .or(unless(stage_allows, "starts a grain in a stage that does not allow it"))
             .or(unless(grain.should_run(), "starts a grain that should be stopped"))
             .or(unless(
-                grain.declined == EpochRejection::No,
+                grain.epoch_rejection == EpochRejection::No,
                 "starts a grain whose epoch it has rejected",
             ))
             .or(unless(leased, "starts a grain without a valid lease"))
@@ -335,8 +335,8 @@ impl<'a> PlanInput<'a> {
                 let is_true = self.data(id).is_some_and(|data| data.restored == Some(*operation));
                 unless(is_true, "reports a restore that it has not completed")
             }
-            Command::EpochRejected { sure: true, .. } => not_stopped.or(unless(
-                grain.declined != EpochRejection::No,
+            Command::EpochRejected { verified: true, .. } => not_stopped.or(unless(
+                grain.epoch_rejection != EpochRejection::No,
                 "confirms the rejection of an epoch that it has not rejected yet",
             )),
             _ => None,
@@ -370,7 +370,7 @@ impl<'a> PlanInput<'a> {
             let lease_expired =
                 grain.armed && self.host.lease.granted.is_some() && !self.lease_held();
             let must_stop =
-                must_stop || grain.declined != EpochRejection::No || !grain.should_run();
+                must_stop || grain.epoch_rejection != EpochRejection::No || !grain.should_run();
             let violation = unless(!must_stop, "keeps a grain running that should stop")
                 .or(unless(!lease_expired, "keeps a grain running after its lease has expired"))
                 .or(unless(

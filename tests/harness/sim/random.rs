@@ -447,7 +447,9 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             continue;
         };
         // Its data was on a replaced disk, and no copy may be promoted without an operator.
-        if grain.declined == EpochRejection::Confirmed && has_reason(Subject::Grain(grain.id)) {
+        if grain.epoch_rejection == EpochRejection::Confirmed
+            && has_reason(Subject::Grain(grain.id))
+        {
             continue;
         }
         // Its machine was wiped, or is stale after a recovery of the cluster.

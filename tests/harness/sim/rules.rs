@@ -70,8 +70,8 @@ impl Sim {
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other commands have no such rule")]
         match &proposal.command {
-            Command::SuspectNode { node, boot, last_heard } => {
-                self.judge_last_heard(*node, *boot, *last_heard);
+            Command::SuspectNode { node, boot, last_contact } => {
+                self.judge_last_contact(*node, *boot, *last_contact);
             }
             Command::AddNode { node, .. } => {
                 let id = self.committed.node_named(&node.name).map(|node| node.id);
@@ -129,10 +129,10 @@ impl Sim {
     }
 
     /// Checks that the time in a suspicion is not before the last granted renewal, whichever leader granted it.
-    fn judge_last_heard(&mut self, node: NodeId, boot: BootId, last_heard: Timestamp) {
+    fn judge_last_contact(&mut self, node: NodeId, boot: BootId, last_contact: Timestamp) {
         let Some(known) = self.committed.nodes.get(&node) else { return };
         let granted = self.judge.granted.get(&(node, boot));
-        if granted.is_some_and(|granted| last_heard < *granted) && !self.wall_clock_changed {
+        if granted.is_some_and(|granted| last_contact < *granted) && !self.wall_clock_changed {
             let name = known.name.clone();
             self.report_violation(format!(
                 "node {name} is suspected with a time before its last granted renewal"
@@ -169,7 +169,7 @@ impl Sim {
         if has_operator_request(before, grain) {
             return None;
         }
-        let policy = &before.policies.get(&grain.spec.protect)?.policy.failover;
+        let policy = &before.policies.get(&grain.spec.policy)?.policy.failover;
         let identity = before.identity.as_ref()?;
         // A failover that was decided before the disarm may be committed after it.
         if (identity.disarmed.is_some() || owner.disarmed.is_some()) && !self.is_delayed_entry {
@@ -184,7 +184,7 @@ impl Sim {
         let last_renewal = self.judge.last_renewal.get(&owner.id).copied().unwrap_or(0);
         let unresponsive_ms = self.now - last_renewal + 3_000;
         // If the owner has rejected the epoch, the grain never began there and the failover has no delay.
-        let began = grain.declined == Default::default();
+        let began = grain.epoch_rejection == Default::default();
         let prompt = self.network_conditions.stalls == 0 && !self.wall_clock_changed;
         // After `scrapctl node confirm-off` the grains of the node may start elsewhere at once. The delay of the policy
         // does not apply.
@@ -192,7 +192,7 @@ impl Sim {
         // The delay is limited for an owner that sends renewals but does not get online.
         let gone_ms = owner
             .liveness
-            .last_heard()
+            .last_contact()
             .map_or(0, |last_contact| proposal.at.since(last_contact).ms());
         let returns = gone_ms * 100 < policy.after.ms() * 2 * 98;
         if began

@@ -238,8 +238,8 @@ impl Sim {
                 self.request(Command::UndrainNode { node });
             }
             ["policy", grain, policy] => {
-                let protect: Name = policy.parse()?;
-                self.change_spec(grain, |spec| spec.protect = protect)?;
+                let name: Name = policy.parse()?;
+                self.change_spec(grain, |spec| spec.policy = name)?;
             }
             ["memory", grain, memory] => {
                 let memory: Bytes = memory.parse()?;

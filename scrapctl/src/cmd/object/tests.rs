@@ -5,7 +5,7 @@ use crate::values;
 
 /// Applies a change to the text of a manifest, as the user of `edit` does. Returns the manifest, if it has changed.
 fn edited(change_text: impl Fn(&str) -> String) -> Result<Option<Manifest>, CommandFailure> {
-    let before = values::troubled_grain().manifest();
+    let before = values::grain_with_problems().manifest();
     let text = show::manifest(&before).unwrap();
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     std::fs::write(file.path(), change_text(&text)).unwrap();

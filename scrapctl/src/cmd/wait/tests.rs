@@ -94,7 +94,7 @@ fn migration_ends_when_the_grain_is_stable_on_its_target() {
 
 #[test]
 fn replicated_and_healthy_depend_on_the_conditions_of_the_grain() {
-    let grain = troubled_grain();
+    let grain = grain_with_problems();
     assert_eq!(
         grain_lacks(&grain, &GrainCondition::Replicated),
         Some("it is moving on ada: the copy on bob is 14 min old".to_owned())

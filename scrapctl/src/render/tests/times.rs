@@ -28,9 +28,9 @@ fn status_text(clock: &LocalClock) -> String {
 }
 
 fn grain_text(clock: &LocalClock) -> String {
-    let mut grain = troubled_grain();
+    let mut grain = grain_with_problems();
     grain.status.conditions[0].message = message();
-    grain.status.copies[0].trouble = Some(message());
+    grain.status.copies[0].problem = Some(message());
     grain.status.limits_error = Some(message());
     grain.status.waiting = Some(waiting());
     grains::info(&grain, clock, PLAIN)
@@ -82,7 +82,7 @@ fn audit_text(clock: &LocalClock) -> String {
         before: None,
         after: None,
         refused: Some(message()),
-        told: false,
+        reported: false,
         times: 1,
         chain: String::new(),
     };

@@ -20,7 +20,7 @@ const KEPT: Span = Span::from_secs(400 * 24 * 3_600);
 fn entry_limit(kind: AuditKind) -> usize {
     match kind {
         AuditKind::Done => 20_000,
-        AuditKind::Told | AuditKind::Refused => 5_000,
+        AuditKind::Reported | AuditKind::Refused => 5_000,
     }
 }
 
@@ -177,15 +177,26 @@ impl StateChange<'_> {
         &mut self,
         place: u32,
         note: Note,
-        told: bool,
+        reported: bool,
         [before, after]: [Option<String>; 2],
     ) {
         let Note { at, by, what, refused, times } = note;
         let (index, chain) = (self.index, String::new());
-        let told = told && refused.is_none();
+        let reported = reported && refused.is_none();
         let (by, what) = (truncate(&by), truncate(&what));
-        let entry =
-            AuditEntry { index, place, at, by, what, before, after, refused, told, times, chain };
+        let entry = AuditEntry {
+            index,
+            place,
+            at,
+            by,
+            what,
+            before,
+            after,
+            refused,
+            reported,
+            times,
+            chain,
+        };
         let (kind, most) = (entry.kind(), entry_limit(entry.kind()));
         let entries = self.cluster.audit.entry(kind).or_default();
         let last = entries.last_key_value().map(|(_, last)| last.chain.clone());

@@ -43,8 +43,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             let restart = restart.as_ref().zip(health_error.as_deref());
             health(change, *grain, *epoch, (health_error.as_deref(), restart), *seen)
         }
-        Command::EpochRejected { grain, epoch, sure } => {
-            record_rejection(change, *grain, *epoch, *sure)
+        Command::EpochRejected { grain, epoch, verified } => {
+            record_rejection(change, *grain, *epoch, *verified)
         }
         Command::OrphanCreated {
             grain,
@@ -134,11 +134,11 @@ fn record_rejection(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
-    sure: bool,
+    verified: bool,
 ) -> Result<Outcome, Refusal> {
     let grain = owned_in(change, id, epoch)?;
     let owner = grain.owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
-    match (grain.declined, sure) {
+    match (grain.epoch_rejection, verified) {
         (EpochRejection::Reported, false) | (EpochRejection::Confirmed, _) => {
             return Ok(Outcome::Unchanged);
         }
@@ -149,14 +149,14 @@ fn record_rejection(
             return Err(Refusal::out_of_date("the epoch has already begun"));
         }
         (EpochRejection::No, false) => {
-            change.grain_mut(id)?.declined = EpochRejection::Reported;
+            change.grain_mut(id)?.epoch_rejection = EpochRejection::Reported;
             return Ok(Outcome::Done);
         }
         (EpochRejection::Reported, true) => (),
     }
     let (keeps_base, at) = (change.cluster.all_run(DaemonVersion::V0_1_1), change.at);
     let grain = change.grain_mut(id)?;
-    grain.declined = EpochRejection::Confirmed;
+    grain.epoch_rejection = EpochRejection::Confirmed;
     // An epoch that never began leaves the choice between all copies. If it had begun and its disk was replaced, newer
     // data of earlier epochs has diverged. After the promotion of an orphan, copies can have its data although the
     // grain is stopped.
@@ -227,7 +227,7 @@ fn record_start(
         return Err(Refusal::out_of_date("the grain should be stopped"));
     }
     // The owner will stop the grain as soon as it has applied the rejection.
-    if change.grain(id)?.declined != EpochRejection::No {
+    if change.grain(id)?.epoch_rejection != EpochRejection::No {
         return Err(Refusal::out_of_date("the owner has rejected this epoch"));
     }
     let grain = change.grain_mut(id)?;

@@ -72,7 +72,7 @@ pub(super) fn insert(
         health_error: None,
         health_restart: None,
         maintenance: None,
-        declined: EpochRejection::No,
+        epoch_rejection: EpochRejection::No,
         changed_at: change.index,
     };
     change.cluster.grains.insert(id, grain);
@@ -84,10 +84,10 @@ pub(super) fn insert(
 }
 
 fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusal> {
-    if change.cluster.policies.contains_key(&spec.protect) {
+    if change.cluster.policies.contains_key(&spec.policy) {
         Ok(())
     } else {
-        Err(Refusal::NotFound { what: "policy".to_owned(), name: spec.protect.to_string() })
+        Err(Refusal::NotFound { what: "policy".to_owned(), name: spec.policy.to_string() })
     }
 }
 

@@ -96,7 +96,7 @@ fn rename_node(
     node.modified = index;
     for grain in grains_that_prefer(change.cluster, from) {
         let grain = change.grain_mut(grain)?;
-        grain.spec.place.prefer = Some(to.clone());
+        grain.spec.placement.prefer = Some(to.clone());
         grain.generation = grain.generation.saturating_add(1);
         grain.modified = index;
     }
@@ -108,7 +108,7 @@ fn rename_node(
 
 fn grains_that_prefer(cluster: &Cluster, node: &Name) -> Vec<GrainId> {
     let grains = cluster.grains.values();
-    let prefers = grains.filter(|grain| grain.spec.place.prefer.as_ref() == Some(node));
+    let prefers = grains.filter(|grain| grain.spec.placement.prefer.as_ref() == Some(node));
     prefers.map(|grain| grain.id).collect()
 }
 

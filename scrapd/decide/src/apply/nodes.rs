@@ -35,8 +35,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
                 DaemonRegistration { boot: *boot, seal: seal.as_ref(), again: *again, seen: *seen };
             register(change, *node, &start, addresses, facts)
         }
-        Command::SuspectNode { node, boot, last_heard } => {
-            suspect(change, *node, *boot, *last_heard)
+        Command::SuspectNode { node, boot, last_contact } => {
+            suspect(change, *node, *boot, *last_contact)
         }
         Command::AdvanceFenceCountdown { node, boot, tick } => {
             advance_countdown(change, *node, *boot, *tick)
@@ -44,8 +44,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         Command::FenceNode { node, boot } => fence(change, *node, *boot),
         Command::ConfirmNodeStopped { node, boot } => confirm_stopped(change, *node, *boot),
         Command::LeaveNode { node, boot } => leave(change, *node, *boot),
-        Command::ReportHostAlert { node, boot, what, well } => {
-            report_host_alert(change, *node, *boot, what, *well)
+        Command::ReportHostAlert { node, boot, what, harmless } => {
+            report_host_alert(change, *node, *boot, what, *harmless)
         }
         Command::SetCordon { node, cordoned } => cordon(change, *node, *cordoned),
         Command::UpdateNode { node, if_index, labels, spec } => {
@@ -144,10 +144,10 @@ fn report_host_alert(
     id: NodeId,
     boot: BootId,
     what: &str,
-    well: bool,
+    harmless: bool,
 ) -> Result<Outcome, Refusal> {
     let message = format!("node {}: {what}", change.node_in_boot(id, boot)?.name);
-    let severity = if well { Severity::Info } else { Severity::Warning };
+    let severity = if harmless { Severity::Info } else { Severity::Warning };
     change.emit_event(Topic::Node, severity, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }

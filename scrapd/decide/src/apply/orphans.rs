@@ -280,7 +280,7 @@ pub(super) fn can_be_replaced_by_orphan(
         Stage::Released { operation: of, to: promised, .. } => *of == operation && *promised == to,
         Stage::Stable => {
             let is_sure = owner.is_some_and(|owner| grain.is_verified_stopped_on(&owner.liveness));
-            let is_confirmed = grain.declined == EpochRejection::Confirmed
+            let is_confirmed = grain.epoch_rejection == EpochRejection::Confirmed
                 || is_owner_confirmed_stopped(cluster, grain);
             is_sure || is_confirmed && cluster.all_run(DaemonVersion::V0_1_1)
         }

@@ -94,7 +94,7 @@ fn assign(
         // The grain has not answered since the last renewal of its owner.
         (_, AssignCause::Promote { operation }, Some(from)) => {
             let last_contact =
-                change.cluster.nodes.get(&from).and_then(|node| node.liveness.last_heard());
+                change.cluster.nodes.get(&from).and_then(|node| node.liveness.last_contact());
             let stopping = last_contact.unwrap_or(change.at);
             Stage::Starting { from, operation: *operation, stopping }
         }
@@ -203,7 +203,7 @@ fn change_owner(
     }
     grain.owner = Some(to);
     grain.stage = stage;
-    grain.declined = EpochRejection::No;
+    grain.epoch_rejection = EpochRejection::No;
     grain.clear_run_state();
     grain.health_error = None;
     // A node has data of an epoch that its owner rejected later. So that epoch had begun, and its start counts.
@@ -263,14 +263,14 @@ fn check_failover(
     let Some(owner) = owner else {
         return Err(Refusal::out_of_date("the grain has no owner"));
     };
-    let declined = grain.declined == EpochRejection::Confirmed;
+    let is_rejected = grain.epoch_rejection == EpochRejection::Confirmed;
     let alive = !owner.liveness.is_surely_stopped() && !mutant::is(Mutant::GivesAlive);
-    if alive && !declined {
+    if alive && !is_rejected {
         return Err(Refusal::out_of_date("the owner may still run the grain"));
     }
     // An epoch that never began needs no confirmation.
     if !grain.armed
-        && !declined
+        && !is_rejected
         && !is_owner_confirmed_stopped(cluster, grain)
         && !mutant::is(Mutant::TakesUnarmed)
     {

@@ -33,7 +33,7 @@ pub(super) fn put(
         change.mark_leases_changed();
     }
     if shortens {
-        let of_policy = |grain: &&Grain| grain.spec.protect == *name;
+        let of_policy = |grain: &&Grain| grain.spec.policy == *name;
         let grains = change.cluster.grains.values().filter(of_policy).map(|grain| grain.id);
         for id in grains.collect::<Vec<GrainId>>() {
             let grain = change.grain_mut(id)?;
@@ -64,7 +64,7 @@ pub(super) fn delete(
         return Err(Refusal::InUse { what: "policy".to_owned(), name: name.to_string(), by: user });
     }
     let mut grains = change.cluster.grains.values();
-    if let Some(grain) = grains.find(|grain| grain.spec.protect == *name) {
+    if let Some(grain) = grains.find(|grain| grain.spec.policy == *name) {
         let user = grain.display_name();
         return Err(Refusal::InUse { what: "policy".to_owned(), name: name.to_string(), by: user });
     }

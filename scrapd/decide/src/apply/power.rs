@@ -41,10 +41,10 @@ fn confirm_off(
     let liveness = match node.liveness {
         Liveness::Online => return alive("online: its lease is renewed"),
         Liveness::Joining => return alive("not registered yet: nothing runs there"),
-        Liveness::Suspect { last_heard, .. } | Liveness::Fenced { last_heard } => {
-            Liveness::Fenced { last_heard }
+        Liveness::Suspect { last_contact, .. } | Liveness::Fenced { last_contact } => {
+            Liveness::Fenced { last_contact }
         }
-        Liveness::ShutDown { last_heard } => Liveness::ShutDown { last_heard },
+        Liveness::ShutDown { last_contact } => Liveness::ShutDown { last_contact },
     };
     // A confirmation by an operator replaces one by a fence agent, because it also excludes the node from the count of
     // unresponsive nodes.
@@ -69,19 +69,19 @@ fn grant_cold_start_grace(
     renewed_until: Option<Timestamp>,
 ) -> Result<Outcome, Refusal> {
     let node = change.node_in_boot(id, boot)?;
-    let Liveness::Suspect { last_heard, .. } = node.liveness else {
+    let Liveness::Suspect { last_contact, .. } = node.liveness else {
         return Err(Refusal::out_of_date("the node has no running fencing countdown"));
     };
     let lowers = change.cluster.all_run(DaemonVersion::V0_1_1);
-    let earlier = renewed_until.filter(|until| lowers && *until < last_heard);
+    let earlier = renewed_until.filter(|until| lowers && *until < last_contact);
     let is_new = node.cold_start_since.is_none();
     if !is_new && earlier.is_none() {
         return Ok(Outcome::Unchanged);
     }
     let at = change.at;
     let node = change.node_mut(id)?;
-    if let (Some(earlier), Liveness::Suspect { last_heard, .. }) = (earlier, &mut node.liveness) {
-        *last_heard = earlier;
+    if let (Some(earlier), Liveness::Suspect { last_contact, .. }) = (earlier, &mut node.liveness) {
+        *last_contact = earlier;
     }
     if !is_new {
         return Ok(Outcome::Done);

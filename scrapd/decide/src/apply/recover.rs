@@ -85,8 +85,8 @@ fn fence_stale_nodes(change: &mut StateChange<'_>) -> Result<Vec<NodeId>, Refusa
     let others: Vec<NodeId> = others.map(|node| node.id).collect();
     for id in &others {
         let node = change.node_mut(*id)?;
-        let last_heard = node.liveness.last_heard().unwrap_or(at);
-        node.liveness = Liveness::Fenced { last_heard };
+        let last_contact = node.liveness.last_contact().unwrap_or(at);
+        node.liveness = Liveness::Fenced { last_contact };
         node.drain = None;
         // Confirmations from before the recovery do not count any more. Operators decide again about these grains.
         (node.off, node.cold_start_since) = (None, None);
@@ -110,7 +110,7 @@ fn advance_epochs(
     grain.epoch = first_of(generation, grain.epoch);
     let Some(owner) = grain.owner else { return Ok(()) };
     grain.armed = false;
-    grain.declined = EpochRejection::No;
+    grain.epoch_rejection = EpochRejection::No;
     grain.stage = Stage::Stable;
     grain.clear_run_state();
     grain.health_error = None;

@@ -105,8 +105,8 @@ pub struct Grain {
     /// prove that the grain has stopped.
     pub armed: bool,
     /// Whether the owner has rejected this epoch.
-    #[serde(default, skip_serializing_if = "EpochRejection::is_no")]
-    pub declined: EpochRejection,
+    #[serde(rename = "declined", default, skip_serializing_if = "EpochRejection::is_no")]
+    pub epoch_rejection: EpochRejection,
     /// Since when the grain answers in this epoch. `None`: it is verified stopped or has not answered yet.
     pub started: Option<Timestamp>,
     /// Whether the running instance was started before a change that requires a restart. The restart follows as soon as

@@ -116,29 +116,32 @@ pub enum Liveness {
         /// Steps of the countdown so far.
         ticks: u32,
         /// Time of the node's last renewal, by its own wall clock. A later time if the leader has not received it.
-        last_heard: Timestamp,
+        #[serde(rename = "last_heard")]
+        last_contact: Timestamp,
     },
     /// The countdown is over: nothing that needs a lease runs on the node.
     Fenced {
         /// As in `Suspect`.
-        last_heard: Timestamp,
+        #[serde(rename = "last_heard")]
+        last_contact: Timestamp,
     },
     /// The node has shut down cleanly and has stopped all its grains.
     #[serde(rename = "away")]
     ShutDown {
         /// When its grains had stopped.
-        last_heard: Timestamp,
+        #[serde(rename = "last_heard")]
+        last_contact: Timestamp,
     },
 }
 
 impl Liveness {
-    /// Returns `last_heard` of a node that is suspected, fenced or shut down.
+    /// Returns `last_contact` of a node that is suspected, fenced or shut down.
     #[must_use]
-    pub fn last_heard(&self) -> Option<Timestamp> {
+    pub fn last_contact(&self) -> Option<Timestamp> {
         match self {
-            Self::Suspect { last_heard, .. }
-            | Self::Fenced { last_heard }
-            | Self::ShutDown { last_heard } => Some(*last_heard),
+            Self::Suspect { last_contact, .. }
+            | Self::Fenced { last_contact }
+            | Self::ShutDown { last_contact } => Some(*last_contact),
             Self::Joining | Self::Online => None,
         }
     }
@@ -146,7 +149,7 @@ impl Liveness {
     /// Returns whether the node was online and is not any more.
     #[must_use]
     pub fn went_offline(&self) -> bool {
-        self.last_heard().is_some()
+        self.last_contact().is_some()
     }
 
     /// Returns the steps of the fencing countdown so far, while it runs.

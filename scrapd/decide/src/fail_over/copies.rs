@@ -32,7 +32,7 @@ pub(super) struct LastWrite {
     /// this was committed.
     pub(super) until: Timestamp,
     /// The time of the owner's last renewal, if the owner is not online.
-    pub(super) heard: Option<Timestamp>,
+    pub(super) last_contact: Option<Timestamp>,
     /// Whether the owner has shut down cleanly, and so wrote nothing later.
     pub(super) is_exact: bool,
     /// A time before `until` in which no node ran the grain.
@@ -43,10 +43,12 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
     let timing = view.cluster.timing();
     let silent = match node.liveness {
         // Everything that runs under the lease has been killed by then.
-        Liveness::Suspect { last_heard, .. } | Liveness::Fenced { last_heard } if grain.armed => {
-            last_heard + timing.lease + timing.kill
+        Liveness::Suspect { last_contact, .. } | Liveness::Fenced { last_contact }
+            if grain.armed =>
+        {
+            last_contact + timing.lease + timing.kill
         }
-        Liveness::ShutDown { last_heard } => last_heard,
+        Liveness::ShutDown { last_contact } => last_contact,
         // Without a lease only a confirmation proves that the grain has stopped, so it can have written until now.
         Liveness::Suspect { .. }
         | Liveness::Fenced { .. }
@@ -55,10 +57,10 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
     };
     // The time of a stale node is that of the recovery. Its last renewal was earlier.
     let last_contact =
-        node.liveness.last_heard().filter(|_| !view.cluster.is_stale_generation(node));
+        node.liveness.last_contact().filter(|_| !view.cluster.is_stale_generation(node));
     LastWrite {
         until: node.off.as_ref().map_or(silent, |off| silent.min(off.until)),
-        heard: last_contact,
+        last_contact,
         is_exact: matches!(node.liveness, Liveness::ShutDown { .. }),
         pause: None,
     }
@@ -70,7 +72,7 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
 pub(super) fn possible_copy_nodes(view: PlannerInput<'_>, grain: &Grain) -> BTreeSet<NodeId> {
     let places = grain.standbys.iter().copied().chain(grain.epoch_history.iter().map(|it| it.node));
     let mut places: BTreeSet<NodeId> = places.filter(|node| view.is_online(*node)).collect();
-    let has_no_data = grain.declined == EpochRejection::Confirmed;
+    let has_no_data = grain.epoch_rejection == EpochRejection::Confirmed;
     if has_no_data || grain.owner.is_some_and(|owner| !view.is_online(owner)) {
         let has = |node: &NodeId| view.observed.report(*node, grain.id).is_some();
         let all = view.cluster.nodes.keys().copied();
@@ -121,7 +123,7 @@ pub(super) fn copies(
             from,
             until,
             window_ms: most.map_or(window, |most| window.min(most)).ms(),
-            heard: written.heard,
+            last_contact: written.last_contact,
             last_known_bytes: seen.map(|copy| copy.pending),
         };
         copies.push(PromotableCopy { node, head, loss });

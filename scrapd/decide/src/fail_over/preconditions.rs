@@ -30,7 +30,7 @@ pub(super) fn failover_preconditions(
     if disarmed && requested_failover(view, grain).is_none() {
         return Err(BlockedReason::Disarmed { owner: name });
     }
-    if grain.declined == EpochRejection::Confirmed {
+    if grain.epoch_rejection == EpochRejection::Confirmed {
         if let Some(silent) = too_many_nodes_silent(view.cluster)
             .filter(|_| requested_failover(view, grain).is_none())
         {
@@ -41,7 +41,7 @@ pub(super) fn failover_preconditions(
         let until = rejected.map_or(view.now.wall, |rejected| rejected.at);
         let failover = grain.last_failover.as_ref().filter(|it| it.epoch == grain.epoch);
         let pause = failover.and_then(|it| Some((it.loss.as_ref()?.until, it.at)));
-        let written = LastWrite { until, heard: None, is_exact: false, pause };
+        let written = LastWrite { until, last_contact: None, is_exact: false, pause };
         return by_policy(view, grain, name, written);
     }
     if !node.liveness.is_surely_stopped() {
@@ -129,9 +129,9 @@ pub(crate) fn remaining_failover_delay(
     if seen || mutant::is(Mutant::NoPatience) {
         return None;
     }
-    let Some(last_heard) = owner.liveness.last_heard() else { return Some(after) };
+    let Some(last_contact) = owner.liveness.last_contact() else { return Some(after) };
     // The wall clock continues through a change of leader. This leader's boot clock counts if it gives a longer time.
-    let by_wall = view.now.wall.since(last_heard);
+    let by_wall = view.now.wall.since(last_contact);
     let by_mark = view.observed.elapsed(TimerKey::Ownerless(grain.id), view.now.boot);
     // An owner that has sent a renewal since then is about to register. Perhaps only this leader was cut off. The
     // additional time is limited, because the owner may send renewals and never register.

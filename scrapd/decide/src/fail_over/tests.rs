@@ -62,12 +62,12 @@ fn rejected_epoch_fails_over_unless_too_many_nodes_are_unresponsive() {
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(3));
     world.apply_ok(Command::AssignGrain { grain, epoch, to, base, cause });
     let epoch = Epoch(2);
-    for sure in [false, true] {
+    for verified in [false, true] {
         assert!(
             choice(&mut world).contains("node n3, is not online"),
             "the rejection is not confirmed yet"
         );
-        world.apply_ok(Command::EpochRejected { grain, epoch, sure });
+        world.apply_ok(Command::EpochRejected { grain, epoch, verified });
     }
     world.report(3, [(WEB, copy("1.7"))].into());
     assert!(
@@ -75,7 +75,7 @@ fn rejected_epoch_fails_over_unless_too_many_nodes_are_unresponsive() {
         "the present data of node n3 is not a candidate"
     );
     let (node, boot) = (NodeId(2), BootId(1));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     assert!(choice(&mut world).contains("2 of 3 data nodes are unresponsive"));
 }
 
@@ -86,7 +86,7 @@ fn failover_waits_for_the_confirmed_rejection() {
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(3));
     world.apply_ok(Command::AssignGrain { grain, epoch, to, base, cause });
     world.report(3, [(WEB, copy("1.7"))].into());
-    world.apply_ok(Command::EpochRejected { grain, epoch: Epoch(2), sure: false });
+    world.apply_ok(Command::EpochRejected { grain, epoch: Epoch(2), verified: false });
     world.observed.refresh(&world.cluster, world.now);
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
     let of_web = plan.waiting.iter().filter(|waiting| waiting.subject == Subject::Grain(WEB));
@@ -111,8 +111,8 @@ fn among_equals_the_better_place_wins() {
 fn an_owner_that_may_still_run_keeps_its_grain() {
     let mut world = fenced("1.5", "1.9");
     let node = world.cluster.nodes.get_mut(&NodeId(1)).unwrap();
-    let last_heard = world.now.wall;
-    node.liveness = crate::cluster::Liveness::Suspect { ticks: 8, last_heard };
+    let last_contact = world.now.wall;
+    node.liveness = crate::cluster::Liveness::Suspect { ticks: 8, last_contact };
     assert_eq!(choice(&mut world), "its owner, node n1, is not online");
 }
 
@@ -204,7 +204,7 @@ fn preview_of_confirm_off_lists_each_grain() {
         preview::confirmed_off(cluster, observed, world.now, node, command.clone())
     };
     assert!(matches!(tried(&world), Err(Refusal::NodeAlive { .. })));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     let before = world.cluster.clone();
     let plan = tried(&world).unwrap();
     assert_eq!(world.cluster, before, "the dry run has changed the state");
@@ -247,7 +247,7 @@ fn loss_of_a_node_is_a_limit_for_each_of_its_grains() {
     world.report(2, [(WEB, copy("1.9"))].into());
     world.report(3, [(BLOG, copy("1.5"))].into());
     let (node, boot, until) = (NodeId(1), BootId(1), world.now.wall);
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: until });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: until });
     let by = ConfirmedBy::Person { by: "kim".to_owned() };
     let command = Command::ConfirmNodeOff { node, boot, until, by };
     let plan =

@@ -32,7 +32,7 @@ pub fn apply_notes(
         }
         match item {
             ApplyItem::Grain { text, .. } => {
-                policies.insert(&text.spec.protect);
+                policies.insert(&text.spec.policy);
                 notes.extend(match action == ApplyAction::Created {
                     true => removed_data(before, &text.name, exist),
                     false => lowered_memory(input, before, text),

@@ -205,9 +205,9 @@ fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> S
     );
     let grains = count(all.len(), "grain");
     // Its grains may run until its lease has expired.
-    let sure = node
+    let verified = node
         .is_some_and(|node| lost.iter().all(|grain| grain.is_verified_stopped_on(&node.liveness)));
-    let verb = match (sure, all.len()) {
+    let verb = match (verified, all.len()) {
         (false, _) => "may be",
         (true, 1) => "is",
         (true, _) => "are",
@@ -230,12 +230,12 @@ fn not_running(
     match state {
         GrainState::Unhealthy => {
             let node = grain.owner.map(|owner| input.node_label(owner)).unwrap_or_default();
-            let trouble = conditions::unhealthy_reason(input, grain);
+            let problem = conditions::unhealthy_reason(input, grain);
             let health = match grain.maintenance {
                 Some(_) => ClusterHealth::Degraded,
                 None => ClusterHealth::Critical,
             };
-            Some((health, format!("grain {name} on {node}: {trouble}")))
+            Some((health, format!("grain {name} on {node}: {problem}")))
         }
         GrainState::Pending | GrainState::Starting => {
             let failure = conditions::failed_start(input, grain);

@@ -90,8 +90,8 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
 /// Describes a grain that does not respond yet, with the error that its owner reports.
 pub(super) fn starting(input: &ViewInput<'_>, grain: &Grain) -> String {
     let owner = grain.owner.map_or_else(|| "its node".to_owned(), |owner| input.node_label(owner));
-    match input.owner_report(grain).and_then(|report| report.trouble.as_ref()) {
-        Some(trouble) => format!("{owner} has not started it yet: {trouble}"),
+    match input.owner_report(grain).and_then(|report| report.problem.as_ref()) {
+        Some(problem) => format!("{owner} has not started it yet: {problem}"),
         None => format!("{owner} is starting it"),
     }
 }
@@ -250,7 +250,7 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
     let policy = input.cluster.policy_of(grain);
     let wanted = copies::wanted(input, grain);
     if wanted == 0 {
-        let message = format!("policy {} requires no copies", grain.spec.protect);
+        let message = format!("policy {} requires no copies", grain.spec.policy);
         return (Some(true), NONE_WANTED, message);
     }
     if !grain.has_dataset {
@@ -278,13 +278,13 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
                 held.reason.to_string()
             }
         });
-        let why = copy_trouble(input, grain).or(held);
+        let why = copy_problem(input, grain).or(held);
         let why = why.map_or_else(String::new, |why| format!(": {why}"));
         let message = format!("{} of {} {lacks}{why}", have.len(), count(wanted, "copy"));
         return (Some(false), reason, message);
     }
     if oldest > policy.replicate.alert_after {
-        let why = copy_trouble(input, grain).map_or_else(String::new, |why| format!(": {why}"));
+        let why = copy_problem(input, grain).map_or_else(String::new, |why| format!(": {why}"));
         let message = format!(
             "a copy is {} old, the policy alerts after {}{why}",
             oldest.rounded(),
@@ -310,12 +310,12 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
 /// for the policy.
 fn delayed_copy(input: &ViewInput<'_>, grain: &Grain, every: Span) -> Option<String> {
     grain.standbys.iter().find_map(|node| {
-        let trouble = input.observed.copy(grain, *node)?.trouble.as_ref()?;
+        let problem = input.observed.copy(grain, *node)?.problem.as_ref()?;
         let lag = input.lag(grain, *node)?;
         let name = input.node_label(*node);
         let message = || {
             format!(
-                "a copy is {} old and is not being updated: copy on {name}: {trouble}",
+                "a copy is {} old and is not being updated: copy on {name}: {problem}",
                 lag.rounded()
             )
         };
@@ -324,12 +324,12 @@ fn delayed_copy(input: &ViewInput<'_>, grain: &Grain, every: Span) -> Option<Str
 }
 
 /// Returns why a copy is not updated, as its owner reports it.
-fn copy_trouble(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
+fn copy_problem(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
     let of_copy = |node: &NodeId| {
-        let trouble = input.observed.copy(grain, *node)?.trouble.clone()?;
-        Some(format!("copy on {}: {trouble}", input.node_label(*node)))
+        let problem = input.observed.copy(grain, *node)?.problem.clone()?;
+        Some(format!("copy on {}: {problem}", input.node_label(*node)))
     };
-    let own = || input.owner_report(grain).and_then(|report| report.trouble.clone());
+    let own = || input.owner_report(grain).and_then(|report| report.problem.clone());
     grain.standbys.iter().find_map(of_copy).or_else(own)
 }
 

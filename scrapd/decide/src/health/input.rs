@@ -58,7 +58,7 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::NoPlaceFor { .. }
         | BlockedReason::MigrationRolledBack { .. }
         | BlockedReason::Stranded { .. }
-        | BlockedReason::Starting { trouble: Some(_), .. }
+        | BlockedReason::Starting { problem: Some(_), .. }
         | BlockedReason::NeedsOperatorConfirmation { .. }
         | BlockedReason::ManualPolicy { .. }
         | BlockedReason::StoppedThere { .. }
@@ -67,8 +67,8 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::NoCopy { .. }
         | BlockedReason::LossTooLarge { .. }
         | BlockedReason::NoTemplate { .. }
-        | BlockedReason::OrphanAway { .. }
-        | BlockedReason::Removing { trouble: Some(_), .. }
+        | BlockedReason::OrphanNodeOffline { .. }
+        | BlockedReason::Removing { problem: Some(_), .. }
         | BlockedReason::CopyStopped { .. }
         | BlockedReason::CannotCutPower { .. }
         | BlockedReason::Disarmed { .. }
@@ -82,13 +82,13 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::PromotionLimit { .. }
         | BlockedReason::CopyReportsPending
         | BlockedReason::CopyUnsettled { .. }
-        | BlockedReason::Declined { .. }
-        | BlockedReason::Removing { trouble: None, .. }
+        | BlockedReason::EpochRejected { .. }
+        | BlockedReason::Removing { problem: None, .. }
         | BlockedReason::Warming { .. }
         | BlockedReason::PreparingCopy { .. }
         | BlockedReason::Stopping { .. }
         | BlockedReason::SendingFinalIncrement { .. }
-        | BlockedReason::Starting { trouble: None, .. }
+        | BlockedReason::Starting { problem: None, .. }
         | BlockedReason::Working { .. }
         | BlockedReason::GrainBusy { .. }
         | BlockedReason::Fetching { .. }

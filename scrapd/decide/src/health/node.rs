@@ -15,7 +15,7 @@ pub fn node_state(node: &Node) -> NodeState {
         Liveness::Online => NodeState::Online,
         Liveness::Suspect { .. } => NodeState::Suspect,
         Liveness::Fenced { .. } => NodeState::Fenced,
-        Liveness::Joining | Liveness::ShutDown { .. } => NodeState::Away,
+        Liveness::Joining | Liveness::ShutDown { .. } => NodeState::ShutDown,
     }
 }
 
@@ -44,12 +44,12 @@ fn describe_liveness(input: &ViewInput<'_>, node: &Node) -> String {
             let left = Span::from_ms(left.saturating_mul(timing.tick.ms())).rounded_up();
             format!("node {name} is unresponsive and will be fenced in {left}")
         }
-        Liveness::Fenced { last_heard } => {
-            let since = input.now.wall.since(*last_heard).rounded();
+        Liveness::Fenced { last_contact } => {
+            let since = input.now.wall.since(*last_contact).rounded();
             format!("node {name} is fenced, last report {since} ago")
         }
-        Liveness::ShutDown { last_heard } => {
-            let since = input.now.wall.since(*last_heard).rounded();
+        Liveness::ShutDown { last_contact } => {
+            let since = input.now.wall.since(*last_contact).rounded();
             format!("node {name} shut down {since} ago")
         }
     }

@@ -134,7 +134,7 @@ fn a_grain_with_an_old_copy() {
     world.state.now = at(400_000);
     let mut report = running();
     report.copies.insert(NodeId(3), copy(399_000));
-    report.copies.get_mut(&NodeId(2)).unwrap().trouble = Some("connection refused".into());
+    report.copies.get_mut(&NodeId(2)).unwrap().problem = Some("connection refused".into());
     world.report_owner(report);
     world.check_web(GrainState::Running, expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
@@ -153,7 +153,7 @@ fn a_grain_with_an_old_copy() {
 fn a_copy_that_stands_still_for_a_known_reason_is_named_before_it_is_too_old() {
     let mut world = Fixture::with_web();
     let mut report = running();
-    report.copies.get_mut(&NodeId(2)).unwrap().trouble = Some("connection refused".into());
+    report.copies.get_mut(&NodeId(2)).unwrap().problem = Some("connection refused".into());
     world.report_owner(report);
     let replicated = |world: &Fixture| {
         let mut all = world.web().1.into_iter();
@@ -204,7 +204,7 @@ fn age_of_copies_is_unknown_until_a_returned_owner_has_checked_them() {
 fn a_grain_without_a_place() {
     let mut world = Fixture::new();
     let mut text = fixture::text("web");
-    text.spec.protect = Policy::standard_name();
+    text.spec.policy = Policy::standard_name();
     let operation = OperationId(70);
     world.state.apply_ok(Command::CreateGrain { grain: WEB, operation, text });
     world.check_cluster(expect![[r#"
@@ -370,7 +370,7 @@ fn two_nodes_are_healthy_with_a_notice_about_failover() {
     let mut world = Fixture::with_web();
     assert_eq!(world.notices(), [""; 0]);
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.protect = "relaxed".parse().unwrap();
+    web.spec.policy = "relaxed".parse().unwrap();
     let (if_index, leave_orphans) = (None, false);
     world.state.apply_ok(Command::RemoveNode { node: NodeId(3), if_index, leave_orphans });
     world.raft.voters = [NodeId(1)].into();

@@ -24,7 +24,7 @@ pub struct CopyFacts {
     /// Number of consecutive identical answers.
     pub said: u32,
     /// When it last answered a query or received a stream.
-    pub heard: Option<BootTime>,
+    pub last_contact: Option<BootTime>,
     /// Since when all queries and streams have failed. The copy has no snapshot that was taken later.
     pub missed: Option<Timestamp>,
     /// Log index at which the daemon of its node had registered when this was recorded.
@@ -39,7 +39,7 @@ impl CopyFacts {
         self.said = if same { self.said.saturating_add(1) } else { 1 };
         self.snapshots = Some(snapshots);
         self.asked = Some(now);
-        self.heard = Some(now);
+        self.last_contact = Some(now);
         self.missed = None;
     }
 
@@ -86,7 +86,7 @@ impl CopyFacts {
     /// Records that the copy received a stream.
     pub fn record_stream(&mut self, guid: Guid, now: BootTime) {
         self.said = 0;
-        self.heard = Some(now);
+        self.last_contact = Some(now);
         self.missed = None;
         let snapshots = self.snapshots.get_or_insert_default();
         if !snapshots.contains(&guid) {

@@ -78,11 +78,11 @@ pub enum BlockedReason {
     /// Not every reachable copy has been reported to this leader yet.
     CopyReportsPending,
     /// The owner lacks the snapshot from which it should continue, and verifies that nothing of the grain runs there.
-    Declined { owner: String },
+    EpochRejected { owner: String },
     /// The node that has the orphan is offline.
-    OrphanAway { node: String },
+    OrphanNodeOffline { node: String },
     /// The node is removing the orphan.
-    Removing { node: String, trouble: Option<String> },
+    Removing { node: String, problem: Option<String> },
     /// A former owner, or a node that has to create an orphan first, has newer data and has not converted it to a copy
     /// yet.
     CopyUnsettled { node: String },
@@ -97,7 +97,7 @@ pub enum BlockedReason {
     /// The last snapshot is being transferred.
     SendingFinalIncrement { to: String, pending: Bytes },
     /// The owner is starting the grain, and it does not answer yet.
-    Starting { owner: String, trouble: Option<String> },
+    Starting { owner: String, problem: Option<String> },
     /// The owner is working on the data.
     Working { owner: String },
     /// Another operation works on a grain that has to move.
@@ -147,8 +147,8 @@ impl BlockedReason {
             Self::NoCopy { .. } => "no-copy",
             Self::CopyReportsPending => "copies-unheard",
             Self::CopyUnsettled { .. } => "copy-unsettled",
-            Self::Declined { .. } => "declined",
-            Self::OrphanAway { .. } => "orphan-away",
+            Self::EpochRejected { .. } => "declined",
+            Self::OrphanNodeOffline { .. } => "orphan-away",
             Self::Removing { .. } => "removing",
             Self::LossTooLarge { .. } => "loss-too-large",
             Self::Warming { .. } => "warming",

@@ -109,7 +109,7 @@ impl Blocked {
             BlockedReason::CannotCutPower { .. } => {
                 Some(format!("test the power switch: scrapctl node fence-test {name}"))
             }
-            BlockedReason::NoCopy { owner: node } | BlockedReason::OrphanAway { node } => {
+            BlockedReason::NoCopy { owner: node } | BlockedReason::OrphanNodeOffline { node } => {
                 Some(format!("bring node {node} back with its data"))
             }
             BlockedReason::MigrationRolledBack { grain } => Some(format!(
@@ -130,7 +130,7 @@ impl Blocked {
             | BlockedReason::PromotionLimit { .. }
             | BlockedReason::CopyReportsPending
             | BlockedReason::CopyUnsettled { .. }
-            | BlockedReason::Declined { .. }
+            | BlockedReason::EpochRejected { .. }
             | BlockedReason::Removing { .. }
             | BlockedReason::Warming { .. }
             | BlockedReason::PreparingCopy { .. }

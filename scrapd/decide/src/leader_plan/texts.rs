@@ -47,7 +47,7 @@ impl fmt::Display for BlockedReason {
             Self::SendingFinalIncrement { to, pending } => {
                 write!(f, "sending its last {} to {to}", pending.rounded())
             }
-            Self::Starting { owner, trouble } => write_starting(f, owner, trouble.as_deref()),
+            Self::Starting { owner, problem } => write_starting(f, owner, problem.as_deref()),
             Self::TooFewCopies { .. }
             | Self::ManualPolicy { .. }
             | Self::OwnerAwaited { .. }
@@ -65,8 +65,8 @@ impl fmt::Display for BlockedReason {
             | Self::CopyStopped { .. }
             | Self::CopyReportsPending
             | Self::CopyUnsettled { .. }
-            | Self::Declined { .. }
-            | Self::OrphanAway { .. }
+            | Self::EpochRejected { .. }
+            | Self::OrphanNodeOffline { .. }
             | Self::Removing { .. }
             | Self::MigrationRolledBack { .. }
             | Self::Stranded { .. }
@@ -113,14 +113,14 @@ impl BlockedReason {
             Self::CopyReportsPending => {
                 f.write_str("the leader waits for reports about all copies")
             }
-            Self::Declined { owner } => write!(
+            Self::EpochRejected { owner } => write!(
                 f,
                 "{owner} does not have the data to continue from; the leader chooses another copy when {owner} has confirmed that the grain is stopped"
             ),
-            Self::OrphanAway { node } => {
+            Self::OrphanNodeOffline { node } => {
                 write!(f, "node {node}, which has the orphan, is not online")
             }
-            Self::Removing { node, trouble } => removes(f, node, trouble.as_deref()),
+            Self::Removing { node, problem } => removes(f, node, problem.as_deref()),
             Self::CopyUnsettled { node } => {
                 write!(f, "{node} has newer data and is still converting it to a copy")
             }
@@ -149,16 +149,16 @@ impl BlockedReason {
     }
 }
 
-fn write_starting(f: &mut fmt::Formatter<'_>, owner: &str, trouble: Option<&str>) -> fmt::Result {
-    match trouble {
-        Some(trouble) => write!(f, "{owner} cannot start it yet: {trouble}"),
+fn write_starting(f: &mut fmt::Formatter<'_>, owner: &str, problem: Option<&str>) -> fmt::Result {
+    match problem {
+        Some(problem) => write!(f, "{owner} cannot start it yet: {problem}"),
         None => write!(f, "{owner} is starting it"),
     }
 }
 
-fn removes(f: &mut fmt::Formatter<'_>, node: &str, trouble: Option<&str>) -> fmt::Result {
-    match trouble {
-        Some(trouble) => write!(f, "{node} cannot delete the orphan yet: {trouble}"),
+fn removes(f: &mut fmt::Formatter<'_>, node: &str, problem: Option<&str>) -> fmt::Result {
+    match problem {
+        Some(problem) => write!(f, "{node} cannot delete the orphan yet: {problem}"),
         None => write!(f, "{node} is deleting the orphan"),
     }
 }

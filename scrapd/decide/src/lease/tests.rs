@@ -93,7 +93,7 @@ fn says(world: &TestCluster, node: u64, boot: u64) -> RenewalStatus {
 fn leader_grants_nothing_after_deciding_to_suspect() {
     let mut world = TestCluster::nodes(3);
     let (node, boot) = (NodeId(3), BootId(1));
-    let suspects = Command::SuspectNode { node, boot, last_heard: world.now.wall };
+    let suspects = Command::SuspectNode { node, boot, last_contact: world.now.wall };
     let says = |world: &TestCluster, node, boot| {
         let index = Some(world.cluster.index);
         renewal_verdict(&world.cluster, &world.observed, NodeId(node), BootId(boot), index)
@@ -131,7 +131,7 @@ fn only_the_registered_start_of_an_online_node_is_granted_a_lease() {
     assert_eq!(says(&world, 1, 2), RenewalStatus::Unregistered);
     assert_eq!(says(&world, 9, 1), RenewalStatus::Removed);
     let (node, boot) = (NodeId(3), BootId(1));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     assert_eq!(says(&world, 3, 1), RenewalStatus::Suspected);
     let mut fenced = TestCluster::nodes(3);
     fenced.fence(3);
@@ -156,21 +156,21 @@ fn loss_includes_grants_of_the_previous_leader() {
     let began = world.now.wall;
     world.wait(5_000);
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
-    let heard = |node| {
+    let verdict_for = |node| {
         let suspects = plan.commands.iter().find_map(|command| {
-            let Command::SuspectNode { node: of, last_heard, .. } = command else { return None };
-            (of.0 == node).then_some(*last_heard)
+            let Command::SuspectNode { node: of, last_contact, .. } = command else { return None };
+            (of.0 == node).then_some(*last_contact)
         });
         suspects.unwrap()
     };
-    assert_ne!(heard(1), sent);
-    assert_eq!((heard(1), heard(2), heard(3)), (began, began, world.now.wall));
+    assert_ne!(verdict_for(1), sent);
+    assert_eq!((verdict_for(1), verdict_for(2), verdict_for(3)), (began, began, world.now.wall));
     // A renewal that was sent after the leader began counts with its own time.
     world.report(1, Default::default());
     let sent = world.now.wall;
     world.wait(5_000);
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
-    let of_one = Command::SuspectNode { node: NodeId(1), boot: BootId(1), last_heard: sent };
+    let of_one = Command::SuspectNode { node: NodeId(1), boot: BootId(1), last_contact: sent };
     assert!(plan.commands.contains(&of_one), "{:?}", plan.commands);
 }
 
@@ -238,7 +238,7 @@ fn silence_is_suspected_then_counted_tick_by_tick_then_fenced() {
     world.report(2, Default::default());
     assert_eq!(after(&mut world, 1), ["suspect node 3"]);
     let (node, boot) = (NodeId(3), BootId(1));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     for tick in 1..=8 {
         (1..=2).for_each(|number| world.report(number, Default::default()));
         assert_eq!(after(&mut world, 0), Vec::<String>::new(), "tick {tick}");
@@ -302,7 +302,7 @@ fn guard_proof_ends_the_countdown_of_its_registration() {
     // The proof has no effect as long as no countdown runs.
     assert_eq!(word(&world, boot, "sealed"), None);
     world.apply_refused(Command::ConfirmNodeStopped { node, boot });
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     assert_eq!(word(&world, boot, "another"), None);
     assert_eq!(word(&world, BootId(1), "sealed"), None);
     assert_eq!(attested(&world.cluster, NodeId(2), BootId(1), "sealed"), None);
@@ -322,8 +322,8 @@ fn ticks_out_of_order_and_a_fence_before_the_last_tick_are_refused() {
     let (node, boot) = (NodeId(3), BootId(1));
     world.apply_refused(Command::AdvanceFenceCountdown { node, boot, tick: 1 });
     world.apply_refused(Command::FenceNode { node, boot });
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
-    world.apply_refused(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
+    world.apply_refused(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     world.apply_refused(Command::AdvanceFenceCountdown { node, boot, tick: 2 });
     world.apply_ok(Command::AdvanceFenceCountdown { node, boot, tick: 1 });
     world.apply_refused(Command::AdvanceFenceCountdown { node, boot, tick: 1 });

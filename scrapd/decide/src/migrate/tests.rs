@@ -162,7 +162,7 @@ fn downtime_of_a_grain_that_goes_back_includes_its_time_on_the_target() {
 fn result_contains_why_the_grain_did_not_run_on_the_target() {
     let text = |text: Option<&str>| text.map(str::to_owned);
     let ended = "its program ends again and again (exit status 3)";
-    for (trouble, last_exit, health_error, why) in [
+    for (problem, last_exit, health_error, why) in [
         (Some("no such program"), None, None, "no such program"),
         (None, Some("exit status 3"), None, ended),
         (None, None, Some("port 80 is closed"), "port 80 is closed"),
@@ -188,8 +188,8 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
             last_exit: text(last_exit),
             limits_error: None,
         };
-        let trouble = text(trouble);
-        let report = GrainReport { run: Some(run), trouble, ..data("2.1", true, epoch) };
+        let problem = text(problem);
+        let report = GrainReport { run: Some(run), problem, ..data("2.1", true, epoch) };
         world.report(2, [(WEB, report)].into());
         let mut commands = round(&mut world).commands.into_iter();
         let back = commands.find(|it| matches!(it, Command::RollBackMigration { .. }));

@@ -58,8 +58,8 @@ fn last_renewal_before_a_cold_start_needs_the_end_of_a_majority() {
     let limit =
         |world: &TestCluster| world.observed.renewed_before_cold_start(&world.cluster, NodeId(3));
     let mut end = |number, at| {
-        let heard = world.observed.nodes.get_mut(&NodeId(number)).unwrap();
-        heard.previous_run_end = Some(Timestamp(at));
+        let renewal = world.observed.nodes.get_mut(&NodeId(number)).unwrap();
+        renewal.previous_run_end = Some(Timestamp(at));
         limit(&world)
     };
     assert_eq!(end(1, 20), None, "node 3 can have renewed its lease while nodes 2 and 3 ran");
@@ -103,7 +103,7 @@ fn renewal_of_an_earlier_registration_is_ignored() {
     let mut world = TestCluster::web(&[2]);
     let (node, present) = (NodeId(2), BootId(1));
     world.report(2, [(WEB, copy("1.7"))].into());
-    let heard = world.observed.nodes[&node].clone();
+    let renewal = world.observed.nodes[&node].clone();
     let mut late = scrap_schema::node::Renewal {
         node,
         boot: BootId(9),
@@ -122,7 +122,7 @@ fn renewal_of_an_earlier_registration_is_ignored() {
     };
     assert!(!world.observed.record_renewal(&late, Some(present), world.now));
     assert!(!world.observed.record_renewal(&late, None, world.now));
-    assert_eq!(world.observed.nodes[&node], heard);
+    assert_eq!(world.observed.nodes[&node], renewal);
     late.boot = present;
     assert!(world.observed.record_renewal(&late, Some(present), world.now));
     assert!(world.observed.nodes[&node].grains.is_empty());

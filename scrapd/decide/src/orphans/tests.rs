@@ -76,8 +76,13 @@ fn an_orphan_was_written_until_its_grain_had_certainly_stopped() {
         world.fence(1);
         let from = Timestamp(until.0 - 20_000);
         let window_ms = 20_000;
-        let loss =
-            ended.map(|until| Loss { from, until, window_ms, heard: None, last_known_bytes: None });
+        let loss = ended.map(|until| Loss {
+            from,
+            until,
+            window_ms,
+            last_contact: None,
+            last_known_bytes: None,
+        });
         let (base, cause) = (Some(snapshot("1.6")), AssignCause::Failover { loss });
         let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
         world.apply_ok(Command::AssignGrain { grain, epoch, to, base, cause });
@@ -216,8 +221,8 @@ fn promotion_is_a_planned_change_of_owner() {
 fn promotion_waits_for_a_suspected_owner_but_not_for_a_fenced_one() {
     let mut world = diverged();
     report_all_nodes(&mut world);
-    let (node, boot, last_heard) = (NodeId(2), BootId(1), world.now.wall);
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard });
+    let (node, boot, last_contact) = (NodeId(2), BootId(1), world.now.wall);
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact });
     assert!(matches!(
         world.apply_refused(Command::StartOperation {
             operation: OperationId(77),
@@ -377,8 +382,8 @@ fn dry_run_lists_changes_and_ages() {
     report_all_nodes(&mut world);
     world.report(2, [(WEB, data("2.12", true, Epoch(2)))].into());
     world.now.wall = Timestamp(1_000_060_000);
-    for heard in world.observed.nodes.values_mut() {
-        (heard.wall, heard.received) = (world.now.wall, world.now.wall);
+    for last_contact in world.observed.nodes.values_mut() {
+        (last_contact.wall, last_contact.received) = (world.now.wall, world.now.wall);
     }
     let orphan = world.cluster.orphans[&KEY].clone();
     let (cluster, observed, now) = (&world.cluster, &world.observed, world.now);

@@ -128,7 +128,7 @@ impl<'a> Loads<'a> {
 /// Returns the grains with anti-affinity, which are usually few.
 pub(super) fn grains_with_anti_affinity(cluster: &Cluster) -> Vec<GrainId> {
     let selective_grains =
-        cluster.grains.values().filter(|grain| !grain.spec.place.apart_from.is_empty());
+        cluster.grains.values().filter(|grain| !grain.spec.placement.apart_from.is_empty());
     selective_grains.map(|grain| grain.id).collect()
 }
 
@@ -152,17 +152,17 @@ pub(super) fn anti_affinity_conflicts(
         let itself = wanted.grain.is_some_and(|grain| grain.id == other.id);
         let node = placed.get(&other.id).copied().or(other.owner);
         let Some(node) = node.filter(|_| !itself && other.trashed_until.is_none()) else { return };
-        if let Some(set) = matching_set(&wanted.spec.place.apart_from, &other.labels) {
+        if let Some(set) = matching_set(&wanted.spec.placement.apart_from, &other.labels) {
             let message =
                 || format!("a grain with {}, from which this one must stay apart", selector(set));
             conflicts.entry(node).or_insert_with(message);
-        } else if let Some(set) = matching_set(&other.spec.place.apart_from, wanted.labels) {
+        } else if let Some(set) = matching_set(&other.spec.placement.apart_from, wanted.labels) {
             let message =
                 || format!("a grain that must stay apart from grains with {}", selector(set));
             conflicts.entry(node).or_insert_with(message);
         }
     };
-    if wanted.spec.place.apart_from.is_empty() {
+    if wanted.spec.placement.apart_from.is_empty() {
         selective_grains.iter().filter_map(|id| cluster.grains.get(id)).for_each(&mut add_conflict);
     } else {
         cluster.grains.values().for_each(&mut add_conflict);

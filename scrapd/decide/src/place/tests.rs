@@ -62,7 +62,7 @@ fn every_refusal_names_what_is_missing() {
     check(network, Run, "has no network for grains");
     check(network, Copy, "");
     let require =
-        |world: &mut TestCluster| grain(world, WEB).spec.place.require = labels("ssd=yes");
+        |world: &mut TestCluster| grain(world, WEB).spec.placement.require = labels("ssd=yes");
     check(require, Run, "lacks label ssd=yes");
     check(require, Copy, "");
     let memory = |world: &mut TestCluster| node(world, 2).facts.memory = Bytes(60 << 20);
@@ -187,8 +187,8 @@ fn anti_affinity_is_mutual_and_ignores_copies() {
                 "" => Vec::new(),
                 text => vec![labels(text)],
             };
-            grain(world, WEB).spec.place.apart_from = set(one);
-            grain(world, GrainId(2)).spec.place.apart_from = set(other);
+            grain(world, WEB).spec.placement.apart_from = set(one);
+            grain(world, GrainId(2)).spec.placement.apart_from = set(other);
         }
     };
     let words = "has a grain with app=mail, from which this one must stay apart";
@@ -244,7 +244,7 @@ fn a_score_is_the_sum_of_its_parts() {
     };
     assert_eq!(parts(busy, Purpose::Run)[1], "0 0 cpu free");
     let prefer = |world: &mut TestCluster| {
-        grain(world, WEB).spec.place.prefer = Some("n2".parse::<Name>().unwrap());
+        grain(world, WEB).spec.placement.prefer = Some("n2".parse::<Name>().unwrap());
     };
     assert_eq!(parts(prefer, Purpose::Run)[3], "150 is preferred");
     let connection_limits = |world: &mut TestCluster| {
@@ -283,7 +283,7 @@ fn the_best_comes_first_and_ties_go_to_the_smaller_id() {
     assert_eq!(order(&world), [1, 2, 3]);
     world.report(3, [(WEB, copy("1.1"))].into());
     assert_eq!(order(&world), [3, 1, 2]);
-    grain(&mut world, WEB).spec.place.prefer = Some("n2".parse().unwrap());
+    grain(&mut world, WEB).spec.placement.prefer = Some("n2".parse().unwrap());
     assert_eq!(order(&world), [2, 3, 1]);
 }
 
@@ -292,7 +292,7 @@ fn grains_that_keep_apart_are_kept_apart_within_one_round_too() {
     let mut world = TestCluster::web(&[]);
     world.grain(GrainId(2), "mail", 1, &[]);
     grain(&mut world, GrainId(2)).labels = labels("app=mail");
-    grain(&mut world, WEB).spec.place.apart_from = vec![labels("app=mail")];
+    grain(&mut world, WEB).spec.placement.apart_from = vec![labels("app=mail")];
     grain(&mut world, GrainId(2)).owner = None;
     let mut loads = Loads::of(&world.cluster, &world.observed, None);
     loads.will_run(NodeId(2), world.grain_state(GrainId(2)));

@@ -36,7 +36,7 @@ pub fn accepts_files_at_rest(
             && !grain.spec.template.is_system()
             && grain.trashed_until.is_none()
             && grain.stage == Stage::Stable
-            && grain.declined == EpochRejection::No
+            && grain.epoch_rejection == EpochRejection::No
     });
     is_at_rest && has_present_data(me, cluster, host, now, grain)
 }

@@ -3,7 +3,7 @@
 
 use self::create::create;
 use self::demote::{convert_head_to_copy, demote_old_head, foreign, orphan_after};
-use self::missing::{confirm_epoch_declined, reject_epoch};
+use self::missing::{confirm_epoch_rejected, reject_epoch};
 use self::orphans::{clear_target_dataset, orphan_ending_at, recreate_copy_from_orphan};
 use self::own_head::own_head;
 use super::context::GrainContext;
@@ -21,15 +21,16 @@ mod own_head;
 pub(super) use missing::is_data_lost;
 
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
-    if context.owns() && context.grain.declined != EpochRejection::No {
+    if context.owns() && context.grain.epoch_rejection != EpochRejection::No {
         return match context.data {
             Some(data)
-                if context.grain.declined == EpochRejection::Confirmed && context.holds_head() =>
+                if context.grain.epoch_rejection == EpochRejection::Confirmed
+                    && context.holds_head() =>
             {
                 // The data is back after all. It becomes a copy, which can be chosen like any other one.
                 convert_head_to_copy(context, data, actions);
             }
-            Some(_) | None => confirm_epoch_declined(context, actions),
+            Some(_) | None => confirm_epoch_rejected(context, actions),
         };
     }
     match (context.owns(), context.data) {

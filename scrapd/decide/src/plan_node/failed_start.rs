@@ -79,7 +79,7 @@ pub(super) fn needs_new_attempt(context: GrainContext<'_>) -> bool {
 
 /// Returns why a grain that should run has not started, if several attempts have failed.
 fn repeated_failure(context: GrainContext<'_>) -> Option<String> {
-    if !context.grain.should_run() || context.grain.declined != EpochRejection::No {
+    if !context.grain.should_run() || context.grain.epoch_rejection != EpochRejection::No {
         return None;
     }
     repeated_error(context).or_else(|| repeated_exit(context))

@@ -65,9 +65,9 @@ pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
     let run = context.run.filter(|run| run.epoch == epoch)?;
     let is_reported = context.grain.health_error.is_some();
     let Some(health_error) = failure(context) else {
-        let well = run.healthy == Some(true) || context.grain.spec.health.is_none();
+        let is_healthy = run.healthy == Some(true) || context.grain.spec.health.is_none();
         let report = Command::GrainHealth { grain, epoch, health_error: None, restart: None, seen };
-        return (is_reported && well).then_some(report);
+        return (is_reported && is_healthy).then_some(report);
     };
     // Older daemons do not record restarts, so the same report would follow again and again.
     let records_restarts = context.cluster.all_run(DaemonVersion::V0_1_1);

@@ -111,7 +111,7 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
         asks && context.is_free(action.lock())
     });
     // The owner has lost its data. A copy will be promoted next, and its node then queries the other copies.
-    let has_no_head = context.grain.declined != EpochRejection::No;
+    let has_no_head = context.grain.epoch_rejection != EpochRejection::No;
     let waits = becomes_head || has_no_head || is_asking || is_handed_over(context);
     if streaming || shaping || waits || copy_state_pending(context) {
         return;
@@ -168,7 +168,7 @@ fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
     for node in context.grain.each_receiver() {
         let copy = context.host.copies.get(&(context.grain.id, node));
         let silent_since =
-            context.cluster.nodes.get(&node).and_then(|node| node.liveness.last_heard());
+            context.cluster.nodes.get(&node).and_then(|node| node.liveness.last_contact());
         if silent_since.is_some() && mutant::is(Mutant::ForgetsSilent) {
             continue;
         }

@@ -48,7 +48,7 @@ fn should_run(context: GrainContext<'_>) -> Result<(), StopReason> {
     if !context.owns() {
         return Err(StopReason::NotOwner);
     }
-    if context.grain.declined != EpochRejection::No {
+    if context.grain.epoch_rejection != EpochRejection::No {
         return Err(StopReason::NoHead);
     }
     if !context.grain.should_run() {

@@ -158,7 +158,7 @@ fn is_knowledge_old(context: GrainContext<'_>, node: NodeId) -> bool {
     let apart = u64::try_from(apart).unwrap_or_default();
     let after = Span::from_ms(after.ms().saturating_add(apart));
     let last_contact =
-        context.host.copies.get(&(context.grain.id, node)).and_then(|copy| copy.heard);
+        context.host.copies.get(&(context.grain.id, node)).and_then(|copy| copy.last_contact);
     last_contact.is_some_and(|last_contact| context.now.boot.since(last_contact) >= after)
         && !is_handed_over(context)
 }

@@ -29,7 +29,7 @@ fn silent() -> TestCluster {
     world.apply_ok(Command::SuspectNode {
         node: SILENT,
         boot: BootId(1),
-        last_heard: world.now.wall,
+        last_contact: world.now.wall,
     });
     world
 }
@@ -100,7 +100,7 @@ fn power_is_not_cut_while_most_nodes_are_unresponsive() {
     world.apply_ok(Command::SuspectNode {
         node: NodeId(2),
         boot: BootId(1),
-        last_heard: world.now.wall,
+        last_contact: world.now.wall,
     });
     assert!(!cut(&mut world));
 }

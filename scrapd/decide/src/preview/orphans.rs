@@ -29,7 +29,7 @@ fn preview_request(
 
 /// Returns the first step if the node of the orphan is offline and has to come back.
 fn offline_node_step(view: PlannerInput<'_>, node: NodeId) -> Option<String> {
-    let away = BlockedReason::OrphanAway { node: view.cluster.node_name(node) };
+    let away = BlockedReason::OrphanNodeOffline { node: view.cluster.node_name(node) };
     (!view.is_online(node)).then(|| format!("wait: {away}"))
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn pin_copy_bases(view: PlannerInput<'_>, grain: &Grain, plan: &mut C
         let wanted = match copy_state(view, grain, node) {
             _ if !grain.receives(node) => None,
             CopyState::InStep => None,
-            CopyState::Away => Some(common.or(known.flatten()).or_else(last_known)),
+            CopyState::Unreachable => Some(common.or(known.flatten()).or_else(last_known)),
             // The recorded snapshot stays. Each stream changes the common snapshot, and this is not worth a log entry.
             CopyState::Behind => Some(known.flatten().or(common).or_else(last_known)),
             CopyState::Unclear => known,
@@ -42,15 +42,15 @@ enum CopyState {
     /// The copy receives streams and lacks too much.
     Behind,
     /// The copy receives no streams.
-    Away,
+    Unreachable,
     /// The copy is neither in step nor behind, or its owner has not reported it.
     Unclear,
 }
 
 fn copy_state(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> CopyState {
     let copy = view.observed.copy(grain, node);
-    if !view.is_online(node) || copy.is_some_and(|copy| copy.trouble.is_some()) {
-        return CopyState::Away;
+    if !view.is_online(node) || copy.is_some_and(|copy| copy.problem.is_some()) {
+        return CopyState::Unreachable;
     }
     // A node without data has nothing that could be promoted. When it receives data again, this begins with old
     // snapshots.

@@ -30,8 +30,8 @@ pub(crate) fn changes_needing_restart(
         ingress: _,
         egress: _,
         health: _,
-        protect: _,
-        place: _,
+        policy: _,
+        placement: _,
         stop: _,
         running: _,
     } = new;

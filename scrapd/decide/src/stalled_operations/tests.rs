@@ -88,7 +88,7 @@ fn changed_reason_is_reported_again() {
     world.apply_ok(Command::SuspectNode {
         node: NodeId(1),
         boot: BootId(1),
-        last_heard: world.now.wall,
+        last_contact: world.now.wall,
     });
     let kinds: Vec<String> = noted(&mut world).into_iter().map(|need| need.kind).collect();
     assert_eq!(kinds, ["owner-silent"]);

@@ -76,22 +76,22 @@ impl Guard {
 
     async fn open_shared_state(settings: Settings) -> Result<Self, GuardError> {
         let path = SharedState::path(&settings.run_dir);
-        let trouble = |what| {
+        let problem = |what| {
             let path = path.clone();
             move |source| GuardError::SharedState { what, path, source }
         };
         let folder = tokio::fs::create_dir_all(&settings.run_dir).await;
-        folder.map_err(trouble("create the folder of"))?;
+        folder.map_err(problem("create the folder of"))?;
         let shared_state = match SharedState::open(&path) {
             Ok(shared_state) => shared_state,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                SharedState::create(&path).map_err(trouble("create"))?
+                SharedState::create(&path).map_err(problem("create"))?
             }
-            Err(error) => return Err(trouble("open")(error)),
+            Err(error) => return Err(problem("open")(error)),
         };
         shared_state.set_complete(
             contains_all_keepers(&settings.run_dir, &shared_state)
-                .map_err(trouble("compare the keepers with"))?,
+                .map_err(problem("compare the keepers with"))?,
         );
         shared_state.set_daemon(Process::current());
         let kill_ms = settings.watchdog.as_ref().map_or(0, |(_, timeout)| timeout.ms()).into();

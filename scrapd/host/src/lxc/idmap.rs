@@ -350,17 +350,17 @@ pub(super) fn record_attributes(data: &Path, count: u32) -> Result<(), RuntimeCa
     let noted = IdmapTree::open(data, ids).and_then(|tree| {
         write_as_json(&data.join(NOTES), &tree.collect_attributes(|id| id < count)?)
     });
-    noted.map_err(|trouble| match trouble {
+    noted.map_err(|problem| match problem {
         IdmapError::Foreign { path, id } => RuntimeCause::NotReady {
             what: format!("{} belongs to user or group id {id}", path.display()),
             hint: format!("ids in a template must be below {count}"),
         },
-        trouble @ IdmapError::Io { .. } => to_runtime_cause(data, trouble),
+        problem @ IdmapError::Io { .. } => to_runtime_cause(data, problem),
     })
 }
 
-fn to_runtime_cause(data: &Path, trouble: IdmapError) -> RuntimeCause {
-    match trouble {
+fn to_runtime_cause(data: &Path, problem: IdmapError) -> RuntimeCause {
+    match problem {
         IdmapError::Io { path, source } => {
             let path = data.join(TREE).join(path);
             io_cause(format!("cannot change the owners of {}", path.display()), source)
@@ -392,11 +392,11 @@ fn wrong_ids_error(data: &Path, held: IdRange, ids: IdRange, hint: &str) -> Runt
 
 /// Restricts access to the folder of a tree with changed owners, whatever its mode is.
 fn ensure_restricted_access(data: &Path, ids: IdRange) -> Result<(), RuntimeCause> {
-    restrict_access(data, ids).map_err(|trouble| match trouble {
+    restrict_access(data, ids).map_err(|problem| match problem {
         IdmapError::Io { path, source } => {
             io_cause(format!("cannot restrict access to {}", path.display()), source)
         }
-        trouble @ IdmapError::Foreign { .. } => to_runtime_cause(data, trouble),
+        problem @ IdmapError::Foreign { .. } => to_runtime_cause(data, problem),
     })
 }
 
@@ -417,11 +417,11 @@ pub(super) fn map_owners(data: &Path, grain: GrainId, ids: IdRange) -> Result<()
             hint: format!("the first id must be at least {IDS_DEFAULT}"),
         });
     }
-    match Marker::read(data).map_err(|trouble| to_runtime_cause(data, trouble))? {
+    match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
         Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
         Some(marker) if marker.is_ambiguous(ids) && marker.grain != Some(grain) => {
             map_tree(data, grain, INTERMEDIATE_IDS, Some(marker))
-                .map_err(|trouble| to_runtime_cause(data, trouble))?;
+                .map_err(|problem| to_runtime_cause(data, problem))?;
             map_owners(data, grain, ids)
         }
         Some(marker) if marker.is_ambiguous(ids) => {
@@ -429,14 +429,14 @@ pub(super) fn map_owners(data: &Path, grain: GrainId, ids: IdRange) -> Result<()
             Err(wrong_ids_error(data, marker.ids, ids, hint))
         }
         marker => {
-            map_tree(data, grain, ids, marker).map_err(|trouble| to_runtime_cause(data, trouble))
+            map_tree(data, grain, ids, marker).map_err(|problem| to_runtime_cause(data, problem))
         }
     }
 }
 
 /// Checks that the tree has the ids of this grain. Also restricts access to its folder to the grain's root.
 pub(super) fn check(data: &Path, grain: GrainId, ids: IdRange) -> Result<(), RuntimeCause> {
-    match Marker::read(data).map_err(|trouble| to_runtime_cause(data, trouble))? {
+    match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
         Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
         Some(marker) if marker.ids != ids => {
             Err(wrong_ids_error(data, marker.ids, ids, "stop the grain and start it again"))

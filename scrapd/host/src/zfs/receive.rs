@@ -70,7 +70,7 @@ impl ZfsBackend {
         stream.set_registration(orders.clone());
         let (stream, held) = match copy_to_pool(&mut reader, &mut stream, &mut orders).await {
             Ok(held) => (stream, held),
-            Err(trouble) => return Err(self.failure_cause(stream, trouble).await),
+            Err(problem) => return Err(self.failure_cause(stream, problem).await),
         };
         let mut lock = tokio::select! {
             lock = self.lock(id) => lock,
@@ -244,8 +244,8 @@ impl ZfsBackend {
     }
 
     /// Ends a failed receive and returns the cause. An error of the pool is the cause only if the pool stopped first.
-    async fn failure_cause(&self, stream: ZfsStream, trouble: ReceiveFailure) -> Cause {
-        match trouble {
+    async fn failure_cause(&self, stream: ZfsStream, problem: ReceiveFailure) -> Cause {
+        match problem {
             ReceiveFailure::Stream(cause) => {
                 // Without the end of the stream, the pool creates no snapshot, but keeps what can be resumed.
                 if let Err(cause @ Cause::Hanging { .. }) = stream.end().await {

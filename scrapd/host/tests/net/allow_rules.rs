@@ -47,12 +47,12 @@ fn probe(lab: &Lab, receivers: &Receivers) -> ReceivedPackets {
 
 /// Returns the packets that reached their destination. Fails if a packet only reached another machine.
 fn delivered_packets(lab: &Lab, receivers: &Receivers) -> Vec<String> {
-    let heard = probe(lab, receivers);
+    let received = probe(lab, receivers);
     let end = |packet: &str| {
         let to = packet.rsplit(' ').next().unwrap().split('/').next().unwrap().to_owned();
         if ["client", "router"].contains(&to.as_str()) { "lan".to_owned() } else { to }
     };
-    let mut all: Vec<String> = heard
+    let mut all: Vec<String> = received
         .iter()
         .filter(|(packet, receiver)| end(packet) == *receiver)
         .map(|(packet, _)| packet.clone())
@@ -61,7 +61,7 @@ fn delivered_packets(lab: &Lab, receivers: &Receivers) -> Vec<String> {
     let on_its_way = |packet: &str, receiver: &str| {
         receiver == "lan" && GRAINS.iter().any(|grain| grain.0 == end(packet))
     };
-    let ways: Vec<_> = heard
+    let ways: Vec<_> = received
         .iter()
         .filter(|(packet, receiver)| {
             end(packet) != *receiver && !all.contains(packet) && !on_its_way(packet, receiver)

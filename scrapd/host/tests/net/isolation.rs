@@ -103,8 +103,8 @@ fn traffic_is_blocked_without_a_rule_and_without_a_table() {
     receivers.listen(Duration::from_secs(1));
     assert_isolated(&lab, &receivers, "a second after the flush");
     for node in nodes.values() {
-        let troubles = node.find_problems();
-        assert!(matches!(troubles[..], [NetProblem::NoTable(_)]), "{troubles:?}");
+        let problems = node.find_problems();
+        assert!(matches!(problems[..], [NetProblem::NoTable(_)]), "{problems:?}");
     }
 
     apply(&nodes);

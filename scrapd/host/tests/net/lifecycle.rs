@@ -164,7 +164,7 @@ fn arranging_again_changes_nothing_and_damage_is_named_and_healed() {
     ] {
         lab.run("a", damage);
         let named = problem_messages(a);
-        assert!(named.iter().any(|trouble| trouble.contains(words)), "{damage}: {named:?}");
+        assert!(named.iter().any(|problem| problem.contains(words)), "{damage}: {named:?}");
         if damage.contains("down") {
             lab.run("a", "ip link set eth0 up");
             // The address is usable only after duplicate address detection.

@@ -96,7 +96,7 @@ fn copies(input: &ViewInput<'_>, grain: &Grain) -> Vec<CopyView> {
             snapshot: report.and_then(|report| report.common),
             pending: input.observed.pending(grain, node, input.now),
             reachable: input.is_online(node),
-            trouble: report.and_then(|report| report.trouble.clone()),
+            problem: report.and_then(|report| report.problem.clone()),
         })
     };
     grain.receivers().into_iter().filter_map(copy).collect()

@@ -47,7 +47,7 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
     let report = input.observed.nodes.get(&node.id);
     let silent = report.map(|report| input.now.boot.since(report.last));
     // A new leader has no report of a node that went offline before, but the replicated state has the time of the last.
-    let silent = silent.or_else(|| Some(input.now.wall.since(node.liveness.last_heard()?)));
+    let silent = silent.or_else(|| Some(input.now.wall.since(node.liveness.last_contact()?)));
     NodeStatus {
         state: node_state(node),
         role: node.role,

@@ -195,8 +195,8 @@ fn a_node() {
 #[test]
 fn fenced_node_was_last_seen_at_its_last_renewal() {
     let mut input = Fixture::with_web();
-    let last_heard = at(0).wall;
-    input.cluster.nodes.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Fenced { last_heard };
+    let last_contact = at(0).wall;
+    input.cluster.nodes.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Fenced { last_contact };
     input.now = at(60_000);
     let silent = |input: &Fixture| {
         let view = input.with_view_input(|sight| node(sight, &sight.cluster.nodes[&NodeId(2)]));

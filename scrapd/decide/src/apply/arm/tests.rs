@@ -115,7 +115,7 @@ fn grain_of_unresponsive_owner_stays_armed() {
     world.apply_ok(Command::SuspectNode {
         node: NodeId(1),
         boot: BootId(1),
-        last_heard: world.now.wall,
+        last_contact: world.now.wall,
     });
     world.apply_ok(disarm(None, None));
     assert!(plan(&mut world).0.is_empty());

@@ -93,9 +93,9 @@ fn two_grains_can_swap_their_names() {
 fn name_with_which_a_node_has_joined_stays_its_own() {
     let mut world = TestCluster::web(&[]);
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.place.prefer = Some(name("n2"));
+    web.spec.placement.prefer = Some(name("n2"));
     world.apply_ok(rename_node(2, "n2", "attic"));
-    assert_eq!(world.grain_state(WEB).spec.place.prefer, Some(name("attic")));
+    assert_eq!(world.grain_state(WEB).spec.placement.prefer, Some(name("attic")));
     let found = |world: &TestCluster, text| world.cluster.node_named(&name(text)).map(|it| it.id);
     assert_eq!([found(&world, "n2"), found(&world, "attic")], [Some(NodeId(2)); 2]);
     let refusal = world.apply_refused(rename_node(3, "n3", "n2")).to_string();

@@ -13,14 +13,14 @@ pub(super) fn suspect(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
-    last_heard: Timestamp,
+    last_contact: Timestamp,
 ) -> Result<Outcome, Refusal> {
     let node = change.node_in_boot(id, boot)?;
     if !node.liveness.is_online() {
         return Err(Refusal::out_of_date("the node is not online"));
     }
     let node = change.node_mut(id)?;
-    node.liveness = Liveness::Suspect { ticks: 0, last_heard };
+    node.liveness = Liveness::Suspect { ticks: 0, last_contact };
     let message = format!(
         "node {} is unresponsive: its lease is not renewed, the fencing countdown runs",
         node.name
@@ -53,16 +53,16 @@ pub(super) fn fence(
     boot: BootId,
 ) -> Result<Outcome, Refusal> {
     let all = change.cluster.timing().ticks;
-    let last_heard = if let Liveness::Suspect { ticks, last_heard } =
+    let last_contact = if let Liveness::Suspect { ticks, last_contact } =
         change.node_in_boot(id, boot)?.liveness
         && (ticks >= all || mutant::is(Mutant::NoFence))
     {
-        last_heard
+        last_contact
     } else {
         return Err(Refusal::out_of_date("the fencing countdown of the node is not over"));
     };
     let node = change.node_mut(id)?;
-    node.liveness = Liveness::Fenced { last_heard };
+    node.liveness = Liveness::Fenced { last_contact };
     let message = format!("node {} is fenced: its lease has expired", node.name);
     change.emit_event(Topic::Node, Severity::Critical, EventSubject::node(id), message);
     Ok(Outcome::Done)
@@ -79,11 +79,11 @@ pub(super) fn confirm_stopped(
         true => change.node(id)?,
         false => change.node_in_boot(id, boot)?,
     };
-    let Liveness::Suspect { last_heard, .. } = node.liveness else {
+    let Liveness::Suspect { last_contact, .. } = node.liveness else {
         return Err(Refusal::out_of_date("the node has no running fencing countdown"));
     };
     let node = change.node_mut(id)?;
-    node.liveness = Liveness::Fenced { last_heard };
+    node.liveness = Liveness::Fenced { last_contact };
     let message =
         format!("node {} is fenced: no grain runs there under a lease any more", node.name);
     change.emit_event(Topic::Node, Severity::Critical, EventSubject::node(id), message);
@@ -100,9 +100,9 @@ pub(super) fn leave(
         return Err(Refusal::out_of_date("the node is not online"));
     }
     // The time of this entry is the time at which the grains of the node had stopped.
-    let last_heard = change.at;
+    let last_contact = change.at;
     let node = change.node_mut(id)?;
-    node.liveness = Liveness::ShutDown { last_heard };
+    node.liveness = Liveness::ShutDown { last_contact };
     let message = format!("node {} shut down cleanly: its grains are stopped", node.name);
     change.emit_event(Topic::Node, Severity::Warning, EventSubject::node(id), message);
     Ok(Outcome::Done)

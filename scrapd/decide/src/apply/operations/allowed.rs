@@ -22,7 +22,8 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
             let Some(owner) = owner else { return wrong("not placed yet") };
             known_target(cluster, *to)?;
             // The owner has confirmed that it cannot begin the epoch and runs nothing of the grain.
-            if grain.declined == EpochRejection::Confirmed && cluster.all_run(DaemonVersion::V0_1_1)
+            if grain.epoch_rejection == EpochRejection::Confirmed
+                && cluster.all_run(DaemonVersion::V0_1_1)
             {
                 return Ok(());
             }

@@ -18,7 +18,7 @@ fn off(world: &TestCluster, number: u64, boot: u64) -> Command {
 
 fn suspect(world: &mut TestCluster, number: u64) {
     let (node, boot) = (NodeId(number), BootId(1));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: world.now.wall });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn registration_clears_the_confirmation() {
     world.apply_ok(Command::SuspectNode {
         node: NodeId(3),
         boot: BootId(2),
-        last_heard: world.now.wall,
+        last_contact: world.now.wall,
     });
     world.apply_refused(off(&world.clone(), 3, 1));
 }
@@ -82,14 +82,15 @@ fn grace(boot: u64, renewed_until: Option<Timestamp>) -> Command {
 fn cold_start_grace_lowers_the_time_of_the_last_renewal() {
     let mut world = TestCluster::nodes(3);
     suspect(&mut world, 3);
-    let last_heard = |world: &TestCluster| world.cluster.nodes[&NodeId(3)].liveness.last_heard();
-    let (before, minute) = (last_heard(&world).unwrap(), Span::from_secs(60));
+    let last_contact =
+        |world: &TestCluster| world.cluster.nodes[&NodeId(3)].liveness.last_contact();
+    let (before, minute) = (last_contact(&world).unwrap(), Span::from_secs(60));
     world.apply_ok(grace(1, None));
-    assert_eq!(last_heard(&world), Some(before));
+    assert_eq!(last_contact(&world), Some(before));
     assert_eq!(world.apply_ok(grace(1, Some(before - minute))), Outcome::Done);
-    assert_eq!(last_heard(&world), Some(before - minute));
+    assert_eq!(last_contact(&world), Some(before - minute));
     assert_eq!(world.apply_ok(grace(1, Some(before))), Outcome::Unchanged);
-    assert_eq!(last_heard(&world), Some(before - minute));
+    assert_eq!(last_contact(&world), Some(before - minute));
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn failover_is_refused_until_the_owner_is_verified_stopped() {
     let mut world = TestCluster::web(&[2]);
     world.apply_refused(failover(2, "1.1"));
     let (node, boot) = (NodeId(1), BootId(1));
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: AT });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: AT });
     world.apply_refused(failover(2, "1.1"));
     let mut world = TestCluster::web(&[2]);
     world.fence(1);
@@ -45,34 +45,34 @@ fn rejected_epoch_is_followed_by_another_failover() {
         base: Some(snapshot(base)),
         cause: AssignCause::Failover { loss: None },
     };
-    let decline = |epoch, sure| Command::EpochRejected { grain, epoch, sure };
+    let reject = |epoch, verified| Command::EpochRejected { grain, epoch, verified };
     world.apply_refused(again("1.4"));
-    world.apply_refused(decline(Epoch(1), false));
-    world.apply_refused(decline(epoch, true));
+    world.apply_refused(reject(Epoch(1), false));
+    world.apply_refused(reject(epoch, true));
     let mut begun = world.clone();
     begun.apply_ok(Command::GrainStarted { grain, epoch, at: AT, seen: None });
-    begun.apply_refused(decline(epoch, false));
-    world.apply_ok(decline(epoch, false));
-    assert_eq!(world.apply_ok(decline(epoch, false)), Outcome::Unchanged);
+    begun.apply_refused(reject(epoch, false));
+    world.apply_ok(reject(epoch, false));
+    assert_eq!(world.apply_ok(reject(epoch, false)), Outcome::Unchanged);
     // The owner may have begun before it applied its rejection, so the grain is not assigned before the confirmation.
     world.apply_refused(again("1.4"));
     world.apply_refused(Command::GrainStarted { grain, epoch, at: AT, seen: None });
     assert!(!world.grain_state(WEB).lineage_contains(&snapshot("1.6")));
-    world.apply_ok(decline(epoch, true));
-    assert_eq!(world.apply_ok(decline(epoch, true)), Outcome::Unchanged);
+    world.apply_ok(reject(epoch, true));
+    assert_eq!(world.apply_ok(reject(epoch, true)), Outcome::Unchanged);
     // An epoch that never began does not make other data diverge.
     assert!(world.grain_state(WEB).lineage_contains(&snapshot("1.6")));
     world.apply_ok(again("1.6"));
     let web = world.grain_state(WEB);
     let expected = (Epoch(3), Some(NodeId(3)), EpochRejection::No);
-    assert_eq!((web.epoch, web.owner, web.declined), expected);
+    assert_eq!((web.epoch, web.owner, web.epoch_rejection), expected);
     assert!(!world.grain_state(WEB).lineage_contains(&snapshot("1.7")));
 }
 
 #[test]
 fn decisions_are_refused_after_nodes_became_unresponsive() {
     let silent =
-        |number| Command::SuspectNode { node: NodeId(number), boot: BootId(1), last_heard: AT };
+        |number| Command::SuspectNode { node: NodeId(number), boot: BootId(1), last_contact: AT };
     let mut world = TestCluster::web(&[2, 3]);
     world.fence(1);
     let mut target = world.clone();
@@ -99,7 +99,7 @@ fn owner_is_off_counts_only_after_the_fence() {
     let (operation, work) = (OperationId(7), ask);
     let command = Command::StartOperation { operation, work: work.clone(), text: None };
     assert!(matches!(world.apply_refused(command.clone()), Refusal::OwnerAlive { .. }));
-    world.apply_ok(Command::SuspectNode { node: NodeId(1), boot: BootId(1), last_heard: AT });
+    world.apply_ok(Command::SuspectNode { node: NodeId(1), boot: BootId(1), last_contact: AT });
     world.apply_ok(command);
     world.apply_refused(failover(2, "1.1"));
     for tick in 1..=8 {

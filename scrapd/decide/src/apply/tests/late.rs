@@ -125,7 +125,7 @@ fn armed_report_is_refused_after_two_policy_changes() {
     world.apply_ok(Command::DisableGrainLease { grain: GRAIN, epoch: EPOCH });
     world.apply_ok(Command::Arm { node: None, by: None });
     let seen = current_index(&world);
-    let name = world.grain_state(GRAIN).spec.protect.clone();
+    let name = world.grain_state(GRAIN).spec.policy.clone();
     let policy = world.cluster.policies[&name].policy.clone();
     let mut other = policy.clone();
     other.failover.mode = scrap_schema::spec::FailoverMode::Manual;
@@ -157,7 +157,7 @@ fn late_registration_is_refused() {
     assert_eq!((known.boot, known.seal.as_deref()), (Some(BootId(8)), Some("b")));
     // The same registration is known already.
     world.apply_ok(register(8, "b", true, after));
-    world.apply_ok(Command::SuspectNode { node, boot: BootId(8), last_heard: AT });
+    world.apply_ok(Command::SuspectNode { node, boot: BootId(8), last_contact: AT });
     world.apply_refused(register(8, "b", true, after));
 }
 
@@ -191,7 +191,7 @@ fn facts_that_old_members_lack_are_recorded_after_their_update() {
     world.apply_ok(register(Some(0)));
     assert!(known(&world) == 1 && !world.cluster.lacks_facts(node, boot, &facts));
     // This must not register an earlier start again.
-    world.apply_ok(Command::SuspectNode { node, boot, last_heard: AT });
+    world.apply_ok(Command::SuspectNode { node, boot, last_contact: AT });
     world.apply_refused(register(Some(0)));
 }
 

@@ -122,7 +122,7 @@ fn nodes() -> BoxedStrategy<Command> {
         (node(), boot()).prop_map(|(node, boot)| Command::SuspectNode {
             node,
             boot,
-            last_heard: AT
+            last_contact: AT
         }),
         (node(), boot(), 1..9_u32).prop_map(|(node, boot, tick)| Command::AdvanceFenceCountdown {
             node,
@@ -133,7 +133,12 @@ fn nodes() -> BoxedStrategy<Command> {
         (node(), boot()).prop_map(|(node, boot)| Command::ConfirmNodeStopped { node, boot }),
         (node(), boot()).prop_map(|(node, boot)| Command::LeaveNode { node, boot }),
         (node(), boot()).prop_map(|(node, boot)| {
-            Command::ReportHostAlert { node, boot, what: "a table is gone".to_owned(), well: false }
+            Command::ReportHostAlert {
+                node,
+                boot,
+                what: "a table is gone".to_owned(),
+                harmless: false,
+            }
         }),
         (node(), any::<bool>()).prop_map(|(node, cordoned)| Command::SetCordon { node, cordoned }),
         (node(), name()).prop_map(|(node, to)| {

@@ -88,8 +88,8 @@ fn a_grain_whose_owner_has_lost_its_data_goes_on_from_a_copy_within_the_limit() 
         Command::StartOperation { operation, work, text: None }
     };
     assert!(matches!(world.apply_refused(start(&ask)), Refusal::OwnerAlive { .. }));
-    for sure in [false, true] {
-        world.apply_ok(Command::EpochRejected { grain, epoch, sure });
+    for verified in [false, true] {
+        world.apply_ok(Command::EpochRejected { grain, epoch, verified });
     }
     assert_eq!(choice(&mut world), "n3 from 109, loses 38 s");
     let prompt = world.cluster.policies.get_mut(&"prompt".parse().unwrap()).unwrap();

@@ -41,7 +41,7 @@ pub(super) fn copy(current_to: u64) -> CopyReport {
         sending: None,
         rate: Bytes(100 << 20),
         rounds: 1,
-        trouble: None,
+        problem: None,
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn running() -> GrainReport {
             limits_error: None,
         }),
         copies: [(NodeId(2), copy(800)), (NodeId(3), copy(500))].into(),
-        trouble: None,
+        problem: None,
         killed: false,
         migration: Default::default(),
     }
@@ -97,7 +97,7 @@ impl Fixture {
         state.now = at(0);
         state.grain(WEB, "web", 1, &[2, 3]);
         state.now = at(1000);
-        state.cluster.grains.get_mut(&WEB).unwrap().spec.protect = Policy::standard_name();
+        state.cluster.grains.get_mut(&WEB).unwrap().spec.policy = Policy::standard_name();
         state.apply_ok(Command::GrainLeaseEnabled { grain: WEB, epoch: Epoch(1), seen: None });
         let data = running().data.map(|data| DataReport { owner: false, ..data });
         let copy = GrainReport { run: None, copies: BTreeMap::new(), data, ..running() };
@@ -114,8 +114,8 @@ impl Fixture {
     }
 
     pub(super) fn suspect(&mut self, node: u64, ticks: u32) {
-        let (node, boot, last_heard) = (NodeId(node), BootId(1), at(0).wall);
-        self.state.apply_ok(Command::SuspectNode { node, boot, last_heard });
+        let (node, boot, last_contact) = (NodeId(node), BootId(1), at(0).wall);
+        self.state.apply_ok(Command::SuspectNode { node, boot, last_contact });
         for tick in 1..=ticks {
             self.state.apply_ok(Command::AdvanceFenceCountdown { node, boot, tick });
         }

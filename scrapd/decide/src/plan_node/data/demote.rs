@@ -96,7 +96,7 @@ fn is_surplus(context: GrainContext<'_>) -> bool {
     let has_copy_in_step = context.grain.standbys.iter().any(is_in_step);
     owner.is_some_and(|owner| owner.liveness.is_online())
         && knows_losses
-        && context.grain.declined == EpochRejection::No
+        && context.grain.epoch_rejection == EpochRejection::No
         && context.grain.stage == Stage::Stable
         && context.grain.trashed_until.is_none()
         && has_copy_in_step

@@ -19,7 +19,7 @@ pub(super) fn reject_epoch(context: GrainContext<'_>, actions: &mut Vec<HostActi
         && context.grain.started.is_none()
         && context.is_free(ActionLock::Tell(grain))
     {
-        let command = Command::EpochRejected { grain, epoch, sure: false };
+        let command = Command::EpochRejected { grain, epoch, verified: false };
         actions.push(HostAction::Report { command: Box::new(command) });
     }
 }
@@ -52,13 +52,13 @@ pub(super) fn give_up_lost_data(context: GrainContext<'_>, actions: &mut Vec<Hos
 
 /// Confirms the rejection of an epoch after this node has applied it. From then on it begins nothing in this epoch. A
 /// process that started in the meantime is stopped first.
-pub(super) fn confirm_epoch_declined(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn confirm_epoch_rejected(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    if context.grain.declined == EpochRejection::Reported
+    if context.grain.epoch_rejection == EpochRejection::Reported
         && context.is_idle()
         && context.is_free(ActionLock::Tell(grain))
     {
-        let command = Command::EpochRejected { grain, epoch, sure: true };
+        let command = Command::EpochRejected { grain, epoch, verified: true };
         actions.push(HostAction::Report { command: Box::new(command) });
     }
 }

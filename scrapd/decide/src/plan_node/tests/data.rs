@@ -48,28 +48,28 @@ fn a_copy_is_promoted_only_from_the_state_that_was_decided() {
     assert_eq!(orders(&world, 2, &host), ["promote web, epoch 2"]);
     // The choice was based on an outdated report. The node does not start from other data, and reports that to the
     // leader.
-    let declined = ["report: the owner of grain web cannot begin epoch 2"];
+    let epoch_rejection = ["report: the owner of grain web cannot begin epoch 2"];
     host.data.insert(WEB, standby("1.4", 1));
-    assert_eq!(orders(&world, 2, &host), declined);
+    assert_eq!(orders(&world, 2, &host), epoch_rejection);
     host.data.clear();
-    assert_eq!(orders(&world, 2, &host), declined);
+    assert_eq!(orders(&world, 2, &host), epoch_rejection);
     host.data.insert(WEB, standby("1.4", 1));
     let mut world = world;
     let (grain, epoch) = (WEB, Epoch(2));
-    world.apply_ok(Command::EpochRejected { grain, epoch, sure: false });
+    world.apply_ok(Command::EpochRejected { grain, epoch, verified: false });
     // The node has applied its rejection. Whatever data it finds after that, it begins nothing, and confirms the
     // rejection when nothing runs.
-    let sure = ["report: the owner of grain web will never begin epoch 2"];
+    let verified = ["report: the owner of grain web will never begin epoch 2"];
     for data in [standby("1.4", 1), standby("1.4 1.5", 1), head("1.4 1.5", 2), head("1.4 1.6", 1)] {
         host.data.insert(WEB, data);
-        assert_eq!(orders(&world, 2, &host), sure);
+        assert_eq!(orders(&world, 2, &host), verified);
     }
     host.runs.insert(WEB, running(2, true));
     let while_it_runs = orders(&world, 2, &host);
     assert!(while_it_runs.iter().any(|order| order.starts_with("stop web")), "{while_it_runs:?}");
-    assert!(!while_it_runs.contains(&sure[0].to_owned()), "{while_it_runs:?}");
+    assert!(!while_it_runs.contains(&verified[0].to_owned()), "{while_it_runs:?}");
     host.runs.clear();
-    world.apply_ok(Command::EpochRejected { grain, epoch, sure: true });
+    world.apply_ok(Command::EpochRejected { grain, epoch, verified: true });
     assert_eq!(orders(&world, 2, &host), [""; 0]);
 }
 
@@ -150,7 +150,7 @@ fn surplus_copy_is_removed_only_when_the_grain_is_stable() {
     assert_eq!(orders(&world, 2, &started), [""; 0]);
     // The owner has lost the data, no other node keeps a copy yet, the grain is in the trash, or the grain restarts.
     let changes: [&dyn Fn(&mut Grain); 4] = [
-        &|grain| grain.declined = EpochRejection::Reported,
+        &|grain| grain.epoch_rejection = EpochRejection::Reported,
         &|grain| grain.standbys.clear(),
         &|grain| grain.trashed_until = Some(Timestamp(1)),
         &|grain| grain.stage = Stage::Restarting { operation: None },

@@ -119,7 +119,7 @@ fn owner_prunes_nothing_until_it_knows_all_copies() {
     );
     // For an offline copy the log contains the newest snapshot, or that it is unknown.
     let node = world.cluster.nodes.get_mut(&NodeId(2)).unwrap();
-    node.liveness = Liveness::Fenced { last_heard: Timestamp(0) };
+    node.liveness = Liveness::Fenced { last_contact: Timestamp(0) };
     assert!(
         !pruned(&world, &owner),
         "the owner prunes snapshots before the state of the copy is known"
@@ -233,8 +233,8 @@ fn kept_for(copy: CopyFacts) -> Vec<u64> {
 }
 
 fn kept_in(mut world: TestCluster, start: Timestamp, copy: Option<CopyFacts>) -> Vec<u64> {
-    let protect = world.grain_state(WEB).spec.protect.clone();
-    let keep = &mut world.cluster.policies.get_mut(&protect).unwrap().policy.snapshots;
+    let policy = world.grain_state(WEB).spec.policy.clone();
+    let keep = &mut world.cluster.policies.get_mut(&policy).unwrap().policy.snapshots;
     (keep.keep_last, keep.keep_hourly, keep.keep_daily) = (1, 0, 0);
     world.cluster.grains.get_mut(&WEB).unwrap().pinned_copy_bases.insert(NodeId(2), None);
     let mut facts = host(&world, 1_000);
@@ -287,8 +287,8 @@ fn possible_bases_of_an_offline_copy_are_kept() {
 #[test]
 fn a_copy_that_is_about_to_become_the_head_prunes_nothing() {
     let mut world = TestCluster::web(&[2, 3]);
-    let protect = world.grain_state(WEB).spec.protect.clone();
-    let keep = &mut world.cluster.policies.get_mut(&protect).unwrap().policy.snapshots;
+    let policy = world.grain_state(WEB).spec.policy.clone();
+    let keep = &mut world.cluster.policies.get_mut(&policy).unwrap().policy.snapshots;
     (keep.keep_last, keep.keep_hourly, keep.keep_daily) = (1, 0, 0);
     let prunes = |world: &TestCluster| {
         let mut facts = host(world, 1_000);
@@ -298,9 +298,10 @@ fn a_copy_that_is_about_to_become_the_head_prunes_nothing() {
     };
     assert!(prunes(&world));
     // The owner has lost the data, and the leader has not chosen the next owner yet.
-    let mut declined = world.clone();
-    declined.cluster.grains.get_mut(&WEB).unwrap().declined = EpochRejection::Confirmed;
-    assert!(!prunes(&declined));
+    let mut epoch_rejection = world.clone();
+    epoch_rejection.cluster.grains.get_mut(&WEB).unwrap().epoch_rejection =
+        EpochRejection::Confirmed;
+    assert!(!prunes(&epoch_rejection));
     world.fence(1);
     let (grain, epoch, to, base) = (WEB, Epoch(1), NodeId(2), Some(snapshot("1.4")));
     let cause = AssignCause::Failover { loss: None };
@@ -324,8 +325,8 @@ fn possible_bases_of_an_unreachable_copy_are_kept() {
 #[test]
 fn snapshots_that_users_have_chosen_are_kept() {
     let mut world = TestCluster::web(&[2]);
-    let protect = world.grain_state(WEB).spec.protect.clone();
-    let keep = &mut world.cluster.policies.get_mut(&protect).unwrap().policy.snapshots;
+    let policy = world.grain_state(WEB).spec.policy.clone();
+    let keep = &mut world.cluster.policies.get_mut(&policy).unwrap().policy.snapshots;
     (keep.keep_last, keep.keep_hourly, keep.keep_daily) = (1, 0, 0);
     let mut facts = host(&world, 1_000);
     facts.data.insert(WEB, copy_by_minute("1.1 1.2 1.3 1.4 1.5 1.6 1.7 1.8"));

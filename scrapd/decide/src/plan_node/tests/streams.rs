@@ -342,6 +342,6 @@ fn copy_facts_are_invalidated_when_its_node_is_offline() {
     world.cluster.nodes.get_mut(&NodeId(2)).unwrap().boot = Some(BootId(1));
     world.fence(2);
     assert!(known.refresh(NodeId(1), &world.cluster, key));
-    assert_eq!((known.snapshots.clone(), known.heard), (None, None));
+    assert_eq!((known.snapshots.clone(), known.last_contact), (None, None));
     assert_eq!(known.last_known(), Some([Guid(1)].as_slice()));
 }

@@ -69,7 +69,7 @@ pub(super) fn copy(current_to: u64) -> CopyReport {
         sending: None,
         rate: Bytes(100 << 20),
         rounds: 1,
-        trouble: None,
+        problem: None,
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) fn running() -> GrainReport {
             limits_error: None,
         }),
         copies: [(NodeId(2), copy(800)), (NodeId(3), copy(500))].into(),
-        trouble: None,
+        problem: None,
         killed: false,
         migration: Default::default(),
     }
