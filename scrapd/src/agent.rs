@@ -128,8 +128,8 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
                 ActionLock::Limits(_)
                 | ActionLock::Dataset(_)
                 | ActionLock::Snapshots(_)
-                | ActionLock::Describe(_)
-                | ActionLock::Tell(_)
+                | ActionLock::Metadata(_)
+                | ActionLock::Report(_)
                 | ActionLock::Lease => &works,
             };
             tracker.spawn(run_action(local.clone(), action));

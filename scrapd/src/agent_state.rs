@@ -155,7 +155,7 @@ impl AgentState {
     pub fn apply_update(&mut self, update: Update) {
         match update {
             Update::Data(grain, data) => self.update_data(grain, data),
-            Update::Aside(grain, epoch, orphan) => self.update_orphan((grain, epoch), orphan),
+            Update::Orphan(grain, epoch, orphan) => self.update_orphan((grain, epoch), orphan),
             // The orphan can have been discarded while it was measured.
             Update::Measured(grain, epoch, orphan) => {
                 if !self.facts.discarded.contains(&(grain, epoch)) {

@@ -30,7 +30,7 @@ pub(crate) async fn scan_datasets(host: &Host) -> ActionResult {
             // The storage scan measures orphans later, because it can take long.
             DatasetId::Orphan(grain, epoch) => {
                 if let Some(facts) = facts_without_size(&dataset) {
-                    updates.push(Update::Aside(grain, epoch, Some(facts)));
+                    updates.push(Update::Orphan(grain, epoch, Some(facts)));
                 }
             }
             // A template without a seal is left from an interrupted import, so it is removed.

@@ -187,7 +187,7 @@ async fn orphan_head(
     if let (DatasetId::Orphan(grain, epoch), Some(facts)) =
         (orphan.id, orphan_facts(host, &orphan).await?)
     {
-        updates.push(Update::Aside(grain, epoch, Some(facts)));
+        updates.push(Update::Orphan(grain, epoch, Some(facts)));
     }
     Ok(updates)
 }
@@ -215,12 +215,12 @@ async fn clone_dataset(
 
 async fn restore_orphan(host: &Host, grain: GrainId, epoch: Epoch) -> ActionResult {
     let dataset = host.datasets.restore_orphan(grain, epoch).await?;
-    Ok(vec![Update::Aside(grain, epoch, None), Update::Data(grain, Some(dataset))])
+    Ok(vec![Update::Orphan(grain, epoch, None), Update::Data(grain, Some(dataset))])
 }
 
 async fn discard_orphan(host: &Host, grain: GrainId, epoch: Epoch) -> ActionResult {
     host.datasets.destroy(DatasetId::Orphan(grain, epoch)).await?;
-    Ok(vec![Update::Aside(grain, epoch, None)])
+    Ok(vec![Update::Orphan(grain, epoch, None)])
 }
 
 async fn restore_snapshot(

@@ -144,7 +144,7 @@ pub async fn import(
     let local = local.clone();
     let work = tokio::spawn(async move {
         // The lock keeps the agent from treating the unfinished template as one that an operator has created.
-        let _lane = local.agent.reserve(ActionLock::Template(template));
+        let _lock = local.agent.reserve(ActionLock::Template(template));
         let sealed = store_archive(&local, template, archive).await;
         let reported = match sealed {
             Ok(sealed) => report_template(&local, template, import, sealed).await,

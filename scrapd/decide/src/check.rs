@@ -22,7 +22,7 @@ pub enum Contradiction {
     /// An epoch is not higher than the one before.
     EpochsOutOfOrder { grain: GrainId, epoch: Epoch },
     /// The newest epoch in the history is not that of the present owner.
-    TenureMismatch { grain: GrainId },
+    EpochHistoryMismatch { grain: GrainId },
     /// Two grains outside the trash have the same name.
     NameTwice { name: Name },
     /// Two nodes have the same name.
@@ -34,7 +34,7 @@ pub enum Contradiction {
     /// The stage of a grain belongs to another operation than the grain.
     StageOfOther { grain: GrainId },
     /// The operation of a grain has ended or does not exist.
-    HeldByNobody { grain: GrainId, operation: OperationId },
+    StaleGrainOperation { grain: GrainId, operation: OperationId },
     /// A grain answers after its owner has released it.
     RunsWhileReleased { grain: GrainId },
     /// A grain migrates to its own owner.
@@ -52,11 +52,11 @@ pub enum Contradiction {
     /// A node is confirmed off, but something may still run there.
     OffAndAlive { node: NodeId },
     /// The operation that discards an orphan has ended or does not exist.
-    DiscardedByNobody { grain: GrainId, operation: OperationId },
+    StaleDiscard { grain: GrainId, operation: OperationId },
     /// A copy is on a node that is not a member.
     StandbyUnknown { grain: GrainId, node: NodeId },
     /// A drain that failed or was cancelled still reserves its node.
-    DrainedByNobody { node: NodeId, operation: OperationId },
+    StaleDrain { node: NodeId, operation: OperationId },
     /// The cluster waits for a node that is online.
     AwaitedAndOnline { node: NodeId },
 }
@@ -84,7 +84,7 @@ pub fn check_invariants(cluster: &Cluster) -> Vec<Contradiction> {
         let running = |id| cluster.operations.get(&id).is_some_and(|it| !it.state.is_final());
         if let Some(operation) = orphan.discard.filter(|id| !running(*id)) {
             let grain = orphan.key.grain;
-            found.push(Contradiction::DiscardedByNobody { grain, operation });
+            found.push(Contradiction::StaleDiscard { grain, operation });
         }
     }
     let next = cluster.identity.as_ref().map_or(0, |identity| identity.next_node);
@@ -113,7 +113,7 @@ pub fn check_invariants(cluster: &Cluster) -> Vec<Contradiction> {
             matches!(operation.state, OperationState::Failed | OperationState::Cancelled)
         };
         if let Some(operation) = drain.filter(in_vain).map(|it| it.id) {
-            found.push(Contradiction::DrainedByNobody { node: node.id, operation });
+            found.push(Contradiction::StaleDrain { node: node.id, operation });
         }
     }
     found
@@ -146,15 +146,15 @@ fn check_allocations(cluster: &Cluster, found: &mut Vec<Contradiction>) {
         if !names.insert(&template.name) {
             found.push(Contradiction::TemplateNameTwice { name: template.name.clone() });
         }
-        let strangers = template.holders.iter().filter(|it| !cluster.nodes.contains_key(it));
-        found.extend(strangers.map(|node| Contradiction::HolderUnknown { node: *node }));
+        let unknown = template.holders.iter().filter(|it| !cluster.nodes.contains_key(it));
+        found.extend(unknown.map(|node| Contradiction::HolderUnknown { node: *node }));
     }
 }
 
 fn ownership(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
     let id = grain.id;
-    let strangers = grain.standbys.iter().filter(|it| !cluster.nodes.contains_key(it));
-    found.extend(strangers.map(|node| Contradiction::StandbyUnknown { grain: id, node: *node }));
+    let unknown = grain.standbys.iter().filter(|it| !cluster.nodes.contains_key(it));
+    found.extend(unknown.map(|node| Contradiction::StandbyUnknown { grain: id, node: *node }));
     match grain.owner {
         None => {
             if grain.epoch != Epoch::default() || grain.started.is_some() {
@@ -172,7 +172,7 @@ fn ownership(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
             if newest.is_none_or(|owner_epoch| {
                 owner_epoch.node != owner || owner_epoch.epoch != grain.epoch
             }) {
-                found.push(Contradiction::TenureMismatch { grain: id });
+                found.push(Contradiction::EpochHistoryMismatch { grain: id });
             }
         }
     }
@@ -201,7 +201,7 @@ fn stage(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
     if let Some(operation) = grain.operation {
         let running = cluster.operations.get(&operation);
         if running.is_none_or(|running| running.state.is_final()) {
-            found.push(Contradiction::HeldByNobody { grain: id, operation });
+            found.push(Contradiction::StaleGrainOperation { grain: id, operation });
         }
     }
 }

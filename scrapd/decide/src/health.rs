@@ -23,7 +23,7 @@ pub use cluster::{ClusterStatus, cluster_status};
 pub use conditions::conditions;
 pub use copies::lacks_only_nodes;
 pub use grain::{grain_state, has_program_failed};
-pub use input::{Raft, ViewInput, by_subject};
+pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};

@@ -18,7 +18,7 @@ use crate::mutant::{self, Mutant};
 use crate::observed::TimerKey;
 use crate::operations::{start_failure, starting};
 use crate::orphans;
-use crate::place::{Loads, PlacementRequest, Purpose, Ranking};
+use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking};
 use crate::rules::promotion;
 
 /// The grain is stopped when the transfer of the rest would take at most this long.
@@ -107,7 +107,7 @@ pub(crate) fn target(
     to: Option<NodeId>,
     loads: &Loads,
 ) -> Result<NodeId, String> {
-    let wanted = PlacementRequest::of(grain, Purpose::Run);
+    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let mut ranking = loads.rank(view.cluster, wanted);
     ranking.fit.retain(|candidate| Some(candidate.node) != grain.owner);
     ranking.unfit.retain(|node, _| Some(*node) != grain.owner);
@@ -208,7 +208,7 @@ fn pre_copy(
     }
     let copy = view.observed.copy(grain, to);
     let lag = view.observed.lag_by_owner(grain, to, view.now);
-    let begun = TimerKey::Warming(grain.id);
+    let begun = TimerKey::PreCopy(grain.id);
     let long_enough = view.observed.elapsed(begun, view.now.boot) >= PRE_COPY_MAX;
     // A copy that has received data before can be complete enough although the target receives nothing now.
     let problem = view.observed.transfer_problem(grain, to);
@@ -233,7 +233,7 @@ fn pre_copy(
     if complete && fits {
         return report_blocked(grain, operation, BlockedReason::PreparingCopy { to }, plan);
     }
-    report_blocked(grain, operation, BlockedReason::Warming { to, pending, predicted }, plan);
+    report_blocked(grain, operation, BlockedReason::PreCopy { to, pending, predicted }, plan);
 }
 
 fn stop(
@@ -330,7 +330,7 @@ fn finish_migration(
     let patience = START_WITHIN + grace;
     // The owner can have restarted in the meantime.
     let boot = view.cluster.nodes.get(&owner).and_then(|node| node.boot);
-    let timers = [Some(TimerKey::Landing(id)), boot.map(|boot| TimerKey::Online(owner, boot))];
+    let timers = [Some(TimerKey::Starting(id)), boot.map(|boot| TimerKey::Online(owner, boot))];
     let mut waited =
         timers.into_iter().flatten().map(|it| view.observed.elapsed(it, view.now.boot));
     let too_long = waited.all(|waited| waited >= patience);

@@ -36,7 +36,7 @@ pub enum Mutant {
     /// A grain that runs without a lease fails over automatically.
     TakesUnarmed,
     /// Grains fail over automatically although more than half of the data nodes are unresponsive.
-    NoBrake,
+    NoSilentNodeLimit,
     /// A failover does not wait for the end of the countdown.
     NoFence,
     /// A migration may use a last snapshot from before the stop.
@@ -108,7 +108,7 @@ pub enum Mutant {
     /// A failover loses more than the policy permits.
     AnyLoss,
     /// A failover ignores the delay of the policy.
-    NoPatience,
+    NoFailoverDelay,
     /// The cluster waits for no owner after all nodes were off.
     SkipsOwnerWait,
     /// A diverged snapshot counts as part of the grain's present state.
@@ -138,7 +138,7 @@ impl Mutant {
         Self::OldestCopy,
         Self::StartsUnleased,
         Self::TakesUnarmed,
-        Self::NoBrake,
+        Self::NoSilentNodeLimit,
         Self::NoFence,
         Self::KeepsEarlyState,
         Self::OverwritesHead,
@@ -174,7 +174,7 @@ impl Mutant {
         Self::EvenVoters,
         Self::GivesDisarmed,
         Self::AnyLoss,
-        Self::NoPatience,
+        Self::NoFailoverDelay,
         Self::SkipsOwnerWait,
         Self::TakesDiverged,
         Self::ReportsNoLoss,

@@ -128,7 +128,7 @@ fn a_node_whose_drain_was_given_up_is_in_use_again() {
 #[test]
 fn operator_confirmation_replaces_one_by_a_fence_agent() {
     let mut world = TestCluster::nodes(3);
-    let say = |world: &mut TestCluster, by: ConfirmedBy| {
+    let confirm = |world: &mut TestCluster, by: ConfirmedBy| {
         for node in [2, 3].map(NodeId) {
             let (boot, until, by) = (BootId(1), AT, by.clone());
             let command = Command::ConfirmNodeOff { node, boot, until, by };
@@ -138,8 +138,8 @@ fn operator_confirmation_replaces_one_by_a_fence_agent() {
     };
     [2, 3].into_iter().for_each(|number| world.fence(number));
     let (program, from) = ("plug".parse().unwrap(), "n1".parse().unwrap());
-    assert_eq!(say(&mut world, ConfirmedBy::Agent { program, from }), Some((2, 3)));
-    assert_eq!(say(&mut world, ConfirmedBy::Person { by: "kim".to_owned() }), None);
+    assert_eq!(confirm(&mut world, ConfirmedBy::Agent { program, from }), Some((2, 3)));
+    assert_eq!(confirm(&mut world, ConfirmedBy::Person { by: "kim".to_owned() }), None);
 }
 
 #[test]

@@ -103,9 +103,9 @@ pub enum TimerKey {
     /// An operation is in this phase.
     Phase(OperationId, Phase),
     /// The data of a grain is copied to its next owner while the grain runs.
-    Warming(GrainId),
+    PreCopy(GrainId),
     /// A grain has a new owner and has not answered there yet.
-    Landing(GrainId),
+    Starting(GrainId),
     /// The owner of a grain is not online.
     Ownerless(GrainId),
     /// A node is suspected, fenced or shut down.
@@ -296,7 +296,7 @@ impl Observed {
         }
         for grain in cluster.grains.values() {
             if matches!(grain.stage, Stage::PreCopy { .. }) {
-                keep(TimerKey::Warming(grain.id));
+                keep(TimerKey::PreCopy(grain.id));
             }
             if let Stage::PreCopy { to, .. } | Stage::Released { to, .. } = grain.stage
                 && self.transfer_problem(grain, to).is_some()
@@ -304,7 +304,7 @@ impl Observed {
                 keep(TimerKey::CopyFails(grain.id));
             }
             if matches!(grain.stage, Stage::Starting { .. }) {
-                keep(TimerKey::Landing(grain.id));
+                keep(TimerKey::Starting(grain.id));
             }
             let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
             if owner.is_some_and(|owner| !owner.liveness.is_online()) {

@@ -29,7 +29,7 @@ const REFUSALS_MAX: usize = 8;
 
 /// The purpose for which a node is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub enum PlacementPurpose {
     /// To run the grain.
     Run,
     /// To keep a copy of it.
@@ -40,7 +40,7 @@ pub enum Purpose {
 #[derive(Debug, Clone, Copy)]
 pub struct PlacementRequest<'a> {
     /// The purpose.
-    pub purpose: Purpose,
+    pub purpose: PlacementPurpose,
     /// The grain, if it exists.
     pub grain: Option<&'a Grain>,
     /// Its spec.
@@ -52,7 +52,7 @@ pub struct PlacementRequest<'a> {
 impl<'a> PlacementRequest<'a> {
     /// Creates the request for an existing grain.
     #[must_use]
-    pub fn of(grain: &'a Grain, purpose: Purpose) -> Self {
+    pub fn of(grain: &'a Grain, purpose: PlacementPurpose) -> Self {
         Self { purpose, grain: Some(grain), spec: &grain.spec, labels: &grain.labels }
     }
 }
@@ -142,7 +142,7 @@ pub struct ScorePart {
 
 /// A node that can take the grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub struct RankedNode {
     /// The node.
     pub node: NodeId,
     /// Sum of the parts.
@@ -155,7 +155,7 @@ pub struct Candidate {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ranking {
     /// The nodes that can take the grain, the best one first.
-    pub fit: Vec<Candidate>,
+    pub fit: Vec<RankedNode>,
     /// The other nodes, with the reasons.
     pub unfit: BTreeMap<NodeId, Vec<Unfit>>,
 }
@@ -289,7 +289,7 @@ fn rank_with<'a>(
             let mut parts = Vec::new();
             let add_part = |points: i64, what: &dyn Fn() -> String| words(&mut parts, points, what);
             let score = score(view, &domains, node_candidate, add_part);
-            ranking.fit.push(Candidate { node: node_candidate.node.id, score, parts });
+            ranking.fit.push(RankedNode { node: node_candidate.node.id, score, parts });
         } else {
             ranking.unfit.insert(node_candidate.node.id, unfit);
         }
@@ -311,10 +311,12 @@ fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> V
         unfit.push(Unfit::Cordoned);
     }
     match (node.role, wanted.purpose) {
-        (NodeRole::Data, _) | (NodeRole::Storage, Purpose::Copy) => (),
-        (NodeRole::Storage, Purpose::Run) | (NodeRole::Witness, _) => unfit.push(Unfit::Role),
+        (NodeRole::Data, _) | (NodeRole::Storage, PlacementPurpose::Copy) => (),
+        (NodeRole::Storage, PlacementPurpose::Run) | (NodeRole::Witness, _) => {
+            unfit.push(Unfit::Role)
+        }
     }
-    if wanted.purpose == Purpose::Run {
+    if wanted.purpose == PlacementPurpose::Run {
         cannot_run(view, candidate, &mut unfit);
     }
     unfit.extend(lacks_disk(wanted, candidate));
@@ -448,7 +450,7 @@ fn score(
         add(PREFER_POINTS, &|| "is preferred".to_owned());
     }
     // A copy protects the data on any node, but a failover needs a node that can run the grain.
-    if wanted.purpose == Purpose::Copy
+    if wanted.purpose == PlacementPurpose::Copy
         && wanted.spec.template.is_system()
         && node.role == NodeRole::Data
         && lacks_kind(view, candidate).is_none()
@@ -471,7 +473,7 @@ struct Domains<'a> {
 
 impl<'a> Domains<'a> {
     fn of(view: PlacementContext<'a>) -> Self {
-        let grain = view.wanted.grain.filter(|_| view.wanted.purpose == Purpose::Copy);
+        let grain = view.wanted.grain.filter(|_| view.wanted.purpose == PlacementPurpose::Copy);
         let key = grain.and_then(|grain| view.cluster.policy_of(grain).replicate.spread.clone());
         let (Some(grain), Some(key)) = (grain, key) else {
             return Self { key: None, taken: Vec::new() };

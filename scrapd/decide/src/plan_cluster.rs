@@ -12,7 +12,7 @@ use scrap_schema::time::Now;
 use crate::cluster::{Cluster, EpochRejection, Grain, Stage};
 use crate::leader_plan::PlannerInput;
 use crate::observed::Observed;
-use crate::place::{Loads, PlacementRequest, Purpose};
+use crate::place::{Loads, PlacementPurpose, PlacementRequest};
 use crate::rules::may_run;
 use crate::{
     arm, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
@@ -118,7 +118,7 @@ fn place_new(view: PlannerInput<'_>, grain: &Grain, loads: &mut Loads, plan: &mu
     if grain.trashed_until.is_some() {
         return;
     }
-    let wanted = PlacementRequest::of(grain, Purpose::Run);
+    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let ranking = loads.rank(view.cluster, wanted);
     match ranking.best() {
         Some(to) => {

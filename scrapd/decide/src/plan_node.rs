@@ -56,9 +56,9 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
     }
     for grain in cluster.grains.values() {
         let context = GrainContext::new(me, cluster, host, now, grain);
-        let aside = host.orphans.range((grain.id, Epoch(0))..).next();
-        let aside = aside.is_some_and(|((of, _), _)| *of == grain.id);
-        if !context.owns() && context.data.is_none() && context.run.is_none() && !aside {
+        let orphaned = host.orphans.range((grain.id, Epoch(0))..).next();
+        let orphaned = orphaned.is_some_and(|((of, _), _)| *of == grain.id);
+        if !context.owns() && context.data.is_none() && context.run.is_none() && !orphaned {
             continue;
         }
         run::decide(context, &mut actions);
@@ -76,9 +76,10 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
 /// Returns the actions that can begin now: the first one for each free lock.
 fn startable_actions(host: &HostFacts, now: Now, mut actions: Vec<HostAction>) -> Vec<HostAction> {
     actions.retain(|action| {
-        let lane = action.lock();
-        let paused = host.failed.get(&lane).is_some_and(|failure| now.boot < failure.retry_at);
-        !host.busy.contains(&lane) && !paused
+        let action_lock = action.lock();
+        let paused =
+            host.failed.get(&action_lock).is_some_and(|failure| now.boot < failure.retry_at);
+        !host.busy.contains(&action_lock) && !paused
     });
     first_per_lock(actions)
 }
@@ -110,7 +111,7 @@ fn plan_removed_grains(cluster: &Cluster, host: &HostFacts, actions: &mut Vec<Ho
     let purged: BTreeSet<&GrainId> = here.filter(|grain| cluster.purged.contains(grain)).collect();
     for grain in purged {
         let alive = host.runs.get(grain).is_some_and(|run| run.alive);
-        let works = [ActionLock::Snapshots(*grain), ActionLock::Describe(*grain)];
+        let works = [ActionLock::Snapshots(*grain), ActionLock::Metadata(*grain)];
         if !alive && !works.iter().any(|lock| host.busy.contains(lock)) {
             actions.push(HostAction::Destroy { grain: *grain });
         }

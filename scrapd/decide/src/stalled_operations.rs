@@ -148,7 +148,7 @@ fn suggested_command(
         | BlockedReason::EpochRejected { owner } => node(owner),
         BlockedReason::OrphanNodeOffline { node: at }
         | BlockedReason::Removing { node: at, .. } => node(at),
-        BlockedReason::Warming { to, .. }
+        BlockedReason::PreCopy { to, .. }
         | BlockedReason::PreparingCopy { to }
         | BlockedReason::SendingFinalIncrement { to, .. } => node(to),
         BlockedReason::CopyStopped { node: at, .. }

@@ -40,16 +40,16 @@ pub(super) fn plan(
             state.facts.note_times(local.me, cluster, now.boot);
             let mut actions = plan_node(local.me, cluster, &state.facts, now);
             actions.retain(&is_selected);
-            for lane in actions.iter().map(HostAction::lock) {
-                state.facts.busy.insert(lane);
+            for action_lock in actions.iter().map(HostAction::lock) {
+                state.facts.busy.insert(action_lock);
                 if let ActionLock::Run(grain)
                 | ActionLock::Limits(grain)
                 | ActionLock::Dataset(grain)
                 | ActionLock::Snapshots(grain)
-                | ActionLock::Describe(grain) = lane
+                | ActionLock::Metadata(grain) = action_lock
                     && let Some(grain) = cluster.grains.get(&grain)
                 {
-                    state.record_attempt(lane, grain);
+                    state.record_attempt(action_lock, grain);
                 }
             }
             actions
@@ -58,21 +58,21 @@ pub(super) fn plan(
 }
 
 pub(super) async fn run_action(local: Arc<LocalNode>, action: HostAction) {
-    let lane = action.lock();
+    let action_lock = action.lock();
     let asks = matches!(action, HostAction::QueryCopy { .. });
     let quiet = asks
         || matches!(action, HostAction::MeasureWrites { .. } | HostAction::ExtendDeadlines { .. });
     let words = local.with_names(&action.to_string());
     // Only these actions remove data, and may have failed after a part of it.
     let takes =
-        matches!(lane, ActionLock::Dataset(_)) || matches!(action, HostAction::Prune { .. });
+        matches!(action_lock, ActionLock::Dataset(_)) || matches!(action, HostAction::Prune { .. });
     let changed_by = if takes { ChangedBy::FailedAction } else { ChangedBy::Operator };
     let result = with_names(&local, execute::execute(&local, action).await);
-    let is_silent = match (&result, lane) {
+    let is_silent = match (&result, action_lock) {
         (Ok(_), _) => quiet,
         // Limits that cannot be set often stay so until the grain is started again.
         (Err(_), ActionLock::Limits(_)) => {
-            local.agent.with(|state| state.facts.failed.contains_key(&lane))
+            local.agent.with(|state| state.facts.failed.contains_key(&action_lock))
         }
         (Err(_), _) => false,
     };
@@ -82,12 +82,12 @@ pub(super) async fn run_action(local: Arc<LocalNode>, action: HostAction) {
     if let (
         Err(_),
         ActionLock::Run(grain) | ActionLock::Dataset(grain) | ActionLock::Snapshots(grain),
-    ) = (&result, &lane)
+    ) = (&result, &action_lock)
     {
         rescan_dataset(&local, *grain, changed_by).await;
     }
     let problem = result.iter().flatten().find_map(|update| describe_problem(&local, update));
-    record_result(&local, lane, !asks, result);
+    record_result(&local, action_lock, !asks, result);
     if let Some((subject, message)) = problem {
         // In its own task, because the daemon waits for this one when it ends.
         tokio::spawn(async move { report_problem(&local, &subject, message).await });

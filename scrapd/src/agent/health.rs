@@ -266,16 +266,16 @@ fn describe_unhealthy(services: &[ServiceState]) -> String {
     let short = |text: &str| text.chars().take(WORD_MAX).collect::<String>();
     let message =
         |service: &ServiceState| format!("{} is {}", short(&service.name), short(&service.words));
-    let is_unwell = |service: &&ServiceState| match service.activity {
+    let is_unhealthy = |service: &&ServiceState| match service.activity {
         Activity::Failed | Activity::Changing => true,
         Activity::Active | Activity::Inactive => false,
     };
-    let unwell: Vec<String> =
-        services.iter().filter(is_unwell).take(SERVICES_MAX).map(message).collect();
-    if unwell.is_empty() {
+    let unhealthy: Vec<String> =
+        services.iter().filter(is_unhealthy).take(SERVICES_MAX).map(message).collect();
+    if unhealthy.is_empty() {
         String::new()
     } else {
-        format!("; services in the grain: {}", unwell.join(", "))
+        format!("; services in the grain: {}", unhealthy.join(", "))
     }
 }
 

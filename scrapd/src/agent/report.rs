@@ -120,7 +120,7 @@ fn grain_problem(state: &AgentState, id: GrainId, is_dataset_missing: bool) -> O
         ActionLock::Run(id),
         ActionLock::Dataset(id),
         ActionLock::Snapshots(id),
-        ActionLock::Describe(id),
+        ActionLock::Metadata(id),
     ];
     let failure = || locks.iter().find_map(|lock| state.facts.failed.get(lock));
     let runtime_error = state.unclear.get(&id).or_else(|| state.silent.get(&id));

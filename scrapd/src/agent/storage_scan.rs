@@ -262,7 +262,7 @@ mod tests {
             assert_eq!(changed_grains(&state, &[]), [], "{lock:?}");
             state.facts.busy.remove(&lock);
         }
-        state.facts.busy.insert(ActionLock::Describe(WEB));
+        state.facts.busy.insert(ActionLock::Metadata(WEB));
         assert_eq!(changed_grains(&state, &[]), [WEB]);
     }
 
@@ -310,7 +310,7 @@ mod tests {
         let line = vec![head.guid];
         let mut facts =
             OrphanFacts { head, base: None, line, shared_until: None, newer: None, used: Bytes(0) };
-        state.apply_update(Update::Aside(WEB, Epoch(1), Some(facts.clone())));
+        state.apply_update(Update::Orphan(WEB, Epoch(1), Some(facts.clone())));
         assert_eq!(
             new_orphans(&state, list.clone()).len(),
             1,
@@ -320,10 +320,10 @@ mod tests {
         state.apply_update(Update::Measured(WEB, Epoch(1), facts.clone()));
         assert!(new_orphans(&state, list).is_empty());
         // An orphan that was discarded while it was measured does not appear again.
-        state.apply_update(Update::Aside(WEB, Epoch(1), None));
+        state.apply_update(Update::Orphan(WEB, Epoch(1), None));
         state.apply_update(Update::Measured(WEB, Epoch(1), facts.clone()));
         assert!(state.facts.orphans.is_empty());
-        state.apply_update(Update::Aside(WEB, Epoch(1), Some(facts)));
+        state.apply_update(Update::Orphan(WEB, Epoch(1), Some(facts)));
         assert_eq!(state.facts.orphans.len(), 1, "a new orphan of the same epoch counts");
     }
 }

@@ -52,8 +52,8 @@ impl AgentState {
             | ActionLock::Limits(_)
             | ActionLock::Dataset(_)
             | ActionLock::Snapshots(_)
-            | ActionLock::Describe(_)
-            | ActionLock::Tell(_)
+            | ActionLock::Metadata(_)
+            | ActionLock::Report(_)
             | ActionLock::Service(_)
             | ActionLock::Template(_) => {
                 RETRY_FIRST.ms().saturating_mul(1 << attempts.min(10)).min(RETRY_MAX.ms())
@@ -85,8 +85,8 @@ impl AgentState {
                 }
             }
             ActionLock::Snapshots(_)
-            | ActionLock::Describe(_)
-            | ActionLock::Tell(_)
+            | ActionLock::Metadata(_)
+            | ActionLock::Report(_)
             | ActionLock::Lease
             | ActionLock::Service(_)
             | ActionLock::Template(_) => {}
@@ -107,12 +107,12 @@ impl AgentState {
             | ActionLock::Limits(id)
             | ActionLock::Dataset(id)
             | ActionLock::Snapshots(id)
-            | ActionLock::Describe(id) => {
+            | ActionLock::Metadata(id) => {
                 let wish = cluster.grains.get(id).map(SpecVersion::of);
                 wish.is_none() || wish == tried.get(lock).copied()
             }
             ActionLock::Copy(..)
-            | ActionLock::Tell(_)
+            | ActionLock::Report(_)
             | ActionLock::Lease
             | ActionLock::Service(_)
             | ActionLock::Template(_) => true,

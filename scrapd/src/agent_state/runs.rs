@@ -101,7 +101,7 @@ impl AgentState {
             run.stopped = Some(now);
             run.killed = outcome == StopOutcome::Killed;
             run.unhealthy_restarts = match reason {
-                StopReason::Unwell => run.unhealthy_restarts.saturating_add(1),
+                StopReason::Unhealthy => run.unhealthy_restarts.saturating_add(1),
                 StopReason::Unwanted
                 | StopReason::NotOwner
                 | StopReason::OldEpoch

@@ -121,12 +121,14 @@ fn complete_copy_clears_its_failures() {
     let mut state = AgentState::default();
     let data = Dataset { snapshots: vec![newest], ..dataset(DatasetRole::Owner, 1) };
     state.apply_update(Update::Data(WEB, Some(data)));
-    for (says, fails) in [(vec![], true), (vec![Guid(1)], true), (vec![Guid(1), Guid(2)], false)] {
+    for (answered, fails) in
+        [(vec![], true), (vec![Guid(1)], true), (vec![Guid(1), Guid(2)], false)]
+    {
         let lock = ActionLock::Copy(WEB, NodeId(2));
         state.record_failure(lock, "away".to_owned(), BootTime(0));
         state.record_success(lock, false);
-        state.apply_update(Update::Copy(WEB, NodeId(2), says.clone()));
-        assert_eq!(state.facts.failed.contains_key(&lock), fails, "{says:?}");
+        state.apply_update(Update::Copy(WEB, NodeId(2), answered.clone()));
+        assert_eq!(state.facts.failed.contains_key(&lock), fails, "{answered:?}");
     }
 }
 
@@ -424,7 +426,7 @@ fn restarted_services_are_known_until_the_grain_is_healthy() {
     state.apply_update(Update::ServiceRestarted(WEB, "db".to_owned(), Ok(())));
     assert_eq!((state.facts.runs[&WEB].failing, restarted(&state)), (0, 1));
     // The service is not restarted again if the restart of the grain does not help either.
-    state.apply_update(Update::Stopped(WEB, StopReason::Unwell, StopOutcome::Ended));
+    state.apply_update(Update::Stopped(WEB, StopReason::Unhealthy, StopOutcome::Ended));
     state.apply_update(Update::Started(WEB, Epoch(1), false));
     assert_eq!(restarted(&state), 1);
     check(&mut state, 2, Ok(()));
@@ -446,7 +448,7 @@ fn health_check_of_an_earlier_start_is_ignored() {
     state.apply_update(Update::Health(WEB, checked(1, Ok(()))));
     let run = &state.facts.runs[&WEB];
     assert_eq!((run.ready, run.failing, &run.health_error), (Some(Timestamp(5)), 0, &None));
-    state.apply_update(Update::Stopped(WEB, StopReason::Unwell, StopOutcome::Ended));
+    state.apply_update(Update::Stopped(WEB, StopReason::Unhealthy, StopOutcome::Ended));
     state.apply_update(Update::Health(WEB, checked(1, Ok(()))));
     assert_eq!(state.facts.runs[&WEB].healthy, None, "a stopped grain has no health");
 }

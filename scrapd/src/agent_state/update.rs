@@ -28,7 +28,7 @@ pub enum Update {
     /// The present dataset of a grain. `None`: there is none.
     Data(GrainId, Option<Dataset>),
     /// An orphan on this node. `None`: it does not exist any more.
-    Aside(GrainId, Epoch, Option<OrphanFacts>),
+    Orphan(GrainId, Epoch, Option<OrphanFacts>),
     /// An orphan on this node whose size was measured.
     Measured(GrainId, Epoch, OrphanFacts),
     /// Grains with an incomplete first copy on this node.

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use scrap_decide::cluster::{Grain, Stage};
 use scrap_decide::health::has_program_failed;
-use scrap_decide::place::{PlacementRequest, Purpose, place};
+use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::preview::{self, Preview};
 use scrap_decide::snapshot_choice::user_name;
 use scrap_schema::access::Role;
@@ -174,7 +174,8 @@ fn check_migration_target(
     }
     let preview = preview::migrate(input.cluster, input.observed, input.now, grain, to, None);
     let Some(refused) = preview.refused else { return Ok(()) };
-    let ranking = place(input.cluster, input.observed, PlacementRequest::of(grain, Purpose::Run));
+    let ranking =
+        place(input.cluster, input.observed, PlacementRequest::of(grain, PlacementPurpose::Run));
     let mut failure = ApiError::new(Code::NoPlacement, refused)
         .hint("lower `spec.resources`, undrain a node, or add one");
     failure.problem.candidates = view::candidates(input, &ranking);
@@ -391,8 +392,11 @@ pub(super) async fn placement(State(api): State<Api>, Named(name): Named, head: 
     head.query(&["stale"])?.flag("stale")?;
     api.with_view_input(|input| {
         let grain = find_grain(input.cluster, &name)?;
-        let ranking =
-            place(input.cluster, input.observed, PlacementRequest::of(grain, Purpose::Run));
+        let ranking = place(
+            input.cluster,
+            input.observed,
+            PlacementRequest::of(grain, PlacementPurpose::Run),
+        );
         Ok(json_response(input.cluster.index, view::placement(input, &ranking, grain.owner)))
     })
 }
@@ -407,7 +411,7 @@ pub(super) async fn place_new(State(api): State<Api>, request: ApiRequest) -> Ap
     api.ensure_linearizable().await?;
     api.with_view_input(|input| {
         let GrainDefinition { spec, labels, .. } = &text;
-        let wanted = PlacementRequest { purpose: Purpose::Run, grain: None, spec, labels };
+        let wanted = PlacementRequest { purpose: PlacementPurpose::Run, grain: None, spec, labels };
         let ranking = place(input.cluster, input.observed, wanted);
         Ok(json_response(input.cluster.index, view::placement(input, &ranking, None)))
     })

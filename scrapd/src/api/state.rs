@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
-use super::view::{self, Raft, ViewInput};
+use super::view::{self, RaftStatus, ViewInput};
 
 /// The state of every handler.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Api {
     pub(super) fn with_view_input<R>(&self, f: impl FnOnce(&ViewInput<'_>) -> R) -> R {
         let consensus = &self.daemon.consensus;
         let leadership = *consensus.leadership().borrow();
-        let raft = Raft {
+        let raft = RaftStatus {
             leads: leadership.is_leader,
             leader: consensus.live_leader(),
             voters: consensus.members().voters,

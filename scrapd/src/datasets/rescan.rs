@@ -77,8 +77,8 @@ pub(crate) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
         | ActionLock::Run(of)
         | ActionLock::Copy(of, _) => *of == grain,
         ActionLock::Limits(_)
-        | ActionLock::Describe(_)
-        | ActionLock::Tell(_)
+        | ActionLock::Metadata(_)
+        | ActionLock::Report(_)
         | ActionLock::Lease
         | ActionLock::Service(_)
         | ActionLock::Template(_) => false,

@@ -104,7 +104,7 @@ where
     let mut first = None;
     match check_offer(local, grain, offer)? {
         Admitted::Receive => (),
-        Admitted::SetAsideFirst(plan) => {
+        Admitted::OrphanFirst(plan) => {
             // The earlier data is preserved as an orphan only after the sender has begun to send.
             let piece = tokio::time::timeout(idle, wire.next()).await;
             let piece = piece.ok().flatten().and_then(Result::ok);

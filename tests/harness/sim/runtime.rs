@@ -78,10 +78,10 @@ impl Sim {
             run.alive = false;
             run.up = false;
             run.stopped.get_or_insert(now.boot);
-            let unwell = why == StopReason::Unwell;
+            let unhealthy = why == StopReason::Unhealthy;
             run.unhealthy_restarts =
-                if unwell && was_running { run.unhealthy_restarts + 1 } else { 0 };
-            if !unwell {
+                if unhealthy && was_running { run.unhealthy_restarts + 1 } else { 0 };
+            if !unhealthy {
                 run.restarted_services.clear();
             }
         }

@@ -106,7 +106,7 @@ impl Sim {
         let sender = self.machines[at].datasets.get(&grain).ok_or("the dataset does not exist")?;
         let epoch = sender.epoch;
         let snapshot = sender.snapshot(to).ok_or("the snapshot does not exist any more")?.clone();
-        if let Admitted::SetAsideFirst(plan) = self.admit(at, grain, peer, from)? {
+        if let Admitted::OrphanFirst(plan) = self.admit(at, grain, peer, from)? {
             if let Some(epoch) = plan.epoch {
                 self.dataset(peer, grain)?.epoch = epoch;
             }

@@ -261,16 +261,16 @@ pub(super) fn end(
 
 /// Returns the result of a promotion.
 fn promoted_end(name: &Name, owner: &str, from: &str, answers: bool) -> (OperationState, String) {
-    let aside = format!("its previous data is an orphan on {from}");
+    let orphaned = format!("its previous data is an orphan on {from}");
     match answers {
         true => (
             OperationState::Succeeded,
-            format!("grain {name} continues with the orphan on {owner}; {aside}"),
+            format!("grain {name} continues with the orphan on {owner}; {orphaned}"),
         ),
         false => (
             OperationState::Failed,
             format!(
-                "grain {name} has the data of the orphan on {owner} but did not start; {aside}"
+                "grain {name} has the data of the orphan on {owner} but did not start; {orphaned}"
             ),
         ),
     }

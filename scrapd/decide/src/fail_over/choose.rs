@@ -12,7 +12,7 @@ use crate::cluster::{EpochLineage, Grain, Liveness};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::mutant::{self, Mutant};
 use crate::observed::TimerKey;
-use crate::place::{Loads, PlacementRequest, Purpose, Unfit};
+use crate::place::{Loads, PlacementPurpose, PlacementRequest, Unfit};
 
 /// How long a new leader waits for the reports of all reachable copies before it chooses among the reported ones.
 const CHOOSE_AFTER: Span = Span::from_secs(5);
@@ -78,7 +78,7 @@ fn freshest_copy(
 ) -> Result<PromotableCopy, BlockedReason> {
     let copies = copies(view, grain, written);
     let to = requested_failover(view, grain).and_then(|(_, to, _)| to);
-    let wanted = PlacementRequest::of(grain, Purpose::Run);
+    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let holders = copies.iter().map(|copy| copy.node);
     let ranking = loads.rank_among(view.cluster, wanted, holders);
     let score = |node: NodeId| {
@@ -130,7 +130,7 @@ fn pending_newer_copy(
         return None;
     }
     let to = requested_failover(view, grain).and_then(|(_, to, _)| to);
-    let wanted = PlacementRequest::of(grain, Purpose::Run);
+    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let fit =
         loads.rank_among(view.cluster, wanted, possible_copy_nodes(view, grain).into_iter()).fit;
     let mut nodes = fit.iter().map(|candidate| candidate.node);

@@ -126,7 +126,7 @@ pub(crate) fn remaining_failover_delay(
     let after = view.cluster.policy_of(grain).failover.after;
     // An operator has confirmed that the owner is off, so it does not come back by itself.
     let seen = owner.off.as_ref().is_some_and(|off| off.by.is_person());
-    if seen || mutant::is(Mutant::NoPatience) {
+    if seen || mutant::is(Mutant::NoFailoverDelay) {
         return None;
     }
     let Some(last_contact) = owner.liveness.last_contact() else { return Some(after) };

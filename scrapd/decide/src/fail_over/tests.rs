@@ -208,9 +208,13 @@ fn preview_of_confirm_off_lists_each_grain() {
     let before = world.cluster.clone();
     let plan = tried(&world).unwrap();
     assert_eq!(world.cluster, before, "the dry run has changed the state");
-    let says = |words: &str| plan.steps.iter().any(|step| step.starts_with(words));
-    assert!(says("start grain web on node n2, epoch 2, from snapshot"), "{:?}", plan.steps);
-    assert!(says("grain mail waits: no online node has a usable copy of it"), "{:?}", plan.steps);
+    let has_step = |words: &str| plan.steps.iter().any(|step| step.starts_with(words));
+    assert!(has_step("start grain web on node n2, epoch 2, from snapshot"), "{:?}", plan.steps);
+    assert!(
+        has_step("grain mail waits: no online node has a usable copy of it"),
+        "{:?}",
+        plan.steps
+    );
     assert_eq!(plan.loss.as_ref().map(|loss| loss.window_ms), Some(11_000));
     // The real failover makes the same decision as the preview.
     world.apply_ok(command);
@@ -330,8 +334,8 @@ fn requested_failover_waits_for_the_reports_of_the_chosen_node() {
 fn automatic_failover_stops_if_too_many_nodes_are_unresponsive() {
     let mut world = fenced("1.5", "1.9");
     world.fence(2);
-    let brake = "2 of 3 data nodes are unresponsive: automatic failover is suspended while more than half are";
-    assert_eq!(choice(&mut world), brake);
+    let too_many_silent = "2 of 3 data nodes are unresponsive: automatic failover is suspended while more than half are";
+    assert_eq!(choice(&mut world), too_many_silent);
     world.begin(Work::Failover { grain: WEB, to: None, accept_loss: None, owner_is_off: false });
     assert_eq!(choice(&mut world), "n3 from 109, loses 24 s");
 }

@@ -24,14 +24,14 @@ pub struct ViewInput<'a> {
     /// Blocked work of the leader, sorted by [`by_subject`]. Empty on other nodes.
     pub held: &'a [&'a Blocked],
     /// The voters and the leader.
-    pub raft: &'a Raft,
+    pub raft: &'a RaftStatus,
     /// Both clocks of this node.
     pub now: Now,
 }
 
 /// The voters and the leader, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Raft {
+pub struct RaftStatus {
     /// Whether this node leads. Only the leader has the reports of other nodes.
     pub leads: bool,
     /// The leader, if there is one.
@@ -84,7 +84,7 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::CopyUnsettled { .. }
         | BlockedReason::EpochRejected { .. }
         | BlockedReason::Removing { problem: None, .. }
-        | BlockedReason::Warming { .. }
+        | BlockedReason::PreCopy { .. }
         | BlockedReason::PreparingCopy { .. }
         | BlockedReason::Stopping { .. }
         | BlockedReason::SendingFinalIncrement { .. }

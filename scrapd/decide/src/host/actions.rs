@@ -91,7 +91,7 @@ impl HostAction {
             | Self::MeasureWrites { grain }
             | Self::Prune { grain, .. }
             | Self::Release { grain, .. } => ActionLock::Snapshots(*grain),
-            Self::WriteMetadata { grain, .. } => ActionLock::Describe(*grain),
+            Self::WriteMetadata { grain, .. } => ActionLock::Metadata(*grain),
             Self::QueryCopy { grain, node }
             | Self::Send { grain, node, .. }
             | Self::Hold { grain, node, .. } => ActionLock::Copy(*grain, *node),
@@ -125,10 +125,10 @@ fn report_lock(command: &Command) -> ActionLock {
         | Command::OrphanRemoved { grain, .. }
         | Command::GrainHealth { grain, .. }
         | Command::EpochRejected { grain, .. }
-        | Command::OperationStuck { grain, .. } => ActionLock::Tell(*grain),
+        | Command::OperationStuck { grain, .. } => ActionLock::Report(*grain),
         Command::TemplateReplicaAdded { template, .. }
         | Command::TemplateReplicaRemoved { template, .. } => ActionLock::Template(*template),
-        _ => ActionLock::Tell(GrainId(0)),
+        _ => ActionLock::Report(GrainId(0)),
     }
 }
 
@@ -218,7 +218,7 @@ pub enum StopReason {
     /// The grain was purged.
     Removed,
     /// The health checks keep failing, so the grain is restarted.
-    Unwell,
+    Unhealthy,
 }
 
 impl fmt::Display for StopReason {
@@ -232,7 +232,7 @@ impl fmt::Display for StopReason {
             Self::Moves => "it moves to another node",
             Self::Restarts => "it restarts",
             Self::Removed => "it was removed",
-            Self::Unwell => "it is unhealthy",
+            Self::Unhealthy => "it is unhealthy",
         })
     }
 }
@@ -245,7 +245,7 @@ pub enum ActionLock {
     /// Snapshots and their maintenance.
     Snapshots(GrainId),
     /// Metadata and limits of a dataset. If they cannot be set, this does not delay snapshots.
-    Describe(GrainId),
+    Metadata(GrainId),
     /// Start and stop.
     Run(GrainId),
     /// Limits of a running container. If they cannot be set, this does not delay a stop.
@@ -255,7 +255,7 @@ pub enum ActionLock {
     /// Work on the copy on another node.
     Copy(GrainId, NodeId),
     /// Reports to the cluster.
-    Tell(GrainId),
+    Report(GrainId),
     /// Deadlines of running grains.
     Lease,
     /// A template, and the reports about it.

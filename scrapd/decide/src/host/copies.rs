@@ -20,9 +20,9 @@ pub struct CopyFacts {
     /// correct.
     pub before: Option<Vec<Guid>>,
     /// When it last answered a query; `None`: its snapshots are only known from sent streams.
-    pub asked: Option<BootTime>,
+    pub last_answer: Option<BootTime>,
     /// Number of consecutive identical answers.
-    pub said: u32,
+    pub identical_answers: u32,
     /// When it last answered a query or received a stream.
     pub last_contact: Option<BootTime>,
     /// Since when all queries and streams have failed. The copy has no snapshot that was taken later.
@@ -35,10 +35,12 @@ impl CopyFacts {
     /// Records the answer of the copy to a query.
     pub fn record_answer(&mut self, snapshots: Vec<Guid>, now: BootTime) {
         let same = self.snapshots.as_ref() == Some(&snapshots)
-            && self.asked.is_none_or(|asked| now.since(asked) < CONSECUTIVE_WITHIN);
-        self.said = if same { self.said.saturating_add(1) } else { 1 };
+            && self
+                .last_answer
+                .is_none_or(|last_answer| now.since(last_answer) < CONSECUTIVE_WITHIN);
+        self.identical_answers = if same { self.identical_answers.saturating_add(1) } else { 1 };
         self.snapshots = Some(snapshots);
-        self.asked = Some(now);
+        self.last_answer = Some(now);
         self.last_contact = Some(now);
         self.missed = None;
     }
@@ -85,7 +87,7 @@ impl CopyFacts {
 
     /// Records that the copy received a stream.
     pub fn record_stream(&mut self, guid: Guid, now: BootTime) {
-        self.said = 0;
+        self.identical_answers = 0;
         self.last_contact = Some(now);
         self.missed = None;
         let snapshots = self.snapshots.get_or_insert_default();

@@ -89,7 +89,7 @@ pub enum BlockedReason {
     /// The freshest copy would lose more than the policy permits.
     LossTooLarge { loss: Span, limit: Span, node: String },
     /// The data is copied while the grain runs.
-    Warming { to: String, pending: Bytes, predicted: Span },
+    PreCopy { to: String, pending: Bytes, predicted: Span },
     /// The target has the data, and creates the files from which the grain will start.
     PreparingCopy { to: String },
     /// The owner is stopping the grain.
@@ -127,7 +127,8 @@ pub enum BlockedReason {
 }
 
 impl BlockedReason {
-    /// Returns an identifier of the reason that does not change with its numbers.
+    /// Returns an identifier of the reason that does not change with its numbers. It is stored with a stalled
+    /// operation and sent to clients, so it never changes.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -151,7 +152,7 @@ impl BlockedReason {
             Self::OrphanNodeOffline { .. } => "orphan-away",
             Self::Removing { .. } => "removing",
             Self::LossTooLarge { .. } => "loss-too-large",
-            Self::Warming { .. } => "warming",
+            Self::PreCopy { .. } => "warming",
             Self::PreparingCopy { .. } => "preparing-copy",
             Self::Stopping { .. } => "stopping",
             Self::SendingFinalIncrement { .. } => "final",

@@ -132,7 +132,7 @@ impl Blocked {
             | BlockedReason::CopyUnsettled { .. }
             | BlockedReason::EpochRejected { .. }
             | BlockedReason::Removing { .. }
-            | BlockedReason::Warming { .. }
+            | BlockedReason::PreCopy { .. }
             | BlockedReason::PreparingCopy { .. }
             | BlockedReason::Stopping { .. }
             | BlockedReason::SendingFinalIncrement { .. }

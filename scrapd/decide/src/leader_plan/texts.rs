@@ -36,7 +36,7 @@ impl fmt::Display for BlockedReason {
                 write!(f, "no online node has a usable copy of it; its owner is {owner}")
             }
             Self::LossTooLarge { loss, limit, node } => loss_too_large(f, *loss, *limit, node),
-            Self::Warming { to, pending, predicted } => write!(
+            Self::PreCopy { to, pending, predicted } => write!(
                 f,
                 "copying its data to {to}: {} left, about {}",
                 pending.rounded(),

@@ -84,7 +84,7 @@ fn nothing_is_answered_without_a_majority() {
     assert_eq!(message(Some(world.cluster.index)), Some(RenewalStatus::Granted));
 }
 
-fn says(world: &TestCluster, node: u64, boot: u64) -> RenewalStatus {
+fn verdict_of(world: &TestCluster, node: u64, boot: u64) -> RenewalStatus {
     let index = Some(world.cluster.index);
     renewal_verdict(&world.cluster, &world.observed, NodeId(node), BootId(boot), index).unwrap()
 }
@@ -94,15 +94,15 @@ fn leader_grants_nothing_after_deciding_to_suspect() {
     let mut world = TestCluster::nodes(3);
     let (node, boot) = (NodeId(3), BootId(1));
     let suspects = Command::SuspectNode { node, boot, last_contact: world.now.wall };
-    let says = |world: &TestCluster, node, boot| {
+    let verdict_of = |world: &TestCluster, node, boot| {
         let index = Some(world.cluster.index);
         renewal_verdict(&world.cluster, &world.observed, NodeId(node), BootId(boot), index)
     };
     world.observed.record_decided(std::slice::from_ref(&suspects));
     // The node renews at the last moment, but the reported loss would count from before that.
-    assert_eq!(says(&world, 3, 1), None);
-    assert_eq!(says(&world, 3, 2), Some(RenewalStatus::Unregistered));
-    assert_eq!(says(&world, 2, 1), Some(RenewalStatus::Granted));
+    assert_eq!(verdict_of(&world, 3, 1), None);
+    assert_eq!(verdict_of(&world, 3, 2), Some(RenewalStatus::Unregistered));
+    assert_eq!(verdict_of(&world, 2, 1), Some(RenewalStatus::Granted));
     // It is unknown whether the command was committed, so it is proposed again although the node has renewed.
     world.report(3, Default::default());
     let again = |world: &TestCluster| {
@@ -119,7 +119,7 @@ fn leader_grants_nothing_after_deciding_to_suspect() {
     // After the commit the node registers again, and no leader suspects this start.
     world.apply_ok(suspects);
     world.observed.refresh(&world.cluster, world.now);
-    assert_eq!(says(&world, 3, 1), Some(RenewalStatus::Suspected));
+    assert_eq!(verdict_of(&world, 3, 1), Some(RenewalStatus::Suspected));
     assert!(!world.observed.suspects(node, boot));
     assert!(!again(&world));
 }
@@ -127,20 +127,20 @@ fn leader_grants_nothing_after_deciding_to_suspect() {
 #[test]
 fn only_the_registered_start_of_an_online_node_is_granted_a_lease() {
     let mut world = TestCluster::nodes(3);
-    assert_eq!(says(&world, 1, 1), RenewalStatus::Granted);
-    assert_eq!(says(&world, 1, 2), RenewalStatus::Unregistered);
-    assert_eq!(says(&world, 9, 1), RenewalStatus::Removed);
+    assert_eq!(verdict_of(&world, 1, 1), RenewalStatus::Granted);
+    assert_eq!(verdict_of(&world, 1, 2), RenewalStatus::Unregistered);
+    assert_eq!(verdict_of(&world, 9, 1), RenewalStatus::Removed);
     let (node, boot) = (NodeId(3), BootId(1));
     world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
-    assert_eq!(says(&world, 3, 1), RenewalStatus::Suspected);
+    assert_eq!(verdict_of(&world, 3, 1), RenewalStatus::Suspected);
     let mut fenced = TestCluster::nodes(3);
     fenced.fence(3);
-    assert_eq!(says(&fenced, 3, 1), RenewalStatus::Suspected);
+    assert_eq!(verdict_of(&fenced, 3, 1), RenewalStatus::Suspected);
     let mut away = TestCluster::nodes(3);
     away.apply_ok(Command::LeaveNode { node, boot });
-    assert_eq!(says(&away, 3, 1), RenewalStatus::Unregistered);
+    assert_eq!(verdict_of(&away, 3, 1), RenewalStatus::Unregistered);
     world.cluster.nodes.get_mut(&node).unwrap().boot = None;
-    assert_eq!(says(&world, 3, 1), RenewalStatus::Unregistered);
+    assert_eq!(verdict_of(&world, 3, 1), RenewalStatus::Unregistered);
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn hand_over(world: &mut TestCluster, operation: OperationId, epoch: u64, to: u6
 }
 
 /// The grain is assigned to n2 and does not answer there.
-fn landing(work: Work) -> (TestCluster, OperationId) {
+fn starting_on_target(work: Work) -> (TestCluster, OperationId) {
     let mut world = TestCluster::web(&[2]);
     let operation = world.begin(work);
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
@@ -65,7 +65,7 @@ fn decided(world: &mut TestCluster) -> Command {
 #[test]
 fn requested_failover_works_if_the_new_owner_is_lost() {
     for work in [Work::Migrate { grain: WEB, to: None }, Work::Drain { node: NodeId(1) }] {
-        let (mut world, operation) = landing(work.clone());
+        let (mut world, operation) = starting_on_target(work.clone());
         let grain = world.cluster.grains.get_mut(&WEB).unwrap();
         grain.spec.running = false;
         world.fence(2);
@@ -94,7 +94,7 @@ fn requested_failover_works_if_the_new_owner_is_lost() {
 fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
     let works = [Work::Migrate { grain: WEB, to: None }, Work::Drain { node: NodeId(1) }];
     for work in works {
-        let (mut world, operation) = landing(work.clone());
+        let (mut world, operation) = starting_on_target(work.clone());
         let (grain, epoch) = (WEB, Epoch(2));
         let back = Command::RollBackMigration { grain, epoch, operation, why: None };
         assert_eq!(decided(&mut world), back);
@@ -111,9 +111,9 @@ fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
         let state = world.cluster.operations[&operation].state;
         let message = world.cluster.operations[&operation].summary.message.clone();
         if let Work::Migrate { .. } = work {
-            let says =
+            let expected =
                 "grain web started neither on n2 nor on n1, its present owner; nothing is lost";
-            assert_eq!((state, message.as_str()), (OperationState::Failed, says));
+            assert_eq!((state, message.as_str()), (OperationState::Failed, expected));
             continue;
         }
         // The grain runs only here. The drain reports that until the grain need not run.
@@ -140,7 +140,7 @@ fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
 #[test]
 fn downtime_of_a_grain_that_goes_back_includes_its_time_on_the_target() {
     for (version, is_whole) in [(env!("CARGO_PKG_VERSION"), true), ("0.1.0", false)] {
-        let (mut world, operation) = landing(Work::Migrate { grain: WEB, to: None });
+        let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
         let node = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
         node.facts.version = version.to_owned();
         let (grain, first_stop) = (WEB, world.now.wall - Span::from_secs(1));
@@ -167,7 +167,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
         (None, Some("exit status 3"), None, ended),
         (None, None, Some("port 80 is closed"), "port 80 is closed"),
     ] {
-        let (mut world, operation) = landing(Work::Migrate { grain: WEB, to: None });
+        let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
         round(&mut world);
         wait(&mut world, 61);
         let (grain, epoch) = (WEB, Epoch(2));
@@ -205,7 +205,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
 
 #[test]
 fn grain_goes_back_at_once_if_it_cannot_run_on_the_target() {
-    let (mut world, operation) = landing(Work::Migrate { grain: WEB, to: None });
+    let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
     let back = Command::RollBackMigration { grain: WEB, epoch: Epoch(2), operation, why: None };
     for (data_epoch, goes_back) in [(1, false), (2, true)] {
         let migration = MigrationFacts { start_failed: true, ..MigrationFacts::default() };
@@ -217,7 +217,7 @@ fn grain_goes_back_at_once_if_it_cannot_run_on_the_target() {
 
 #[test]
 fn drain_moves_a_grain_that_runs_on_no_node() {
-    let (mut world, operation) = landing(Work::Drain { node: NodeId(1) });
+    let (mut world, operation) = starting_on_target(Work::Drain { node: NodeId(1) });
     let grain = WEB;
     world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation, why: None });
     hand_over(&mut world, operation, 2, 1);
@@ -241,7 +241,7 @@ fn drain_moves_a_grain_that_runs_on_no_node() {
 
 #[test]
 fn grain_stays_on_its_target_if_the_source_is_offline() {
-    let (mut world, operation) = landing(Work::Migrate { grain: WEB, to: None });
+    let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
     world.fence(1);
     let end = Command::EndMigration { grain: WEB, epoch: Epoch(2), operation };
     for _ in 0..120 {
@@ -250,8 +250,8 @@ fn grain_stays_on_its_target_if_the_source_is_offline() {
         world.report(3, [].into());
         if round(&mut world).commands.contains(&end) {
             world.apply_ok(end);
-            let says = "grain web moved to n2 but did not start there; n1 is not online";
-            assert_eq!(world.cluster.operations[&operation].summary.message, says);
+            let expected = "grain web moved to n2 but did not start there; n1 is not online";
+            assert_eq!(world.cluster.operations[&operation].summary.message, expected);
             return;
         }
     }

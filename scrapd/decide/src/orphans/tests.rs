@@ -18,7 +18,7 @@ use crate::refusal::Refusal;
 const KEY: OrphanKey = OrphanKey { grain: WEB, epoch: Epoch(1), node: NodeId(1) };
 
 /// Returns the last snapshot of the orphan: number 9 of epoch 1, three after the last common one.
-fn aside() -> Snapshot {
+fn orphaned() -> Snapshot {
     let mut head = snapshot("1.9");
     head.name.purpose = Purpose::Orphan;
     head
@@ -54,7 +54,7 @@ fn diverged() -> TestCluster {
         orphan_epoch: Epoch(1),
         node: NodeId(1),
         base: Some(snapshot("1.6").guid),
-        head: aside(),
+        head: orphaned(),
         newer: Bytes(2048),
         used: Bytes(9000),
         seen: None,
@@ -88,7 +88,7 @@ fn an_orphan_was_written_until_its_grain_had_certainly_stopped() {
         world.apply_ok(Command::AssignGrain { grain, epoch, to, base, cause });
         let (orphan_epoch, node, base) = (Epoch(1), NodeId(1), None);
         let (newer, used, seen) = (Bytes(1), Bytes(2), None);
-        let head = Snapshot { created: Timestamp(frozen), ..aside() };
+        let head = Snapshot { created: Timestamp(frozen), ..orphaned() };
         let report = Command::OrphanCreated {
             shared_until: None,
             grain,
@@ -165,7 +165,7 @@ fn promotion_is_a_planned_change_of_owner() {
         grain: WEB,
         epoch,
         to: NodeId(1),
-        base: Some(aside()),
+        base: Some(orphaned()),
         cause: AssignCause::Promote { operation },
     };
     world.apply_refused(give(Epoch(2)));
@@ -191,7 +191,7 @@ fn promotion_is_a_planned_change_of_owner() {
         assert_eq!(web.lineage_contains(&snapshot(head)), is_on, "{head}");
     }
     assert!(
-        web.lineage_contains(&aside()),
+        web.lineage_contains(&orphaned()),
         "the last snapshot of the orphan does not belong to the grain"
     );
     world.apply_ok(Command::GrainStarted {
@@ -281,7 +281,7 @@ fn fork_creates_a_grain_on_the_node_of_the_orphan() {
     let stage = Stage::Cloning {
         operation: OperationId(99),
         from: WEB,
-        snapshot: Some(aside().guid),
+        snapshot: Some(orphaned().guid),
         orphan: Some(Epoch(1)),
     };
     assert_eq!(new.stage, stage);

@@ -8,7 +8,8 @@ use scrap_schema::spec::{Labels, has_all, selector};
 use scrap_schema::unit::Bytes;
 
 use super::{
-    NodeLoad, PlacementContext, PlacementRequest, Purpose, Ranking, ScorePart, loads, rank_with,
+    NodeLoad, PlacementContext, PlacementPurpose, PlacementRequest, Ranking, ScorePart, loads,
+    rank_with,
 };
 use crate::cluster::{Cluster, Grain, Node};
 use crate::observed::{NodeReport, Observed};
@@ -144,7 +145,7 @@ pub(super) fn anti_affinity_conflicts(
     selective_grains: &[GrainId],
     placed: &BTreeMap<GrainId, NodeId>,
 ) -> BTreeMap<NodeId, String> {
-    if wanted.purpose == Purpose::Copy {
+    if wanted.purpose == PlacementPurpose::Copy {
         return BTreeMap::new();
     }
     let mut conflicts = BTreeMap::new();

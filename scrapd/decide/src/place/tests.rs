@@ -5,7 +5,7 @@ use scrap_schema::node::{NodeRole, PoolFacts, PoolState, RuntimeKind};
 use scrap_schema::spec::{GrainNetwork, Labels};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
-use super::{Loads, PlacementRequest, Purpose, Ranking, place};
+use super::{Loads, PlacementPurpose, PlacementRequest, Ranking, place};
 use crate::cluster::{Grain, Node};
 use crate::fixture::{TestCluster, WEB, add_template, copy};
 
@@ -22,12 +22,12 @@ fn grain(world: &mut TestCluster, id: GrainId) -> &mut Grain {
     world.cluster.grains.get_mut(&id).unwrap()
 }
 
-fn ranking(world: &TestCluster, purpose: Purpose) -> Ranking {
+fn ranking(world: &TestCluster, purpose: PlacementPurpose) -> Ranking {
     place(&world.cluster, &world.observed, PlacementRequest::of(world.grain_state(WEB), purpose))
 }
 
 /// Checks what n2 lacks for the grain [`WEB`] after a change of the cluster.
-fn check(change: impl FnOnce(&mut TestCluster), purpose: Purpose, expected: &str) {
+fn check(change: impl FnOnce(&mut TestCluster), purpose: PlacementPurpose, expected: &str) {
     let mut world = TestCluster::web(&[]);
     change(&mut world);
     let ranking = ranking(&world, purpose);
@@ -39,7 +39,7 @@ fn check(change: impl FnOnce(&mut TestCluster), purpose: Purpose, expected: &str
 
 #[test]
 fn every_refusal_names_what_is_missing() {
-    use Purpose::{Copy, Run};
+    use PlacementPurpose::{Copy, Run};
     check(|_| (), Run, "");
     check(|world| world.fence(2), Run, "is not online");
     check(|world| world.fence(2), Copy, "is not online");
@@ -77,7 +77,7 @@ fn every_refusal_names_what_is_missing() {
 
 #[test]
 fn grain_runs_only_where_both_networks_are() {
-    use Purpose::{Copy, Run};
+    use PlacementPurpose::{Copy, Run};
     // The networks of the grain, and the second network that n2 offers.
     let with = |first: &'static str, second: &'static str, offered: &'static str| {
         move |world: &mut TestCluster| {
@@ -110,7 +110,7 @@ fn from_template(world: &mut TestCluster) {
 
 #[test]
 fn container_is_placed_on_nodes_that_support_it() {
-    use Purpose::{Copy, Run};
+    use PlacementPurpose::{Copy, Run};
     let with = |runtimes: &'static [RuntimeKind], arch: &'static str| {
         move |world: &mut TestCluster| {
             from_template(world);
@@ -141,7 +141,7 @@ fn container_is_placed_on_nodes_that_support_it() {
 
 #[test]
 fn full_and_broken_storage_takes_nothing_new() {
-    use Purpose::{Copy, Run};
+    use PlacementPurpose::{Copy, Run};
     let with = |state: PoolState, used: u64, has_copy: bool| {
         move |world: &mut TestCluster| {
             let (used, free) = (Bytes(used), Bytes(100 - used));
@@ -173,7 +173,7 @@ fn all_missing_resources_are_listed_in_order() {
         node(world, 2).facts.memory = Bytes(0);
     };
     let words = "is not online and is cordoned and needs 64.0 MiB more memory";
-    check(change, Purpose::Run, words);
+    check(change, PlacementPurpose::Run, words);
 }
 
 #[test]
@@ -192,14 +192,14 @@ fn anti_affinity_is_mutual_and_ignores_copies() {
         }
     };
     let words = "has a grain with app=mail, from which this one must stay apart";
-    check(hostile("app=mail", ""), Purpose::Run, words);
+    check(hostile("app=mail", ""), PlacementPurpose::Run, words);
     let words = "has a grain that must stay apart from grains with app=web";
-    check(hostile("", "app=web"), Purpose::Run, words);
+    check(hostile("", "app=web"), PlacementPurpose::Run, words);
     let words = "has a grain with app=mail,tier=db, from which this one must stay apart";
-    check(hostile("app=mail tier=db", ""), Purpose::Run, words);
-    check(hostile("app=mail tier=web", ""), Purpose::Run, "");
-    check(hostile("", ""), Purpose::Run, "");
-    check(hostile("app=mail", ""), Purpose::Copy, "");
+    check(hostile("app=mail tier=db", ""), PlacementPurpose::Run, words);
+    check(hostile("app=mail tier=web", ""), PlacementPurpose::Run, "");
+    check(hostile("", ""), PlacementPurpose::Run, "");
+    check(hostile("app=mail", ""), PlacementPurpose::Copy, "");
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn existing_copy_needs_no_disk_and_ignores_a_cordon() {
         node(world, 2).spec.cordoned = true;
         node(world, 2).facts.disk = Bytes(0);
     };
-    check(change, Purpose::Run, "");
+    check(change, PlacementPurpose::Run, "");
 }
 
 #[test]
@@ -218,14 +218,14 @@ fn what_others_reserve_counts() {
     world.grain(GrainId(2), "mail", 2, &[3]);
     grain(&mut world, GrainId(2)).spec.resources.memory = Bytes(4 << 30);
     grain(&mut world, GrainId(2)).spec.resources.disk = Bytes(100 << 30);
-    let refusals = ranking(&world, Purpose::Run).refusals(&world.cluster);
+    let refusals = ranking(&world, PlacementPurpose::Run).refusals(&world.cluster);
     let expected =
         "n2 needs 64.0 MiB more memory and needs 1.0 GiB more disk; n3 needs 1.0 GiB more disk";
     assert_eq!(refusals, expected);
 }
 
 /// Returns the parts of the score of n2.
-fn parts(change: impl FnOnce(&mut TestCluster), purpose: Purpose) -> Vec<String> {
+fn parts(change: impl FnOnce(&mut TestCluster), purpose: PlacementPurpose) -> Vec<String> {
     let mut world = TestCluster::web(&[]);
     change(&mut world);
     let ranking = ranking(&world, purpose);
@@ -237,38 +237,38 @@ fn parts(change: impl FnOnce(&mut TestCluster), purpose: Purpose) -> Vec<String>
 #[test]
 fn a_score_is_the_sum_of_its_parts() {
     let empty = ["100 4.0 GiB memory free", "100 4 cpu free", "50 100.0 GiB disk free"];
-    assert_eq!(parts(|_| (), Purpose::Run), empty);
+    assert_eq!(parts(|_| (), PlacementPurpose::Run), empty);
     let busy = |world: &mut TestCluster| {
         world.report(2, [].into());
         world.observed.nodes.get_mut(&NodeId(2)).unwrap().usage.cpu = MilliCpu(4000);
     };
-    assert_eq!(parts(busy, Purpose::Run)[1], "0 0 cpu free");
+    assert_eq!(parts(busy, PlacementPurpose::Run)[1], "0 0 cpu free");
     let prefer = |world: &mut TestCluster| {
         grain(world, WEB).spec.placement.prefer = Some("n2".parse::<Name>().unwrap());
     };
-    assert_eq!(parts(prefer, Purpose::Run)[3], "150 is preferred");
+    assert_eq!(parts(prefer, PlacementPurpose::Run)[3], "150 is preferred");
     let connection_limits = |world: &mut TestCluster| {
         world.grain(GrainId(2), "a", 2, &[]);
         world.grain(GrainId(3), "b", 2, &[]);
     };
-    assert_eq!(parts(connection_limits, Purpose::Run)[3], "-8 2 grains there");
+    assert_eq!(parts(connection_limits, PlacementPurpose::Run)[3], "-8 2 grains there");
     let with_copy = |world: &mut TestCluster| world.report(2, [(WEB, copy("1.1"))].into());
-    assert_eq!(parts(with_copy, Purpose::Run)[3], "120 has a copy");
+    assert_eq!(parts(with_copy, PlacementPurpose::Run)[3], "120 has a copy");
     let used = |world: &mut TestCluster| node(world, 2).facts.memory = Bytes(128 << 20);
-    assert_eq!(parts(used, Purpose::Run)[0], "100 128.0 MiB memory free");
+    assert_eq!(parts(used, PlacementPurpose::Run)[0], "100 128.0 MiB memory free");
     let zones = |world: &mut TestCluster| {
         for (number, zone) in [(1, "zone=a"), (2, "zone=b"), (3, "zone=a")] {
             node(world, number).labels = labels(zone);
         }
     };
-    assert_eq!(parts(zones, Purpose::Copy)[3], "200 is in another failure domain");
-    assert_eq!(parts(zones, Purpose::Run).len(), 3);
+    assert_eq!(parts(zones, PlacementPurpose::Copy)[3], "200 is in another failure domain");
+    assert_eq!(parts(zones, PlacementPurpose::Run).len(), 3);
 }
 
 #[test]
 fn the_owner_is_worth_staying_on() {
     let world = TestCluster::web(&[]);
-    let ranking = ranking(&world, Purpose::Run);
+    let ranking = ranking(&world, PlacementPurpose::Run);
     let owner = &ranking.fit[0];
     assert_eq!(owner.node, NodeId(1));
     assert_eq!(owner.parts.last().unwrap().what, "is the present owner");
@@ -277,7 +277,7 @@ fn the_owner_is_worth_staying_on() {
 #[test]
 fn the_best_comes_first_and_ties_go_to_the_smaller_id() {
     let order = |world: &TestCluster| -> Vec<u64> {
-        ranking(world, Purpose::Run).fit.iter().map(|it| it.node.0).collect()
+        ranking(world, PlacementPurpose::Run).fit.iter().map(|it| it.node.0).collect()
     };
     let mut world = TestCluster::web(&[]);
     assert_eq!(order(&world), [1, 2, 3]);
@@ -296,7 +296,7 @@ fn grains_that_keep_apart_are_kept_apart_within_one_round_too() {
     grain(&mut world, GrainId(2)).owner = None;
     let mut loads = Loads::of(&world.cluster, &world.observed, None);
     loads.will_run(NodeId(2), world.grain_state(GrainId(2)));
-    let wanted = PlacementRequest::of(world.grain_state(WEB), Purpose::Run);
+    let wanted = PlacementRequest::of(world.grain_state(WEB), PlacementPurpose::Run);
     let ranking = loads.rank(&world.cluster, wanted);
     assert_eq!(
         ranking.refusals(&world.cluster),

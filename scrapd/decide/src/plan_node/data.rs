@@ -71,7 +71,7 @@ fn plan_owned_data(context: GrainContext<'_>, data: &DataFacts, actions: &mut Ve
                 }
             }
             Some(_) | None => match first.and_then(|base| orphan_ending_at(context, base)) {
-                Some(aside) => clear_target_dataset(context, data, aside, actions),
+                Some(orphaned) => clear_target_dataset(context, data, orphaned, actions),
                 // The snapshot from which the epoch should start is not here, and the node chooses no other one.
                 None if first.is_some() => reject_epoch(context, actions),
                 None => (),

@@ -101,8 +101,8 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
         .host
         .busy
         .iter()
-        .any(|lane| matches!(lane, ActionLock::Copy(of, _) if *of == grain));
-    let shaping = context.host.busy.contains(&ActionLock::Dataset(grain));
+        .any(|action_lock| matches!(action_lock, ActionLock::Copy(of, _) if *of == grain));
+    let is_changing = context.host.busy.contains(&ActionLock::Dataset(grain));
     // A copy that is about to be promoted has not queried yet where the other copies end.
     let becomes_head = context.owns() && !context.holds_head();
     // The answer to a query shows where the next stream to that copy starts.
@@ -113,7 +113,7 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     // The owner has lost its data. A copy will be promoted next, and its node then queries the other copies.
     let has_no_head = context.grain.epoch_rejection != EpochRejection::No;
     let waits = becomes_head || has_no_head || is_asking || is_handed_over(context);
-    if streaming || shaping || waits || copy_state_pending(context) {
+    if streaming || is_changing || waits || copy_state_pending(context) {
         return;
     }
     let policy = context.cluster.policy_of(context.grain);

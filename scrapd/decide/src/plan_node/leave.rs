@@ -15,11 +15,11 @@ const GIVEN_UP_AFTER: Span = Span::from_secs(5);
 /// Returns the actions that take a snapshot of the last state of every grain of this node. The grains must be stopped.
 #[must_use]
 pub fn last_states(me: NodeId, cluster: &Cluster, host: &HostFacts) -> Vec<HostAction> {
-    let freeze = |(grain, data): (&Grain, &DataFacts)| HostAction::Snapshot {
+    let snapshot_action = |(grain, data): (&Grain, &DataFacts)| HostAction::Snapshot {
         grain: grain.id,
         name: data.next_name(grain.epoch, Purpose::Replication),
     };
-    owned_data(me, cluster, host).map(freeze).collect()
+    owned_data(me, cluster, host).map(snapshot_action).collect()
 }
 
 /// Returns the grains whose newest snapshot is on no other node, although a copy could receive it. A first copy does

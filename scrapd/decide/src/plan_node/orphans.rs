@@ -28,7 +28,7 @@ fn handle_known_orphan(
     actions: &mut Vec<HostAction>,
 ) {
     let OrphanKey { grain, epoch, node } = orphan.key;
-    let aside = (grain, epoch);
+    let orphaned = (grain, epoch);
     let gone = |head_again| HostAction::Report {
         command: Box::new(Command::OrphanRemoved {
             grain,
@@ -44,13 +44,13 @@ fn handle_known_orphan(
     let mut others = host.orphans.iter().filter(|((of, _), _)| *of == grain);
     let in_use = host.data.get(&grain).is_some_and(is_in_data)
         || others.any(|(_, other)| other.line.contains(&guid));
-    match (orphan.discard.is_some(), host.orphans.contains_key(&aside)) {
+    match (orphan.discard.is_some(), host.orphans.contains_key(&orphaned)) {
         (_, false) if in_use => actions.push(gone(true)),
         // Only an orphan that this daemon has removed is certainly gone. After a crash the removal is repeated.
-        (true, false) if host.discarded.contains(&aside) => actions.push(gone(false)),
+        (true, false) if host.discarded.contains(&orphaned) => actions.push(gone(false)),
         // The orphan is removed, and its epoch already identifies other data.
-        (true, true) if host.orphans.get(&aside).is_some_and(|it| it.head.guid != guid) => (),
-        (asked, _) if asked || mutant::is(Mutant::DiscardsUnrequested) => {
+        (true, true) if host.orphans.get(&orphaned).is_some_and(|it| it.head.guid != guid) => (),
+        (last_answer, _) if last_answer || mutant::is(Mutant::DiscardsUnrequested) => {
             actions.push(HostAction::Discard { grain, epoch });
         }
         (_, _) => (),

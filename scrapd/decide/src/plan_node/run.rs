@@ -26,7 +26,7 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
                 // The owner restarts the grain, as an operator would do first. Another node takes it over only if this
                 // one is lost: a program that is unhealthy here would usually be unhealthy there, too, and a failover
                 // loses what was written since the last copy.
-                return stop(context, StopReason::Unwell, actions);
+                return stop(context, StopReason::Unhealthy, actions);
             }
             if let Some(RestartTarget::Service(service)) = restarts {
                 actions.push(HostAction::RestartService { grain: context.grain.id, service });
@@ -102,7 +102,7 @@ fn stop(context: GrainContext<'_>, why: StopReason, actions: &mut Vec<HostAction
         | StopReason::OldEpoch
         | StopReason::NoHead
         | StopReason::Removed
-        | StopReason::Unwell => timeout,
+        | StopReason::Unhealthy => timeout,
     };
     actions.push(HostAction::Stop { grain: context.grain.id, grace, why });
 }

@@ -63,8 +63,8 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
 /// Returns whether the data ends with the last snapshot of an orphan, as the data of a fork does at first. The nodes of
 /// the copies would mistake their copies for orphans. So they receive this snapshot together with a later one.
 fn ends_with_orphan_snapshot(context: GrainContext<'_>, data: &DataFacts) -> bool {
-    let is_aside = |end: &Snapshot| end.name.purpose == Purpose::Orphan;
-    data.snapshots.last().is_some_and(|end| is_aside(end) && !context.grain.is_base(end.guid))
+    let is_orphaned = |end: &Snapshot| end.name.purpose == Purpose::Orphan;
+    data.snapshots.last().is_some_and(|end| is_orphaned(end) && !context.grain.is_base(end.guid))
 }
 
 /// Maintains a copy on this node.
@@ -116,15 +116,15 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
         SendPlan::Incremental { from, to } => increment(context, data, node, (from, to), actions),
         SendPlan::Diverged { common, to } => {
             let copy = context.host.copies.get(&(grain, node)).cloned().unwrap_or_default();
-            let is_due = |asked| context.now.boot.since(asked) >= QUERY_INTERVAL;
+            let is_due = |last_answer| context.now.boot.since(last_answer) >= QUERY_INTERVAL;
             hold_base(context, data, node, common, actions);
             match to {
                 // By now the node has preserved everything that a later epoch abandoned. The other snapshots belong to
                 // the grain, but do not exist here any more. Only this stream shows that to the node.
-                Some(to) if copy.said >= MAX_UNANSWERED_QUERIES => {
+                Some(to) if copy.identical_answers >= MAX_UNANSWERED_QUERIES => {
                     increment(context, data, node, (common, to), actions)
                 }
-                Some(_) | None if copy.asked.is_none_or(is_due) => {
+                Some(_) | None if copy.last_answer.is_none_or(is_due) => {
                     actions.push(HostAction::QueryCopy { grain, node });
                 }
                 Some(_) | None => (),

@@ -16,13 +16,13 @@ use super::{
 use crate::fixture::{TestCluster, WEB, line, snapshot};
 use crate::lease::Lease;
 
-mod anew;
 mod data;
 mod health;
 mod holds;
 mod leave;
 mod orphans;
 mod prefetch;
+mod recovered;
 mod starts;
 mod streams;
 mod systems;
@@ -219,8 +219,11 @@ fn last_snapshot_is_taken_after_the_stop_and_checked() {
     assert_eq!(orders(&world, 1, &host), ["stop web: it moves to another node"]);
     let stopped = RunFacts { alive: false, stopped: Some(BootTime(500)), ..running(1, true) };
     host.runs.insert(WEB, stopped);
-    let freeze = orders(&world, 1, &host);
-    assert!(freeze[0].starts_with("snapshot web") && freeze[0].contains(".final."), "{freeze:?}");
+    let snapshot_action = orders(&world, 1, &host);
+    assert!(
+        snapshot_action[0].starts_with("snapshot web") && snapshot_action[0].contains(".final."),
+        "{snapshot_action:?}"
+    );
     host.data.insert(WEB, head("1.5 1.6#", 1));
     let early = Dirty { bytes: Bytes(0), at: Timestamp(0), probed: BootTime(499) };
     let late = Dirty { probed: BootTime(500), ..early };
@@ -353,7 +356,7 @@ fn limits_that_cannot_be_set_hold_up_no_snapshot() {
     assert!(describes(&both) && snapshots(&both), "{both:?}");
     let retry_at = BootTime(world.now.boot.0 + 1);
     let failure = ActionFailure { attempts: 1, retry_at, why: "of a test".to_owned() };
-    host.failed.insert(ActionLock::Describe(WEB), failure);
+    host.failed.insert(ActionLock::Metadata(WEB), failure);
     let one = orders(&world, 1, &host);
     assert!(!describes(&one) && snapshots(&one), "{one:?}");
 }

@@ -68,7 +68,7 @@ pub enum Admitted {
     /// Receive the stream.
     Receive,
     /// Preserve all data here, or the part after a common snapshot, as an orphan. Then receive the stream.
-    SetAsideFirst(OrphanAction),
+    OrphanFirst(OrphanAction),
 }
 
 /// Checks whether node `me` still needs this stream. The receiver checks this before it receives, and again after every
@@ -163,7 +163,7 @@ pub fn admit(
         return Ok(Admitted::Receive);
     }
     let has = |guid: &Guid| data.snapshots.iter().any(|snapshot| snapshot.guid == *guid);
-    let set_aside = match offer.from {
+    let needs_orphan = match offer.from {
         None => !offer.line.iter().any(has),
         // The stream starts at a common snapshot, and the newest snapshot here is not one of the sender's.
         Some(from) => {
@@ -171,11 +171,11 @@ pub fn admit(
             has(&from) && on_line(&from) && newest.is_some_and(|newest| !on_line(&newest))
         }
     };
-    if !set_aside {
+    if !needs_orphan {
         return Err(NotAdmitted::DoesNotContinue { from: offer.from, newest });
     }
     match OrphanAction::plan(me, host, grain, data, offer.from) {
-        Some(plan) => Ok(Admitted::SetAsideFirst(plan)),
+        Some(plan) => Ok(Admitted::OrphanFirst(plan)),
         None => Err(NotAdmitted::OrphanInTheWay { epoch: data.epoch }),
     }
 }

@@ -67,8 +67,8 @@ pub(crate) fn orphan_snapshot_name(
         (_, None) => data.epoch,
     };
     let name = data.next_name(last, Purpose::Orphan);
-    let asides = host.orphans.iter().filter(|((of, _), _)| *of == grain);
-    let others = asides.map(|(_, orphan)| orphan.head.name.seq.saturating_add(1)).max();
+    let grain_orphans = host.orphans.iter().filter(|((of, _), _)| *of == grain);
+    let others = grain_orphans.map(|(_, orphan)| orphan.head.name.seq.saturating_add(1)).max();
     SnapshotName { seq: name.seq.max(others.unwrap_or(0)), ..name }
 }
 

@@ -10,7 +10,7 @@ use scrap_schema::unit::Span;
 use super::copy_bases::owner_has_data;
 use crate::cluster::{Grain, Liveness};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
-use crate::place::{Loads, PlacementRequest, Purpose, Ranking, Unfit};
+use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking, Unfit};
 use crate::rules::template_source;
 
 /// A copy on a node that has been offline for this long is replaced on another node.
@@ -39,7 +39,7 @@ pub(crate) fn choose_standbys(
     let missing = want.saturating_sub(live.len());
     let mut ranking = Ranking::default();
     if missing > 0 {
-        let wanted = PlacementRequest::of(grain, Purpose::Copy);
+        let wanted = PlacementRequest::of(grain, PlacementPurpose::Copy);
         ranking = loads.rank(view.cluster, wanted);
     }
     ranking.fit.retain(|candidate| {

@@ -131,16 +131,16 @@ fn admitted(offer: &Offer, data: Option<&DataFacts>) -> Result<Admitted, NotAdmi
 
 #[test]
 fn a_stream_comes_in_only_where_it_continues_what_is_there() {
-    use Admitted::{Receive, SetAsideFirst};
-    let aside = |base: Option<u64>| {
+    use Admitted::{OrphanFirst, Receive};
+    let orphaned = |base: Option<u64>| {
         let name = SnapshotName { epoch: Epoch(1), seq: 3, purpose: Purpose::Orphan };
-        Ok(SetAsideFirst(OrphanAction { epoch: None, base: base.map(Guid), name }))
+        Ok(OrphanFirst(OrphanAction { epoch: None, base: base.map(Guid), name }))
     };
     let copy = facts(DatasetRole::Standby, "1.1 1.2");
     assert_eq!(admitted(&offer(None, "1.1"), None), Ok(Receive));
     assert_eq!(admitted(&offer(Some("1.2"), "1.1 1.2 1.3"), Some(&copy)), Ok(Receive));
-    assert_eq!(admitted(&offer(None, "2.1"), Some(&copy)), aside(None));
-    assert_eq!(admitted(&offer(Some("1.1"), "1.1 1.3"), Some(&copy)), aside(Some(101)));
+    assert_eq!(admitted(&offer(None, "2.1"), Some(&copy)), orphaned(None));
+    assert_eq!(admitted(&offer(Some("1.1"), "1.1 1.3"), Some(&copy)), orphaned(Some(101)));
     // The sender has so many snapshots that it names only the newest ones. The snapshot here may be an older one of
     // them.
     let missing = NotAdmitted::DoesNotContinue { from: Some(Guid(101)), newest: None };

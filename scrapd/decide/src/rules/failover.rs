@@ -23,7 +23,8 @@ pub fn too_many_nodes_silent(cluster: &Cluster) -> Option<(usize, usize)> {
             Liveness::Joining | Liveness::Online | Liveness::ShutDown { .. } => (),
         }
     }
-    (silent.saturating_mul(2) > all && !mutant::is(Mutant::NoBrake)).then_some((silent, all))
+    (silent.saturating_mul(2) > all && !mutant::is(Mutant::NoSilentNodeLimit))
+        .then_some((silent, all))
 }
 
 /// Returns the failover in progress that an operator has requested.

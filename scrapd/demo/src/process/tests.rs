@@ -56,10 +56,10 @@ fn grains_of_a_folder_are_found_and_no_others() {
     let other = dir.path().join("ada2/data/x").display().to_string();
     let grain = Sleeper::start(dir.path(), &[("SCRAP_INSTANCE", "1"), ("SCRAP_DATA", &data)]);
     let neighbour = Sleeper::start(dir.path(), &[("SCRAP_INSTANCE", "1"), ("SCRAP_DATA", &other)]);
-    let stranger = Sleeper::start(dir.path(), &[("SCRAP_DATA", &data)]);
+    let unrelated = Sleeper::start(dir.path(), &[("SCRAP_DATA", &data)]);
     // Until a child executes its program, it has the environment of its parent.
     let ready = |sleeper: &Sleeper| name(sleeper.0.id()).is_some_and(|name| name.contains("sleep"));
-    while !(ready(&grain) && ready(&neighbour) && ready(&stranger)) {
+    while !(ready(&grain) && ready(&neighbour) && ready(&unrelated)) {
         std::thread::yield_now();
     }
     let found: Vec<u32> = grains(&dir.path().join("ada"), &dir.path().join("run"))

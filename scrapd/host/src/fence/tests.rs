@@ -240,14 +240,14 @@ async fn fence_rejects_files_that_other_users_can_write() {
 async fn fence_rejects_missing_settings_and_reserved_keys() {
     let lab = Lab::new("fence_test", HONEST);
     let path = lab.settings();
-    let says = async |text: &str, why: &str| {
+    let check_failure = async |text: &str, why: &str| {
         write(&path, text, 0o600);
         let message = lab.power_off(&spec("fence_test")).await;
         assert_eq!(message, format!("line 2 of `{}` is invalid: {why}", path.display()), "{text}");
     };
-    says("ip=1\naction=on\n", "SCRAP itself sets `action`, `option` and `nodename`").await;
-    says("ip=1\nplug 3\n", "expected `key=value`").await;
-    says("ip=1\npl ug=3\n", "a key consists of letters, digits, `-` and `_`").await;
+    check_failure("ip=1\naction=on\n", "SCRAP itself sets `action`, `option` and `nodename`").await;
+    check_failure("ip=1\nplug 3\n", "expected `key=value`").await;
+    check_failure("ip=1\npl ug=3\n", "a key consists of letters, digits, `-` and `_`").await;
     fs::remove_file(&path).unwrap();
     let missing = format!("there is no `{}` on this node", path.display());
     assert_eq!(lab.power_off(&spec("fence_test")).await, missing);

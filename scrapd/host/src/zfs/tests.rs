@@ -85,9 +85,9 @@ async fn check_orphaning_resumes(last: ZfsOrphanStep, restart: bool, cloned: boo
     };
     let mut pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let base = diverged(&pool, cloned).await;
-    let aside = name(3, Purpose::Orphan);
+    let orphaned = name(3, Purpose::Orphan);
     let request =
-        OrphanRequest { grain: WEB, base: Some(base), name: aside.clone(), now: Timestamp(3) };
+        OrphanRequest { grain: WEB, base: Some(base), name: orphaned.clone(), now: Timestamp(3) };
     pool.inner.preserve_head(&request, last).await.unwrap();
     if last == ZfsOrphanStep::Marked {
         // State after a power failure: the dataset exists without its properties.
@@ -99,7 +99,7 @@ async fn check_orphaning_resumes(last: ZfsOrphanStep, restart: bool, cloned: boo
     if restart {
         pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     }
-    let orphan = pool.orphan_head(WEB, Some(base), &aside, Timestamp(4)).await.unwrap();
+    let orphan = pool.orphan_head(WEB, Some(base), &orphaned, Timestamp(4)).await.unwrap();
     assert_eq!(orphan.snapshots.len(), 3, "{last:?}");
     assert_eq!((orphan.role, orphan.base), (DatasetRole::Orphan, Some(base)), "{last:?}");
     let standby = pool.get(ID).await.unwrap().unwrap();
@@ -118,8 +118,8 @@ async fn check_orphaning_resumes(last: ZfsOrphanStep, restart: bool, cloned: boo
         found.has_property("reservation", &RESERVED.0.to_string()),
         "{last:?}: the standby keeps its reservation"
     );
-    let aside = pool.inner.get_existing(orphan.id).await.unwrap();
-    assert!(aside.has_property("reservation", "0"), "{last:?}: the orphan has no reservation");
+    let orphaned = pool.inner.get_existing(orphan.id).await.unwrap();
+    assert!(orphaned.has_property("reservation", "0"), "{last:?}: the orphan has no reservation");
     let newest = orphan.snapshots.last().unwrap().guid;
     let copy = GrainId(2);
     pool.clone_from(orphan.id, newest, copy, Epoch(1), DatasetOptions::default()).await.unwrap();
@@ -176,8 +176,8 @@ async fn restoring_an_orphan_resumes_after_each_step_and_a_restart() {
             };
             let mut pool = ZfsDatasets::open(settings.clone()).await.unwrap();
             let base = diverged(&pool, cloned).await;
-            let aside = name(3, Purpose::Orphan);
-            let orphan = pool.orphan_head(WEB, Some(base), &aside, Timestamp(4)).await.unwrap();
+            let orphaned = name(3, Purpose::Orphan);
+            let orphan = pool.orphan_head(WEB, Some(base), &orphaned, Timestamp(4)).await.unwrap();
             pool.inner.restore_orphan(WEB, Epoch(1), last).await.unwrap();
             if restart {
                 pool = ZfsDatasets::open(settings.clone()).await.unwrap();
@@ -210,14 +210,14 @@ async fn writes_after_an_interrupted_orphan_creation_are_kept() {
     let Some(settings) = test_settings("later") else { return };
     let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let base = diverged(&pool, false).await;
-    let aside = name(3, Purpose::Orphan);
+    let orphaned = name(3, Purpose::Orphan);
     let request =
-        OrphanRequest { grain: WEB, base: Some(base), name: aside.clone(), now: Timestamp(3) };
+        OrphanRequest { grain: WEB, base: Some(base), name: orphaned.clone(), now: Timestamp(3) };
     pool.inner.preserve_head(&request, ZfsOrphanStep::Frozen).await.unwrap();
     // Starting the grain again makes its head writable first.
     pool.set_role(WEB, DatasetRole::Owner, Epoch(1)).await.unwrap();
     fs::write(pool.path(WEB).join("c"), b"later").unwrap();
-    let refused = pool.orphan_head(WEB, Some(base), &aside, Timestamp(4)).await.unwrap_err();
+    let refused = pool.orphan_head(WEB, Some(base), &orphaned, Timestamp(4)).await.unwrap_err();
     assert!(matches!(refused.cause, Cause::Diverged { .. }), "{refused:?}");
     assert_eq!(fs::read(pool.path(WEB).join("c")).unwrap(), b"later");
     destroy_all(pool, &settings).await;
@@ -232,9 +232,9 @@ async fn interrupted_exchange_is_completed() {
         let inner = &pool.inner;
         inner.unmount(&inner.names.of(ID)).await.unwrap();
         // State between the two renames: the old dataset is gone, and the new one is not in its place yet.
-        let (place, aside) = (inner.names.of(ID), inner.names.incoming(ID));
-        inner.tools.zfs(&["rename", &place, &aside]).await.unwrap();
-        inner.set(&aside, &[(receive::READY.to_owned(), "yes".to_owned())]).await.unwrap();
+        let (place, orphaned) = (inner.names.of(ID), inner.names.incoming(ID));
+        inner.tools.zfs(&["rename", &place, &orphaned]).await.unwrap();
+        inner.set(&orphaned, &[(receive::READY.to_owned(), "yes".to_owned())]).await.unwrap();
         assert_eq!(pool.get(ID).await.unwrap(), None);
         if restart {
             pool = ZfsDatasets::open(settings.clone()).await.unwrap();

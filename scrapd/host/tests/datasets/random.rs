@@ -32,7 +32,7 @@ enum Op {
     Prepare(bool),
     Promote,
     Demote,
-    SetAside(Option<usize>),
+    Orphan(Option<usize>),
     Restore(usize),
     CloneAndLook(usize),
     Reopen,
@@ -50,7 +50,7 @@ fn op() -> impl Strategy<Value = Op> {
         3 => prop::bool::weighted(0.8).prop_map(Op::Prepare),
         2 => Just(Op::Promote),
         2 => Just(Op::Demote),
-        2 => prop::option::of(0..6_usize).prop_map(Op::SetAside),
+        2 => prop::option::of(0..6_usize).prop_map(Op::Orphan),
         1 => (0..6_usize).prop_map(Op::Restore),
         1 => (0..6_usize).prop_map(Op::CloneAndLook),
         1 => Just(Op::Reopen),
@@ -147,7 +147,7 @@ impl<B: Bench> TestNodes<B> {
             Op::Demote => {
                 run_and_check(d, d.set_role(WEB, DatasetRole::Standby, Epoch(step))).await
             }
-            Op::SetAside(number) => {
+            Op::Orphan(number) => {
                 d.orphan_head(WEB, number.map(pick), &orphan_name(1, step), now).await.map(|_| ())
             }
             Op::Restore(number) => d.restore(WEB, pick(*number)).await,

@@ -176,8 +176,8 @@ async fn links_in_a_system_change_nothing_outside() {
     {
         for target in [outside.to_str().unwrap(), up.as_str()] {
             let path = bench.rootfs().join(name);
-            let aside = bench.rootfs().join("aside");
-            let moved = fs::rename(&path, &aside).is_ok();
+            let moved_to = bench.rootfs().join("aside");
+            let moved = fs::rename(&path, &moved_to).is_ok();
             symlink(target, &path).unwrap();
             // The start may succeed or fail, but it must not affect anything outside.
             let script = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
@@ -191,7 +191,7 @@ async fn links_in_a_system_change_nothing_outside() {
             assert_eq!(mounts(), 0, "{name} -> {target}");
             fs::remove_file(&path).unwrap();
             if moved {
-                fs::rename(&aside, &path).unwrap();
+                fs::rename(&moved_to, &path).unwrap();
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Describes which nodes are suitable for a grain, and why the others are not. Pure.
 
 use scrap_decide::health::ViewInput;
-use scrap_decide::place::{Candidate, Ranking, Unfit};
+use scrap_decide::place::{RankedNode, Ranking, Unfit};
 use scrap_schema::api::{CandidateView, PlacementView};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem;
@@ -47,7 +47,7 @@ pub(crate) fn candidates(input: &ViewInput<'_>, ranking: &Ranking) -> Vec<proble
 }
 
 /// Returns the points that the score consists of, each with its reason.
-fn score_parts(candidate: &Candidate) -> Vec<String> {
+fn score_parts(candidate: &RankedNode) -> Vec<String> {
     candidate.parts.iter().map(|part| format!("{:+} {}", part.points, part.what)).collect()
 }
 

@@ -22,7 +22,7 @@ fn target(command: &Command) -> Option<NodeId> {
     if let Command::AssignGrain { grain: MAIL, to, .. } = command { Some(*to) } else { None }
 }
 
-fn anew(world: &mut TestCluster, generation: u64) {
+fn recover(world: &mut TestCluster, generation: u64) {
     world.apply_ok(Command::RecoverCluster { generation, node: NodeId(1) });
 }
 
@@ -30,7 +30,7 @@ fn anew(world: &mut TestCluster, generation: u64) {
 fn recovered() -> TestCluster {
     let mut world = TestCluster::web(&[2]);
     world.grain(MAIL, "mail", 2, &[1]);
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     world
 }
 
@@ -75,12 +75,12 @@ fn recovery_makes_others_stale_and_waits_for_confirmation() {
 fn recovery_is_applied_once_per_generation() {
     let mut world = recovered();
     let before = world.cluster.clone();
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     assert_eq!(world.grain_state(WEB).epoch, before.grains[&WEB].epoch);
     world.apply_refused(Command::RecoverCluster { generation: 0, node: NodeId(1) });
     // The other survivor cannot be recovered afterwards either.
     world.apply_refused(Command::RecoverCluster { generation: 1, node: NodeId(2) });
-    anew(&mut world, 2);
+    recover(&mut world, 2);
     assert_eq!(world.grain_state(WEB).epoch, Epoch(2 * EPOCHS + 1));
 }
 
@@ -107,7 +107,7 @@ fn independent_recoveries_share_no_generation_or_epoch() {
 fn recovery_fails_running_operations() {
     let mut world = TestCluster::web(&[2]);
     let operation = world.begin(Work::Migrate { grain: WEB, to: Some(NodeId(2)) });
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     assert_eq!(world.cluster.operations[&operation].state, OperationState::Failed);
     assert_eq!(world.grain_state(WEB).operation, None);
 }
@@ -140,7 +140,7 @@ fn stale_node_gets_no_lease_and_joins_as_another_node() {
 fn data_of_a_rejoined_machine_is_reported_by_its_new_node() {
     let mut world = TestCluster::web(&[2]);
     world.grain(MAIL, "mail", 2, &[]);
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     world.join(4, NodeRole::Data);
     world.observed.since = BootTime(0);
     world.report(1, [].into());
@@ -169,7 +169,7 @@ fn orphan(node: u64) -> Command {
 fn orphan_of_a_machine_that_joins_again_is_listed_once_and_its_old_node_can_be_removed() {
     let mut world = TestCluster::web(&[3]);
     world.apply_ok(orphan(2));
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     world.join(4, NodeRole::Data);
     world.apply_ok(orphan(4));
     let nodes: Vec<_> = world.cluster.orphans.keys().map(|key| key.node).collect();
@@ -181,7 +181,7 @@ fn orphan_of_a_machine_that_joins_again_is_listed_once_and_its_old_node_can_be_r
 fn orphan_of_a_node_that_was_left_behind_is_taken_off_the_list_at_once() {
     let mut world = TestCluster::web(&[3]);
     world.apply_ok(orphan(2));
-    anew(&mut world, 1);
+    recover(&mut world, 1);
     let node = NodeId(2);
     let remove = Command::RemoveNode { node, if_index: None, leave_orphans: false };
     assert!(matches!(world.apply_refused(remove.clone()), Refusal::InUse { .. }));

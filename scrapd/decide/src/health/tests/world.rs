@@ -14,7 +14,8 @@ use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::health::{
-    ClusterStatus, Raft, ViewInput, by_subject, cluster_status, conditions, grain_state, notices,
+    ClusterStatus, RaftStatus, ViewInput, by_subject, cluster_status, conditions, grain_state,
+    notices,
 };
 use crate::leader_plan::{Blocked, BlockedReason, Subject};
 use crate::observed::Observed;
@@ -23,7 +24,7 @@ use crate::observed::Observed;
 pub(super) struct Fixture {
     pub(super) state: TestCluster,
     pub(super) waiting: Vec<Blocked>,
-    pub(super) raft: Raft,
+    pub(super) raft: RaftStatus,
 }
 
 /// Returns both clocks `ms` after the start of the cluster.
@@ -87,7 +88,8 @@ impl Fixture {
             state.report(node, BTreeMap::new());
         }
         let voters = [NodeId(1), NodeId(2), NodeId(3)].into();
-        let raft = Raft { leads: true, leader: Some(NodeId(1)), voters, ..Raft::default() };
+        let raft =
+            RaftStatus { leads: true, leader: Some(NodeId(1)), voters, ..RaftStatus::default() };
         Self { state, waiting: Vec::new(), raft }
     }
 

@@ -61,14 +61,14 @@ fn fork(
     actions: &mut Vec<HostAction>,
 ) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    let aside = context.host.orphans.get(&from);
+    let orphaned = context.host.orphans.get(&from);
     let free = context.host.pool.as_ref().map(|pool| pool.free);
     let (from, orphan) = (from.0, Some(from.1));
-    let why = match (aside, snapshot) {
+    let why = match (orphaned, snapshot) {
         // All data is copied, because a fork must not depend on the orphan.
-        (Some(aside), _) if free.is_some_and(|free| free < aside.used) => {
+        (Some(orphaned), _) if free.is_some_and(|free| free < orphaned.used) => {
             let free = free.unwrap_or_default().rounded();
-            format!("not enough space for a copy of {}: {free} free", aside.used.rounded())
+            format!("not enough space for a copy of {}: {free} free", orphaned.used.rounded())
         }
         (Some(_), Some(snapshot)) => {
             return actions.push(HostAction::CloneFrom { grain, epoch, from, orphan, snapshot });

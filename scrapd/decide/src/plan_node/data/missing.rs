@@ -17,7 +17,7 @@ pub(super) fn reject_epoch(context: GrainContext<'_>, actions: &mut Vec<HostActi
     if context.is_idle()
         && context.grain.stage == Stage::Stable
         && context.grain.started.is_none()
-        && context.is_free(ActionLock::Tell(grain))
+        && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::EpochRejected { grain, epoch, verified: false };
         actions.push(HostAction::Report { command: Box::new(command) });
@@ -43,7 +43,7 @@ pub(super) fn give_up_lost_data(context: GrainContext<'_>, actions: &mut Vec<Hos
     }
     if context.is_idle()
         && context.grain.stage == Stage::Stable
-        && context.is_free(ActionLock::Tell(grain))
+        && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::GrainStopped { grain, epoch, at: context.now.wall, seen };
         actions.push(HostAction::Report { command: Box::new(command) });
@@ -56,7 +56,7 @@ pub(super) fn confirm_epoch_rejected(context: GrainContext<'_>, actions: &mut Ve
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     if context.grain.epoch_rejection == EpochRejection::Reported
         && context.is_idle()
-        && context.is_free(ActionLock::Tell(grain))
+        && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::EpochRejected { grain, epoch, verified: true };
         actions.push(HostAction::Report { command: Box::new(command) });

@@ -15,11 +15,11 @@ use crate::plan_node::context::GrainContext;
 /// would become an orphan again and again.
 pub(super) fn recreate_copy_from_orphan(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let grain = context.grain;
-    let asides = || context.host.orphans.iter().rev().filter(|((of, _), _)| *of == grain.id);
+    let grain_orphans = || context.host.orphans.iter().rev().filter(|((of, _), _)| *of == grain.id);
     let in_vain = |fork: &Snapshot| {
-        asides().any(|(_, orphan)| orphan.base.is_none() && orphan.line.contains(&fork.guid))
+        grain_orphans().any(|(_, orphan)| orphan.base.is_none() && orphan.line.contains(&fork.guid))
     };
-    let found = asides().find_map(|(_, orphan)| {
+    let found = grain_orphans().find_map(|(_, orphan)| {
         let mut bases =
             grain.epoch_history.iter().filter_map(|owner_epoch| owner_epoch.base.as_ref());
         let base = bases.find(|base| Some(base.guid) == orphan.base)?;

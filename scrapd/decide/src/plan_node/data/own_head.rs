@@ -92,7 +92,7 @@ fn restore(
             Command::OperationStuck { grain, operation, node: context.me, why }
         }
     };
-    if context.is_free(ActionLock::Tell(grain)) {
+    if context.is_free(ActionLock::Report(grain)) {
         actions.push(HostAction::Report { command: Box::new(command) });
     }
 }

@@ -78,12 +78,12 @@ fn old_head_becomes_a_copy_or_an_orphan() {
     let world = second_epoch("1.5");
     let mut host = host(&world, 1_000);
     let dirty = |bytes| Dirty { bytes: Bytes(bytes), at: Timestamp(0), probed: BootTime(0) };
-    let aside = "create an orphan from the diverged data of web";
+    let orphaned = "create an orphan from the diverged data of web";
     for (snapshots, dirty, expected) in [
         ("1.4 1.5", None, "measure the writes of web"),
         ("1.4 1.5", Some(dirty(0)), "demote web to a copy"),
-        ("1.4 1.5", Some(dirty(1)), aside),
-        ("1.4 1.5 1.6", Some(dirty(0)), aside),
+        ("1.4 1.5", Some(dirty(1)), orphaned),
+        ("1.4 1.5 1.6", Some(dirty(0)), orphaned),
         ("1.6", Some(dirty(0)), "create an orphan from all data of web: no common snapshot"),
     ] {
         host.data.insert(WEB, DataFacts { dirty, ..head(snapshots, 1) });
@@ -198,17 +198,17 @@ fn data_of_a_rejoined_machine_becomes_a_copy() {
 fn data_of_unknown_grains_becomes_an_orphan_after_recovery() {
     let mut world = TestCluster::web(&[]);
     let mut host = host(&world, 1_000);
-    let stranger = GrainId(9);
-    host.data.insert(stranger, head("1.5", 1));
+    let unrelated = GrainId(9);
+    host.data.insert(unrelated, head("1.5", 1));
     assert_eq!(orders(&world, 1, &host), [""; 0]);
     world.apply_ok(Command::RecoverCluster { generation: 1, node: NodeId(1) });
-    let aside = |host: &HostFacts| {
-        let wanted = format!("create an orphan from all data of {stranger}: no common snapshot");
+    let orphaned = |host: &HostFacts| {
+        let wanted = format!("create an orphan from all data of {unrelated}: no common snapshot");
         orders(&world, 1, host).contains(&wanted)
     };
-    assert!(aside(&host), "{:?}", orders(&world, 1, &host));
-    host.runs.insert(stranger, running(1, true));
-    assert!(!aside(&host), "the node creates an orphan from the data of a running grain");
+    assert!(orphaned(&host), "{:?}", orders(&world, 1, &host));
+    host.runs.insert(unrelated, running(1, true));
+    assert!(!orphaned(&host), "the node creates an orphan from the data of a running grain");
 }
 
 #[test]

@@ -189,9 +189,9 @@ fn migration_postpones_pruning() {
     let (from, to) = (NodeId(1), NodeId(3));
     let last = line("1.40").remove(0);
     let stopping = world.now.wall;
-    let warming = Stage::PreCopy { to, operation };
+    let pre_copying = Stage::PreCopy { to, operation };
     for (stage, expected) in [
-        (warming, true),
+        (pre_copying, true),
         (Stage::Quiescing { to, operation, ordered: 0 }, false),
         (Stage::Released { to, operation, last, stopping }, false),
         (Stage::Starting { from, operation, stopping }, false),

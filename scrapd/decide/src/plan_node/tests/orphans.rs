@@ -86,7 +86,7 @@ fn promoted() -> TestCluster {
     world
 }
 
-fn aside(world: &TestCluster) -> HostFacts {
+fn orphaned(world: &TestCluster) -> HostFacts {
     let mut host = host(world, 1_000);
     host.orphans.insert((WEB, Epoch(1)), facts());
     host
@@ -96,16 +96,16 @@ fn aside(world: &TestCluster) -> HostFacts {
 fn promoted_orphan_replaces_a_copy_without_other_data() {
     let world = promoted();
     let take_back = "restore the orphan of web from epoch 1";
-    let set_aside = "create an orphan from the diverged data of web";
+    let needs_orphan = "create an orphan from the diverged data of web";
     for (context, expected) in [
         (None, take_back),
         (Some(standby("1.5 1.6", 1)), take_back),
         // The present data of the grain is preserved.
-        (Some(standby("1.5 1.6 2.7", 2)), set_aside),
+        (Some(standby("1.5 1.6 2.7", 2)), needs_orphan),
         (Some(standby("2.7", 2)), "create an orphan from all data of web: no common snapshot"),
-        (Some(head("1.5 1.6 2.7", 2)), set_aside),
+        (Some(head("1.5 1.6 2.7", 2)), needs_orphan),
     ] {
-        let mut host = aside(&world);
+        let mut host = orphaned(&world);
         host.data.extend(context.clone().map(|data| (WEB, data)));
         assert_eq!(orders(&world, 1, &host), [expected], "{context:?}");
     }
@@ -133,7 +133,7 @@ fn copy_in_place_of_a_promoted_orphan_becomes_one_orphan() {
         ("1.5 1.6 1.7 1.8", Some("1.6")),
         ("1.5 1.6 1.7 1.8 2.7", Some("1.6")),
     ] {
-        let mut host = aside(&world);
+        let mut host = orphaned(&world);
         host.data.insert(WEB, standby(copy, 2));
         let actions = plan_node(NodeId(1), &world.cluster, &host, world.now);
         let [HostAction::Orphan { base, .. }] = actions.as_slice() else {
@@ -215,7 +215,7 @@ fn discard_is_repeated_after_a_crash() {
     world.apply_ok(Command::StartOperation { operation, work, text: None });
     let remove = "remove the orphan of web from epoch 1";
     let gone = "report: the orphan of grain web, epoch 1, on node 1 is removed";
-    let mut host = aside(&world);
+    let mut host = orphaned(&world);
     host.data.insert(WEB, standby("1.5 1.6", 1));
     assert!(orders(&world, 1, &host).contains(&remove.to_owned()));
     host.data.clear();
@@ -226,7 +226,7 @@ fn discard_is_repeated_after_a_crash() {
     assert_eq!(orders(&world, 1, &host), [gone]);
     // Other nodes are not concerned.
     assert_eq!(
-        orders(&world, 3, &aside(&world)).len(),
+        orders(&world, 3, &orphaned(&world)).len(),
         2,
         "node n3 must report its orphan and create a copy"
     );
@@ -235,12 +235,12 @@ fn discard_is_repeated_after_a_crash() {
 #[test]
 fn interrupted_orphan_creation_still_creates_the_copy() {
     let world = diverged();
-    let mut host = aside(&world);
+    let mut host = orphaned(&world);
     assert_eq!(orders(&world, 1, &host), ["create an orphan from the diverged data of web"]);
     host.data.insert(WEB, standby("1.5 1.6", 1));
     assert!(!orders(&world, 1, &host).iter().any(|order| order.contains("orphan")));
     // An orphan that has nothing in common with the grain cannot become a copy.
-    let mut host = aside(&world);
+    let mut host = orphaned(&world);
     host.orphans.get_mut(&(WEB, Epoch(1))).unwrap().base = Some(snapshot("1.5").guid);
     assert_eq!(orders(&world, 1, &host), [""; 0]);
 }
@@ -248,7 +248,7 @@ fn interrupted_orphan_creation_still_creates_the_copy() {
 #[test]
 fn changed_orphan_is_reported_again() {
     let world = diverged();
-    let mut host = aside(&world);
+    let mut host = orphaned(&world);
     host.data.insert(WEB, standby("1.5 1.6", 1));
     let reported = |host: &HostFacts| {
         orders(&world, 1, host).iter().any(|order| order.starts_with("report: diverged data"))
@@ -304,7 +304,7 @@ fn second_orphan_of_an_epoch_gets_a_free_epoch() {
 #[test]
 fn copy_without_common_data_is_not_recreated() {
     let world = diverged();
-    let mut host = aside(&world);
+    let mut host = orphaned(&world);
     assert_eq!(orders(&world, 1, &host), ["create an orphan from the diverged data of web"]);
     let unrelated = OrphanFacts { base: None, head: snapshot("1.10"), ..facts() };
     host.orphans.insert((WEB, Epoch(2)), OrphanFacts { newer: None, ..unrelated.clone() });

@@ -123,7 +123,7 @@ fn start_fails_when_the_program_cannot_be_started() {
         (ActionLock::Run(WEB), last - 1, false),
         (ActionLock::Run(WEB), last, true),
         (ActionLock::Dataset(WEB), last, true),
-        (ActionLock::Describe(WEB), last, false),
+        (ActionLock::Metadata(WEB), last, false),
     ] {
         let failure = ActionFailure { attempts, retry_at, why: "no such program".to_owned() };
         facts.failed = [(lock, failure)].into();
@@ -146,8 +146,8 @@ fn requested_failover_fails_when_the_grain_does_not_run() {
     facts.data.insert(WEB, head("1.9", 2));
     let run = RunFacts { up: false, exits: 3, unstable: true, ready: None, ..running(2, true) };
     facts.runs.insert(WEB, run);
-    let says = "the grain continues from a copy, but does not run: the program ended 3 times (unknown exit status)";
-    assert_eq!(reason(&world, &facts).as_deref(), Some(says));
+    let expected = "the grain continues from a copy, but does not run: the program ended 3 times (unknown exit status)";
+    assert_eq!(reason(&world, &facts).as_deref(), Some(expected));
 }
 
 #[test]

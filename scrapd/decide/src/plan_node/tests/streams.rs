@@ -56,7 +56,12 @@ fn owner_replicates_at_its_interval() {
 
 /// Returns whether an owner with three snapshots, the newest 15 s old, takes another one after `later` milliseconds, if
 /// its copies have these snapshots.
-fn freezes(world: &TestCluster, later: i64, copies: &[(u64, &str)], failed: Option<u64>) -> bool {
+fn takes_snapshot(
+    world: &TestCluster,
+    later: i64,
+    copies: &[(u64, &str)],
+    failed: Option<u64>,
+) -> bool {
     let mut world = world.clone();
     world.now.wall = Timestamp(1_000_020_000 + later);
     let mut host = host(&world, 1_000);
@@ -112,12 +117,12 @@ fn owner_takes_no_snapshot_while_the_best_copy_lacks_two() {
         ("target of a migration fails", &moving, 0, [(2, "1.4"), (3, "1.3")], Some(3), true),
     ];
     for (case, world, later, copies, failed, expected) in cases {
-        assert_eq!(freezes(world, later, &copies, failed), expected, "{case}");
+        assert_eq!(takes_snapshot(world, later, &copies, failed), expected, "{case}");
     }
     // No copy receives streams, so the snapshots continue at the normal interval.
     let alone = TestCluster::web(&[2]);
-    assert!(freezes(&alone, 0, &[(2, "1.3")], Some(2)));
-    assert!(!freezes(&alone, 0, &[(2, "1.3")], None));
+    assert!(takes_snapshot(&alone, 0, &[(2, "1.3")], Some(2)));
+    assert!(!takes_snapshot(&alone, 0, &[(2, "1.3")], None));
 }
 
 #[test]
@@ -160,7 +165,7 @@ fn streams_do_not_skip_snapshots_of_other_copies() {
     let mut world = TestCluster::web(&[2, 3]);
     let mut owner = host(&world, 1_000);
     owner.data.insert(WEB, DataFacts { held: held(2, "1.4"), ..head("1.4 1.5 1.6", 1) });
-    let says = |states: &str| {
+    let answered = |states: &str| {
         let mut known = CopyFacts::default();
         known.record_answer(
             line(states).iter().map(|snapshot| snapshot.guid).collect(),
@@ -168,8 +173,8 @@ fn streams_do_not_skip_snapshots_of_other_copies() {
         );
         known
     };
-    owner.copies.insert((WEB, NodeId(2)), says("1.4"));
-    owner.copies.insert((WEB, NodeId(3)), says("1.4"));
+    owner.copies.insert((WEB, NodeId(2)), answered("1.4"));
+    owner.copies.insert((WEB, NodeId(3)), answered("1.4"));
     let next = |world: &TestCluster, owner: &HostFacts| {
         let mut next = None;
         for action in plan_node(NodeId(1), &world.cluster, owner, world.now) {
@@ -185,12 +190,12 @@ fn streams_do_not_skip_snapshots_of_other_copies() {
     let (to, operation, ordered) = (NodeId(2), OperationId(1), 1);
     world.cluster.grains.get_mut(&WEB).unwrap().stage = Stage::Quiescing { to, operation, ordered };
     assert_eq!(next(&world, &owner), newest);
-    owner.copies.insert((WEB, NodeId(3)), says("1.4 1.5"));
+    owner.copies.insert((WEB, NodeId(3)), answered("1.4 1.5"));
     assert_eq!(next(&world, &owner), middle);
     // The snapshots of another copy are unknown, or it is receiving this one.
     owner.copies.remove(&(WEB, NodeId(3)));
     assert_eq!(next(&world, &owner), middle);
-    owner.copies.insert((WEB, NodeId(3)), says("1.4"));
+    owner.copies.insert((WEB, NodeId(3)), answered("1.4"));
     owner.busy.insert(ActionLock::Copy(WEB, NodeId(3)));
     assert_eq!(next(&world, &owner), middle);
 }
@@ -213,11 +218,11 @@ fn only_the_target_gets_streams_while_the_grain_is_stopped() {
         orders(world, 1, facts).into_iter().filter(|order| order.starts_with("send")).collect()
     };
     let to_one = |node: NodeId| format!("send increment of web to node {node}");
-    let landing = Stage::Starting { from, operation, stopping };
+    let starting_on_target = Stage::Starting { from, operation, stopping };
     for (stage, expected) in [
         (Stage::Quiescing { to, operation, ordered: 0 }, vec![to_one(to)]),
         (Stage::Released { to, operation, last, stopping }, vec![to_one(to)]),
-        (landing.clone(), vec![]),
+        (starting_on_target.clone(), vec![]),
     ] {
         world.cluster.grains.get_mut(&WEB).unwrap().stage = stage.clone();
         assert_eq!(sent(&world, &facts), expected, "{stage:?}");
@@ -229,7 +234,7 @@ fn only_the_target_gets_streams_while_the_grain_is_stopped() {
     let quiescing = Stage::Quiescing { to, operation, ordered: 0 };
     world.cluster.grains.get_mut(&WEB).unwrap().stage = quiescing;
     assert_eq!(sent(&world, &cut), [to_one(to), to_one(from)]);
-    world.cluster.grains.get_mut(&WEB).unwrap().stage = landing;
+    world.cluster.grains.get_mut(&WEB).unwrap().stage = starting_on_target;
     // The grain does not start, or it runs.
     let mut failing = facts.clone();
     failing.failed.insert(ActionLock::Run(WEB), failure);
@@ -271,7 +276,7 @@ fn old_answers_do_not_count_as_consecutive() {
     let mut known = CopyFacts::default();
     for (at, identical_answers) in [(0, 1), (1_000, 2), (10_999, 3), (20_999, 1), (21_000, 2)] {
         known.record_answer(vec![Guid(1)], BootTime(at));
-        assert_eq!(known.said, identical_answers, "at {at}");
+        assert_eq!(known.identical_answers, identical_answers, "at {at}");
     }
 }
 
@@ -314,7 +319,7 @@ fn copy_that_creates_an_orphan_is_queried_rarely() {
     assert_eq!(streams(&owner), ask);
     // After the node has created the orphan its answer is different.
     known.record_answer(states("1.4"), BootTime(now));
-    assert_eq!(known.said, 1);
+    assert_eq!(known.identical_answers, 1);
 }
 
 #[test]

@@ -252,7 +252,7 @@ fn health(world: &mut TestCluster, grace: u64) {
 }
 
 /// Returns what n1 does with a run that began ten seconds ago.
-fn unwell(failing: u32, grace: u64) -> Vec<String> {
+fn unhealthy(failing: u32, grace: u64) -> Vec<String> {
     let mut world = TestCluster::web(&[]);
     health(&mut world, grace);
     let mut facts = host(&world, 1_000);
@@ -271,10 +271,10 @@ fn unwell(failing: u32, grace: u64) -> Vec<String> {
 #[test]
 fn unhealthy_grain_is_stopped_and_reported() {
     let stop = "stop web: it is unhealthy";
-    assert_eq!(unwell(3, 10_000), [stop, "report: grain web is unhealthy: port 80 is closed"]);
+    assert_eq!(unhealthy(3, 10_000), [stop, "report: grain web is unhealthy: port 80 is closed"]);
     // Two failures may be chance, and failures in the grace period do not count.
-    assert_eq!(unwell(2, 10_000), [""; 0]);
-    assert_eq!(unwell(3, 10_001), [""; 0]);
+    assert_eq!(unhealthy(2, 10_000), [""; 0]);
+    assert_eq!(unhealthy(3, 10_001), [""; 0]);
 }
 
 #[test]

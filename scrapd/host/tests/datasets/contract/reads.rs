@@ -130,8 +130,8 @@ pub(crate) async fn a_difference_names_every_path<B: Bench>() {
     let newest = snap(d, 2).await.guid;
     assert_eq!(d.diff(ID, newest, 9).await.unwrap().changes, []);
     assert_cause!(d.diff(ID, Guid(1), 9).await, Cause::NoSnapshot(Guid(1)));
-    let aside = orphan_name(1, 3);
-    let orphan = d.orphan_head(WEB, Some(from), &aside, Timestamp(5)).await.unwrap().id;
+    let orphaned = orphan_name(1, 3);
+    let orphan = d.orphan_head(WEB, Some(from), &orphaned, Timestamp(5)).await.unwrap().id;
     let orphan_diff = d.diff(orphan, from, 20).await.unwrap();
     assert_eq!(orphan_diff, diff, "the orphan has the same changes");
 }

@@ -126,15 +126,15 @@ async fn modified_copy_is_not_overwritten() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_head_remounts_dataset_and_reports_missing_one() {
     let Some((a, _b, _one, _bytes)) = two_pools().await else { return };
-    let (dataset, aside) = (a.name(&format!("grains/{WEB}")), a.name("aside"));
+    let (dataset, moved_to) = (a.name(&format!("grains/{WEB}")), a.name("aside"));
     zfs(&["unmount", &dataset]);
     assert!(a.read(WEB, "a").is_none());
     a.datasets.ensure_head_mounted(WEB).await.unwrap();
     assert_eq!(a.read(WEB, "a").unwrap(), b"two", "the dataset is mounted again");
     zfs(&["unmount", &dataset]);
-    zfs(&["rename", &dataset, &aside]);
+    zfs(&["rename", &dataset, &moved_to]);
     assert_cause!(a.datasets.ensure_head_mounted(WEB).await, Cause::Missing);
-    zfs(&["rename", &aside, &dataset]);
+    zfs(&["rename", &moved_to, &dataset]);
     a.datasets.ensure_head_mounted(WEB).await.unwrap();
     assert_eq!(a.read(WEB, "a").unwrap(), b"two", "the data is unchanged");
 }
@@ -218,8 +218,8 @@ async fn bookmark_replaces_destroyed_base_without_libzfs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renamed_dataset_is_missing_and_unknown_one_is_foreign() {
     let Some((_a, b, one, bytes)) = two_pools().await else { return };
-    let (dataset, aside) = (b.name(&format!("grains/{WEB}")), b.name("grains/renamed"));
-    zfs(&["rename", &dataset, &aside]);
+    let (dataset, moved_to) = (b.name(&format!("grains/{WEB}")), b.name("grains/renamed"));
+    zfs(&["rename", &dataset, &moved_to]);
     assert_eq!(b.datasets.get(ID).await.unwrap(), None);
     assert_cause!(b.datasets.written(ID).await, Cause::Missing);
     assert_cause!(receive(&b.datasets, Some(one), &bytes).await, Cause::Missing);
@@ -229,15 +229,15 @@ async fn renamed_dataset_is_missing_and_unknown_one_is_foreign() {
     assert_cause!(b.datasets.create(WEB, E1, DatasetOptions::default()).await, Cause::Exists);
     assert_eq!(b.datasets.list().await.unwrap(), []);
     zfs(&["destroy", &dataset]);
-    zfs(&["rename", &aside, &dataset]);
+    zfs(&["rename", &moved_to, &dataset]);
     receive(&b.datasets, Some(one), &bytes).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_root_is_an_error() {
     let Some((_a, b, ..)) = two_pools().await else { return };
-    let aside = format!("{}-aside", b.settings.root);
-    zfs(&["rename", &b.settings.root, &aside]);
+    let moved_to = format!("{}-aside", b.settings.root);
+    zfs(&["rename", &b.settings.root, &moved_to]);
     assert_cause!(b.datasets.get(ID).await, Cause::PoolMissing { .. });
     assert_cause!(b.datasets.list().await, Cause::PoolMissing { .. });
     assert_cause!(b.datasets.space().await, Cause::PoolMissing { .. });
@@ -245,7 +245,7 @@ async fn missing_root_is_an_error() {
         b.datasets.create(COPY, E1, DatasetOptions::default()).await.unwrap_err().cause,
         Cause::PoolMissing { .. }
     ));
-    zfs(&["rename", &aside, &b.settings.root]);
+    zfs(&["rename", &moved_to, &b.settings.root]);
     assert!(b.datasets.get(ID).await.unwrap().is_some());
     let nowhere = ZfsSettings::new("scrap-no-such-pool/scrap", &b.settings.mount_root);
     let refused = ZfsDatasets::open(nowhere).await.unwrap_err();
@@ -390,11 +390,11 @@ async fn open_finishes_interrupted_destroy() {
     let (dataset, trash) = (a.name(&format!("grains/{WEB}")), a.name("trash/left.0"));
     zfs(&["unmount", &dataset]);
     zfs(&["rename", &dataset, &trash]);
-    let aside = a.name(&format!("incoming/{COPY}"));
-    zfs(&["create", &aside]);
+    let moved_to = a.name(&format!("incoming/{COPY}"));
+    zfs(&["create", &moved_to]);
     a.reopen();
     assert_eq!(a.datasets.list().await.unwrap(), []);
-    for gone in [trash, aside] {
+    for gone in [trash, moved_to] {
         assert!(run_program("zfs", &["list", &gone]).is_err(), "{gone}");
     }
     assert_eq!(a.datasets.get(DatasetId::Grain(COPY)).await.unwrap(), None);

@@ -31,7 +31,7 @@ pub(super) struct Fixture {
     pub(super) cluster: Cluster,
     pub(super) observed: Observed,
     pub(super) waiting: Vec<Blocked>,
-    pub(super) raft: Raft,
+    pub(super) raft: RaftStatus,
     pub(super) now: Now,
 }
 
@@ -106,11 +106,11 @@ pub(super) fn running() -> GrainReport {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let raft = Raft {
+        let raft = RaftStatus {
             leads: true,
             leader: Some(NodeId(1)),
             voters: [NodeId(1), NodeId(2), NodeId(3)].into(),
-            ..Raft::default()
+            ..RaftStatus::default()
         };
         let (cluster, observed) = (Cluster::default(), Observed::from(at(0)));
         let mut input = Self { cluster, observed, waiting: Vec::new(), raft, now: at(1000) };

@@ -10,7 +10,7 @@ use crate::fixture::{TestCluster, WEB};
 use crate::plan_node::DataFacts;
 
 /// `web` was on n2 with a copy on n1. The cluster was recovered from n1, and n4 is the machine that was n2.
-fn anew() -> TestCluster {
+fn recovered() -> TestCluster {
     let mut world = TestCluster::nodes(3);
     world.grain(WEB, "web", 2, &[1]);
     world.apply_ok(Command::RecoverCluster { generation: 1, node: NodeId(1) });
@@ -26,7 +26,7 @@ fn at(world: &TestCluster, data: DataFacts) -> Vec<String> {
 
 #[test]
 fn head_of_a_stale_owner_becomes_a_complete_copy() {
-    let world = anew();
+    let world = recovered();
     let looked = |snapshots, bytes| {
         let dirty = Some(Dirty { bytes: Bytes(bytes), at: world.now.wall, probed: world.now.boot });
         at(&world, DataFacts { dirty, ..head(snapshots, 1) })
@@ -41,6 +41,6 @@ fn head_of_a_stale_owner_becomes_a_complete_copy() {
 
 #[test]
 fn copies_stay_while_the_owner_is_stale() {
-    let epoch = anew().grain_state(WEB).epoch.0;
-    assert_eq!(at(&anew(), standby("1.1 1.2", epoch)), [""; 0]);
+    let epoch = recovered().grain_state(WEB).epoch.0;
+    assert_eq!(at(&recovered(), standby("1.1 1.2", epoch)), [""; 0]);
 }
