@@ -11,8 +11,8 @@ use scrap_decide::grain_network::{
 };
 use scrap_host::clock;
 use scrap_host::net::{
-    AllowRule, AnyNet, Attachment, ClusterAddresses, Interface, NetError, NetProblem, Peers,
-    Prefix, Protocol, SecondAddresses, Severity,
+    AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
+    NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
 };
 use scrap_schema::id::GrainId;
 use scrap_schema::spec;
@@ -88,13 +88,13 @@ async fn check_network(
         }
     }
     report_problems(local, &problems).await;
-    let lasting = problems.iter().filter(|problem| problem.severity() == Severity::Lasting);
+    let lasting = problems.iter().filter(|problem| problem.severity() == NetSeverity::Lasting);
     lasting.map(|problem| chain(problem)).collect()
 }
 
 /// Reports changes that other programs or users have made to the network of grains.
 async fn report_problems(local: &LocalNode, problems: &[NetProblem]) {
-    let tampered = problems.iter().find(|problem| problem.severity() == Severity::Tampered);
+    let tampered = problems.iter().find(|problem| problem.severity() == NetSeverity::Tampered);
     if let Some(change) = tampered {
         report_problem(local, "network", format!("{change}; scrapd restores it")).await;
     }
@@ -263,19 +263,19 @@ fn allow_rules(
     peers: spec::Peers,
 ) -> Vec<AllowRule> {
     let peers = match peers {
-        spec::Peers::Any => Peers::Anywhere,
-        spec::Peers::Internet => Peers::Internet,
-        spec::Peers::Block(block) => Peers::Net(block.address, block.prefix),
+        spec::Peers::Any => FirewallPeers::Anywhere,
+        spec::Peers::Internet => FirewallPeers::Internet,
+        spec::Peers::Block(block) => FirewallPeers::Net(block.address, block.prefix),
     };
     let each = protocol.each(ports.is_some()).iter();
     each.map(|protocol| AllowRule { protocol: to_protocol(*protocol), ports, peers }).collect()
 }
 
-fn to_protocol(protocol: spec::Protocol) -> Protocol {
+fn to_protocol(protocol: spec::Protocol) -> FirewallProtocol {
     match protocol {
-        spec::Protocol::Tcp => Protocol::Tcp,
-        spec::Protocol::Udp => Protocol::Udp,
-        spec::Protocol::Icmp => Protocol::Icmp,
-        spec::Protocol::Any => Protocol::Any,
+        spec::Protocol::Tcp => FirewallProtocol::Tcp,
+        spec::Protocol::Udp => FirewallProtocol::Udp,
+        spec::Protocol::Icmp => FirewallProtocol::Icmp,
+        spec::Protocol::Any => FirewallProtocol::Any,
     }
 }

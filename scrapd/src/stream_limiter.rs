@@ -101,7 +101,7 @@ pub(crate) async fn wait_for_permit(
 ) -> StreamPermit {
     let kind =
         || consensus.read(|cluster| stream_priority(cluster.grains.get(&grain), receiver, from));
-    let hurried = async {
+    let is_final_increment = async {
         let mut changes = consensus.applied_index();
         while kind() != StreamPriority::FinalIncrement {
             if changes.changed().await.is_err() {
@@ -112,7 +112,7 @@ pub(crate) async fn wait_for_permit(
     };
     tokio::select! {
         turn = limits.acquire(kind()) => turn,
-        () = hurried => StreamPermit { _permit: None },
+        () = is_final_increment => StreamPermit { _permit: None },
     }
 }
 

@@ -24,14 +24,14 @@ use unpack_target::{UnpackTarget, WrittenEntry};
 
 /// Limits for the contents of an archive.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct ArchiveLimits {
     /// Maximum total size of all files.
     pub bytes: Bytes,
     /// Maximum number of entries, including skipped ones.
     pub entries: u64,
 }
 
-impl Default for Limits {
+impl Default for ArchiveLimits {
     fn default() -> Self {
         Self { bytes: Bytes(64 << 30), entries: 4_000_000 }
     }
@@ -106,7 +106,11 @@ const HEADERS_MAX: u64 = 8 << 20;
 /// # Errors
 /// Returns an error if the archive is invalid or exceeds a limit, or if the file system fails. The caller must remove
 /// the files that were unpacked before the error.
-pub fn unpack(input: impl Read, tree: &Path, limits: Limits) -> Result<Unpacked, ArchiveError> {
+pub fn unpack(
+    input: impl Read,
+    tree: &Path,
+    limits: ArchiveLimits,
+) -> Result<Unpacked, ArchiveError> {
     let unpacked = unpack_to(UnpackTarget::open(tree)?, input, limits)?;
     if unpacked.entries == 0 { Err(ArchiveError::Empty) } else { Ok(unpacked) }
 }
@@ -119,14 +123,14 @@ pub fn unpack(input: impl Read, tree: &Path, limits: Limits) -> Result<Unpacked,
 /// error stay.
 pub(crate) fn unpack_over(input: impl Read, folder: OwnedFd) -> Result<(), ArchiveError> {
     let owners = rustix::process::geteuid().is_root();
-    let limits = Limits { bytes: Bytes(u64::MAX), entries: u64::MAX };
+    let limits = ArchiveLimits { bytes: Bytes(u64::MAX), entries: u64::MAX };
     unpack_to(UnpackTarget::new(folder, owners), input, limits).map(|_| ())
 }
 
 fn unpack_to(
     mut target: UnpackTarget,
     input: impl Read,
-    limits: Limits,
+    limits: ArchiveLimits,
 ) -> Result<Unpacked, ArchiveError> {
     let allowed = Cell::new(0);
     let mut archive = tar::Archive::new(LimitedReader { input, allowed: &allowed });

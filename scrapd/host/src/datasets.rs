@@ -44,14 +44,14 @@ pub struct Incoming {
     pub resumed: bool,
     /// Whether a stopped grain waits for this stream. The backend then relies on its cached description of the dataset
     /// and does not read it again.
-    pub hurried: bool,
+    pub is_final_increment: bool,
 }
 
 impl Incoming {
     /// Returns the parameters of a stream that resumes nothing.
     #[must_use]
     pub fn new(epoch: Epoch, from: Option<Guid>) -> Self {
-        Self { epoch, from, resumed: false, hurried: false }
+        Self { epoch, from, resumed: false, is_final_increment: false }
     }
 }
 

@@ -53,7 +53,7 @@ mod other_firewalls;
 #[cfg(target_os = "linux")]
 mod program;
 
-pub use error::{NetError, NetProblem, Severity};
+pub use error::{NetError, NetProblem, NetSeverity};
 #[cfg(target_os = "linux")]
 pub use host::HostNet;
 pub use lxc::lxc_keys;
@@ -123,16 +123,16 @@ impl Attachment {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowRule {
     /// Protocol of the connections.
-    pub protocol: Protocol,
+    pub protocol: FirewallProtocol,
     /// First and last destination port, or `None` for all ports. Only valid for TCP and UDP.
     pub ports: Option<(u16, u16)>,
     /// Sources of incoming connections, or destinations of outgoing ones.
-    pub peers: Peers,
+    pub peers: FirewallPeers,
 }
 
 /// Protocol that a rule allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
+pub enum FirewallProtocol {
     /// TCP.
     Tcp,
     /// UDP.
@@ -152,7 +152,7 @@ pub enum Protocol {
 /// A connection between two grains needs two rules: the `egress` of the sender must allow the address of the receiver,
 /// and the `ingress` of the receiver must allow that of the sender. This also applies if both are on the same node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Peers {
+pub enum FirewallPeers {
     /// For `ingress`, all sources. For `egress`, all destinations that are reachable through the uplink, including the
     /// LAN.
     Anywhere,

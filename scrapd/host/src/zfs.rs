@@ -96,7 +96,7 @@ pub struct ZfsSettings {
     /// Time limit of a command. For a stream, the longest time without progress.
     pub limit: Duration,
     /// How long a command is retried while something is busy.
-    pub patience: Duration,
+    pub time_limit: Duration,
     /// Uses only features that every version has. For tests of the fallbacks.
     pub plain: bool,
 }
@@ -111,7 +111,7 @@ impl ZfsSettings {
             zfs: "zfs".into(),
             zpool: "zpool".into(),
             limit: Duration::from_secs(120),
-            patience: Duration::from_secs(10),
+            time_limit: Duration::from_secs(10),
             plain: false,
         }
     }
@@ -158,7 +158,7 @@ impl ZfsBackend {
             zfs: settings.zfs.clone(),
             zpool: settings.zpool.clone(),
             limit: settings.limit,
-            patience: settings.patience,
+            time_limit: settings.time_limit,
             root: settings.root.clone(),
             topology_changes: Arc::default(),
         };

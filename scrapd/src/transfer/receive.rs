@@ -226,8 +226,9 @@ where
         drop(pipe);
         result
     };
-    let (resumed, hurried) = (offer.resumed, !kind.is_held_at_once());
-    let incoming = Incoming { resumed, hurried, ..Incoming::new(offer.epoch, offer.from) };
+    let (resumed, is_final_increment) = (offer.resumed, !kind.is_held_at_once());
+    let incoming =
+        Incoming { resumed, is_final_increment, ..Incoming::new(offer.epoch, offer.from) };
     let taken = async move {
         let taken = local.host.datasets.receive(grain, incoming, &mut end).await;
         // The writing side of the pipe gets an error if it has more data.

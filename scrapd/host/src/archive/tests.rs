@@ -7,7 +7,7 @@ use std::path::Path;
 use scrap_schema::unit::Bytes;
 use tar::{Builder, EntryType, Header};
 
-use super::{ArchiveError, Limits, Unpacked, decompress, unpack};
+use super::{ArchiveError, ArchiveLimits, Unpacked, decompress, unpack};
 
 /// Builds an archive. Each entry consists of its kind, its name, and its link target or content. Invalid names are
 /// written unchanged.
@@ -41,7 +41,7 @@ fn unpack_entries(
     tree: &Path,
     entries: &[(EntryType, &str, &str)],
 ) -> Result<Unpacked, ArchiveError> {
-    unpack(archive(entries).as_slice(), tree, Limits::default())
+    unpack(archive(entries).as_slice(), tree, ArchiveLimits::default())
 }
 
 #[test]
@@ -118,18 +118,18 @@ fn unpack_replaces_links_and_does_not_follow_them() {
 #[test]
 fn damaged_empty_or_oversized_archive_is_rejected() {
     let valid = archive(&[(FILE, "a", "0123456789"), (FILE, "b", "0123456789")]);
-    let check = |bytes: &[u8], limits: Limits| {
+    let check = |bytes: &[u8], limits: ArchiveLimits| {
         let tree = tempfile::tempdir().unwrap();
         unpack(bytes, tree.path(), limits).map_err(|error| error.to_string())
     };
-    let small = Limits { bytes: Bytes(15), ..Limits::default() };
+    let small = ArchiveLimits { bytes: Bytes(15), ..ArchiveLimits::default() };
     assert_eq!(check(&valid, small), Err("the archive holds more than 15B".to_owned()));
-    let few = Limits { entries: 1, ..Limits::default() };
+    let few = ArchiveLimits { entries: 1, ..ArchiveLimits::default() };
     assert_eq!(check(&valid, few), Err("the archive has more than 1 entries".to_owned()));
     let damaged = Err("the archive cannot be read".to_owned());
-    assert_eq!(check(&valid[..700], Limits::default()), damaged);
-    assert_eq!(check(&[b'x'; 2048], Limits::default()), damaged);
-    assert_eq!(check(&[], Limits::default()), Err("the archive is empty".to_owned()));
+    assert_eq!(check(&valid[..700], ArchiveLimits::default()), damaged);
+    assert_eq!(check(&[b'x'; 2048], ArchiveLimits::default()), damaged);
+    assert_eq!(check(&[], ArchiveLimits::default()), Err("the archive is empty".to_owned()));
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn unpack_rejects_headers_that_are_too_large() {
         header.set_cksum();
         builder.append(&header, &b"abc"[..]).unwrap();
         let archive = builder.into_inner().unwrap();
-        let unpacked = unpack(archive.as_slice(), tree.path(), Limits::default());
+        let unpacked = unpack(archive.as_slice(), tree.path(), ArchiveLimits::default());
         assert_eq!(unpacked.is_ok(), is_valid, "{kind:?} {length}: {unpacked:?}");
         if is_valid {
             assert_eq!(std::fs::read(tree.path().join("a")).unwrap(), b"abc");

@@ -93,7 +93,7 @@ pub(super) struct ManifestEntry {
 /// One line of a manifest or a stream.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct ManifestLine {
     path: RelPath,
     mode: u32,
     uid: u32,
@@ -129,7 +129,7 @@ pub(super) fn encode_line(
     entry: &ManifestEntry,
 ) -> Result<String, serde_json::Error> {
     let ManifestEntry { mode, uid, gid, mtime, extended, kind } = entry.clone();
-    let line = Line { path: path.clone(), mode, uid, gid, mtime, extended, kind };
+    let line = ManifestLine { path: path.clone(), mode, uid, gid, mtime, extended, kind };
     let mut text = serde_json::to_string(&line)?;
     text.push('\n');
     Ok(text)
@@ -137,8 +137,8 @@ pub(super) fn encode_line(
 
 /// Decodes one line.
 pub(super) fn parse_line(text: &str) -> Result<(RelPath, ManifestEntry), String> {
-    let line: Line = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let Line { path, mode, uid, gid, mtime, extended, kind } = line;
+    let line: ManifestLine = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let ManifestLine { path, mode, uid, gid, mtime, extended, kind } = line;
     Ok((path, ManifestEntry { mode, uid, gid, mtime, extended, kind }))
 }
 

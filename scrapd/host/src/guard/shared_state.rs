@@ -61,11 +61,11 @@ mod head {
     /// First of four words with the token that proves the end of the registration.
     pub(super) const TOKEN: usize = 16;
     /// Watchdog that the guard should use, and the one that it uses.
-    pub(super) const DOG_WANTED: usize = 20;
-    pub(super) const DOG: usize = 21;
+    pub(super) const WATCHDOG_WANTED: usize = 20;
+    pub(super) const WATCHDOG: usize = 21;
     /// Maximum timeout of the watchdog, and its present timeout.
-    pub(super) const DOG_MAY_WAIT: usize = 22;
-    pub(super) const DOG_WAITS: usize = 23;
+    pub(super) const WATCHDOG_TIMEOUT_MAX: usize = 22;
+    pub(super) const WATCHDOG_TIMEOUT: usize = 23;
     /// Number of nodes that the guard notifies, and the first word of their addresses.
     pub(super) const PEERS: usize = 24;
     pub(super) const PEER: usize = 32;
@@ -251,22 +251,22 @@ mod tests {
     use super::*;
     use crate::runtime::IdRange;
 
-    struct Folder(tempfile::TempDir);
+    struct SharedFolder(tempfile::TempDir);
 
-    impl Folder {
+    impl SharedFolder {
         fn path(&self) -> &Path {
             self.0.path()
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for SharedFolder {
         fn drop(&mut self) {
             remove(self.path()).unwrap();
         }
     }
 
-    fn shared_state() -> (Folder, SharedState) {
-        let folder = Folder(tempfile::tempdir().unwrap());
+    fn shared_state() -> (SharedFolder, SharedState) {
+        let folder = SharedFolder(tempfile::tempdir().unwrap());
         let shared_state = SharedState::create(&SharedState::path(folder.path())).unwrap();
         (folder, shared_state)
     }
@@ -296,10 +296,10 @@ mod tests {
         read.release_for(Holder::Entering(KEEPER.pid));
         assert_eq!(read.holder(), Holder::Keeper(KEEPER));
         read.release_for(Holder::Keeper(KEEPER));
-        assert_eq!(read.holder(), Holder::Nobody);
+        assert_eq!(read.holder(), Holder::Free);
         state.claim(&entry(None)).unwrap();
         slot.release();
-        assert_eq!(read.holder(), Holder::Nobody);
+        assert_eq!(read.holder(), Holder::Free);
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl NameBuffers {
     pub(super) fn target(&mut self, slot: &GuardSlot<'_>) -> Option<ProcessSelector<'_>> {
         let keeper = match slot.holder() {
             Holder::Keeper(keeper) => keeper,
-            Holder::Nobody | Holder::Entering(_) => return None,
+            Holder::Free | Holder::Entering(_) => return None,
         };
         let tag = slot.tag(&mut self.tag);
         let group = std::str::from_utf8(slot.group(&mut self.group)).ok();

@@ -185,7 +185,7 @@ impl Watch {
         for slot in shared_state.slots() {
             let holder = slot.holder();
             match holder {
-                Holder::Nobody => continue,
+                Holder::Free => continue,
                 Holder::Entering(pid) if !sweep.is_pid_alive(pid) => {
                     slot.release_for(holder);
                     continue;
@@ -255,7 +255,7 @@ impl Watch {
 
     fn has_armed_slot(&self) -> bool {
         self.shared_state.slots().any(|slot| match slot.holder() {
-            Holder::Nobody => false,
+            Holder::Free => false,
             Holder::Entering(_) => true,
             Holder::Keeper(_) => slot.deadline().is_some(),
         })

@@ -249,7 +249,7 @@ impl Datasets for MemDatasets {
         input: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<Dataset> {
         let id = DatasetId::Grain(grain);
-        let Incoming { epoch, from, resumed, hurried: _ } = incoming;
+        let Incoming { epoch, from, resumed, is_final_increment: _ } = incoming;
         let failed = DatasetError::of("receive into", id);
         if resumed {
             let why = "there is no interrupted receive to resume";

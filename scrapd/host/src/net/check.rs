@@ -7,7 +7,9 @@ use scrap_schema::id::GrainId;
 
 use super::error::NetError;
 use super::lxc::mac_text;
-use super::{AllowRule, Attachment, NetSettings, Peers, Prefix, Protocol, interface};
+use super::{
+    AllowRule, Attachment, FirewallPeers, FirewallProtocol, NetSettings, Prefix, interface,
+};
 
 /// Returns the valid configurations, and an error for each of the others. An invalid one does not affect the rest. If
 /// two grains use the same value, the first one keeps it.
@@ -109,21 +111,27 @@ fn is_host6(address: Ipv6Addr) -> bool {
 
 fn check_allow_rule(opening: &AllowRule) -> Result<(), String> {
     match (opening.protocol, opening.ports) {
-        (Protocol::Tcp | Protocol::Udp, Some((first, last))) if first > last => {
+        (FirewallProtocol::Tcp | FirewallProtocol::Udp, Some((first, last))) if first > last => {
             return Err(format!(
                 "the port range from {first} to {last} is empty: write the lower port first"
             ));
         }
-        (Protocol::Icmp | Protocol::Any, Some(_)) => {
+        (FirewallProtocol::Icmp | FirewallProtocol::Any, Some(_)) => {
             return Err("only TCP and UDP have ports: set the protocol".to_owned());
         }
-        (Protocol::Tcp | Protocol::Udp | Protocol::Icmp | Protocol::Any, _) => (),
+        (
+            FirewallProtocol::Tcp
+            | FirewallProtocol::Udp
+            | FirewallProtocol::Icmp
+            | FirewallProtocol::Any,
+            _,
+        ) => (),
     }
     match opening.peers {
-        Peers::Net(address, length) if Prefix::new(address, length).is_none() => {
+        FirewallPeers::Net(address, length) if Prefix::new(address, length).is_none() => {
             Err(format!("{address}/{length} is not a network: the prefix is too long"))
         }
-        Peers::Anywhere | Peers::Internet | Peers::Net(..) => Ok(()),
+        FirewallPeers::Anywhere | FirewallPeers::Internet | FirewallPeers::Net(..) => Ok(()),
     }
 }
 
@@ -188,7 +196,7 @@ mod tests {
 
     #[test]
     fn attachments_rejects_invalid_configurations() {
-        let tcp = |ports, peers| AllowRule { protocol: Protocol::Tcp, ports, peers };
+        let tcp = |ports, peers| AllowRule { protocol: FirewallProtocol::Tcp, ports, peers };
         assert_eq!(error_after(|_| ()), "good");
         assert!(
             error_after(|g| g.v4 = Some(Ipv4Addr::BROADCAST))
@@ -216,11 +224,14 @@ mod tests {
         assert!(error_after(|g| g.mac[0] = 3).contains("begins with 02"));
         assert!(error_after(|g| g.v4 = attachment(1).v4).contains("same address 192.168.60.1"));
         assert!(error_after(|g| g.mac = attachment(1).mac).contains("same MAC address"));
-        let backwards = tcp(Some((9, 8)), Peers::Anywhere);
+        let backwards = tcp(Some((9, 8)), FirewallPeers::Anywhere);
         assert!(error_after(|g| g.egress.push(backwards)).contains("from 9 to 8"));
-        let long = tcp(None, Peers::Net(IpAddr::V4(Ipv4Addr::LOCALHOST), 64));
+        let long = tcp(None, FirewallPeers::Net(IpAddr::V4(Ipv4Addr::LOCALHOST), 64));
         assert!(error_after(|g| g.ingress.push(long)).contains("127.0.0.1/64 is not a network"));
-        let ports = AllowRule { protocol: Protocol::Any, ..tcp(Some((1, 2)), Peers::Internet) };
+        let ports = AllowRule {
+            protocol: FirewallProtocol::Any,
+            ..tcp(Some((1, 2)), FirewallPeers::Internet)
+        };
         assert!(error_after(|g| g.ingress.push(ports)).contains("only TCP and UDP have ports"));
     }
 

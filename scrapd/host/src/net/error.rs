@@ -168,7 +168,7 @@ impl NetError {
 
 /// Severity of a network problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Severity {
+pub enum NetSeverity {
     /// Another program or user has removed a protection, or has cut grains off. This is repaired, but can happen again.
     Tampered,
     /// The problem remains until the operator fixes it.
@@ -180,17 +180,17 @@ pub enum Severity {
 impl NetProblem {
     /// Returns the severity.
     #[must_use]
-    pub fn severity(&self) -> Severity {
+    pub fn severity(&self) -> NetSeverity {
         match self {
-            Self::NoTable(_) | Self::TableChanged(_) | Self::NoFilter(_) => Severity::Tampered,
+            Self::NoTable(_) | Self::TableChanged(_) | Self::NoFilter(_) => NetSeverity::Tampered,
             Self::NoUplink(_) | Self::UplinkDown(_) | Self::OtherFirewall(_) | Self::Refused(_) => {
-                Severity::Lasting
+                NetSeverity::Lasting
             }
             Self::NotLoaded(_)
             | Self::Missing(_)
             | Self::Unwanted(_)
             | Self::Kernel { .. }
-            | Self::Unclear(_) => Severity::Passing,
+            | Self::Unclear(_) => NetSeverity::Passing,
         }
     }
 }

@@ -17,15 +17,15 @@ use super::{INTERFACE_PREFIX, Prefix};
 const JUMPS_MAX: usize = 16;
 
 #[derive(Deserialize)]
-struct Listing {
-    nftables: Vec<Object>,
+struct NftListing {
+    nftables: Vec<NftObject>,
 }
 
 /// An object of a ruleset. Objects of other kinds have neither field.
 #[derive(Deserialize)]
-struct Object {
+struct NftObject {
     chain: Option<Chain>,
-    rule: Option<Rule>,
+    rule: Option<NftRule>,
 }
 
 #[derive(Deserialize)]
@@ -38,7 +38,7 @@ struct Chain {
 }
 
 #[derive(Deserialize)]
-struct Rule {
+struct NftRule {
     chain: String,
     #[serde(default)]
     expr: Vec<Value>,
@@ -62,7 +62,7 @@ pub(super) fn forwarding_tables(
     chains: &str,
     own: &str,
 ) -> Result<BTreeSet<(String, String)>, serde_json::Error> {
-    let listing: Listing = serde_json::from_str(chains)?;
+    let listing: NftListing = serde_json::from_str(chains)?;
     let chains = listing.nftables.into_iter().filter_map(|object| object.chain);
     let others = chains.filter(|chain| chain.is_for_forwarded_packets() && chain.table != own);
     Ok(others.map(|chain| (chain.family, chain.table)).collect())
@@ -75,7 +75,7 @@ pub(super) fn dropping_chains(
     uplink: &str,
     grains: &BTreeSet<Prefix>,
 ) -> Result<Vec<String>, serde_json::Error> {
-    let listing: Listing = serde_json::from_str(table)?;
+    let listing: NftListing = serde_json::from_str(table)?;
     let mut rules: BTreeMap<&str, Vec<&[Value]>> = BTreeMap::new();
     for rule in listing.nftables.iter().filter_map(|object| object.rule.as_ref()) {
         rules.entry(&rule.chain).or_default().push(&rule.expr);

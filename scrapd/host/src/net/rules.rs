@@ -13,7 +13,8 @@ use scrap_schema::id::GrainId;
 
 use super::lxc::mac_text;
 use super::{
-    AllowRule, Attachment, GATEWAY4, GATEWAY6, INTERFACE_PREFIX, Peers, Prefix, Protocol, interface,
+    AllowRule, Attachment, FirewallPeers, FirewallProtocol, GATEWAY4, GATEWAY6, INTERFACE_PREFIX,
+    Prefix, interface,
 };
 
 /// Bit in the mark of a packet that allows it to pass.
@@ -420,21 +421,21 @@ fn match_expressions(opening: &AllowRule, side: &str) -> Vec<String> {
     };
     // The first value is `true` for IPv4, `false` for IPv6, and `None` for both.
     let protocols: Vec<(Option<bool>, String)> = match opening.protocol {
-        Protocol::Tcp => vec![(None, ports("tcp", 6))],
-        Protocol::Udp => vec![(None, ports("udp", 17))],
-        Protocol::Icmp => vec![
+        FirewallProtocol::Tcp => vec![(None, ports("tcp", 6))],
+        FirewallProtocol::Udp => vec![(None, ports("udp", 17))],
+        FirewallProtocol::Icmp => vec![
             (Some(true), "icmp type echo-request ".to_owned()),
             (Some(false), "icmpv6 type echo-request ".to_owned()),
         ],
-        Protocol::Any => vec![(None, String::new())],
+        FirewallProtocol::Any => vec![(None, String::new())],
     };
     let peers: Vec<(Option<bool>, String)> = match opening.peers {
-        Peers::Anywhere => vec![(None, String::new())],
-        Peers::Internet => vec![
+        FirewallPeers::Anywhere => vec![(None, String::new())],
+        FirewallPeers::Internet => vec![
             (Some(true), format!("ip {side} != @inside4 ")),
             (Some(false), format!("ip6 {side} != @inside6 ")),
         ],
-        Peers::Net(address, length) => match (Prefix::new(address, length), address) {
+        FirewallPeers::Net(address, length) => match (Prefix::new(address, length), address) {
             (Some(prefix), IpAddr::V4(_)) => vec![(Some(true), format!("ip {side} {prefix} "))],
             (Some(prefix), IpAddr::V6(_)) => vec![(Some(false), format!("ip6 {side} {prefix} "))],
             // Rejected by `super::check` before. It allows nothing.

@@ -25,7 +25,7 @@ pub(super) struct ZfsCommand {
     /// Time limit of a command. For a stream, the longest time without progress.
     pub(super) limit: Duration,
     /// How long a command is repeated while the pool or a dataset is busy.
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
     /// The root dataset. Errors name it if the pool is missing.
     pub(super) root: String,
     /// Increases at the beginning and at the end of each topology change. The topology consists of the existing
@@ -138,7 +138,7 @@ impl ZfsCommand {
         let started = Instant::now();
         loop {
             match work().await {
-                Err(Cause::Busy(_)) if started.elapsed() < self.patience => {
+                Err(Cause::Busy(_)) if started.elapsed() < self.time_limit => {
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
                 result => return result,

@@ -216,7 +216,7 @@ async fn start_on_thread<T: Send + 'static>(
     let turn = Arc::clone(turns).acquire_owned().await;
     let thread = std::thread::Builder::new().name("lzc".to_owned()).spawn(move || {
         // The caller may have stopped waiting.
-        let _unheard = done.send(work());
+        let _ignored = done.send(work());
         drop(turn);
     });
     thread.map_err(|error| LzcError::system("start a thread for", "libzfs_core", &error))?;

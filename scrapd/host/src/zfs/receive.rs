@@ -37,11 +37,11 @@ impl ZfsBackend {
         incoming: Incoming,
         input: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<ZfsDataset> {
-        let Incoming { epoch, from, resumed, hurried } = incoming;
+        let Incoming { epoch, from, resumed, is_final_increment } = incoming;
         let (mut reader, header) = EnvelopeReader::begin(input).await?;
         let (target, mut orders, cached, received) = {
             let mut held = self.lock(id).await;
-            if !hurried {
+            if !is_final_increment {
                 // Reads the dataset again, so that a manual change is reported even if the pool would accept the
                 // stream.
                 held.invalidate();
@@ -79,7 +79,7 @@ impl ZfsBackend {
                 return Err(invalid_stream("another operation changed the dataset during the receive"));
             }
         };
-        match cached.filter(|_| hurried) {
+        match cached.filter(|_| is_final_increment) {
             Some(cached) => lock.reuse_cache(cached),
             None => lock.invalidate(),
         }

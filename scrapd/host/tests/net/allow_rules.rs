@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use scrap_host::net::{AllowRule, Peers, Protocol};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol};
 
 use crate::frames::IpPayload;
 use crate::lab::{GRAINS, INTERNET4, Lab, Node, internet6, lan4, lan6};
 use crate::may_run;
 use crate::probe::{API, FrameSender, ReceivedPackets, Receivers};
 
-fn allow_rule(protocol: Protocol, port: Option<u16>, peers: Peers) -> AllowRule {
+fn allow_rule(protocol: FirewallProtocol, port: Option<u16>, peers: FirewallPeers) -> AllowRule {
     AllowRule { protocol, ports: port.map(|port| (port, port)), peers }
 }
 
@@ -78,23 +78,27 @@ fn an_opening_is_for_its_protocol_port_and_peers() {
         return;
     }
     let (lab, mut nodes) = Lab::with_grains();
-    let net = |address: IpAddr, length| Peers::Net(address, length);
-    let anywhere = |protocol, port| allow_rule(protocol, port, Peers::Anywhere);
+    let net = |address: IpAddr, length| FirewallPeers::Net(address, length);
+    let anywhere = |protocol, port| allow_rule(protocol, port, FirewallPeers::Anywhere);
     let a = nodes.get_mut("a").unwrap();
     // a1 may connect to every address, a2 to the Internet, b1 to one address, and b2 to none.
-    a.set_rules(41, vec![anywhere(Protocol::Tcp, Some(80))], vec![anywhere(Protocol::Any, None)]);
+    a.set_rules(
+        41,
+        vec![anywhere(FirewallProtocol::Tcp, Some(80))],
+        vec![anywhere(FirewallProtocol::Any, None)],
+    );
     a.set_rules(
         42,
-        vec![allow_rule(Protocol::Icmp, None, net(lan4(41).into(), 32))],
-        vec![allow_rule(Protocol::Any, None, Peers::Internet)],
+        vec![allow_rule(FirewallProtocol::Icmp, None, net(lan4(41).into(), 32))],
+        vec![allow_rule(FirewallProtocol::Any, None, FirewallPeers::Internet)],
     );
     let b = nodes.get_mut("b").unwrap();
     b.set_rules(
         51,
-        vec![anywhere(Protocol::Udp, Some(API))],
-        vec![allow_rule(Protocol::Tcp, Some(80), net(lan6(41).into(), 128))],
+        vec![anywhere(FirewallProtocol::Udp, Some(API))],
+        vec![allow_rule(FirewallProtocol::Tcp, Some(80), net(lan6(41).into(), 128))],
     );
-    b.set_rules(52, vec![allow_rule(Protocol::Any, None, Peers::Internet)], vec![]);
+    b.set_rules(52, vec![allow_rule(FirewallProtocol::Any, None, FirewallPeers::Internet)], vec![]);
     nodes.values().for_each(Node::apply);
     let receivers = Receivers::new(&lab);
     assert_eq!(
@@ -134,7 +138,7 @@ fn connections_work_in_both_families_and_the_node_reaches_its_own() {
         return;
     }
     let (lab, mut nodes) = Lab::with_grains();
-    let anywhere = |port| allow_rule(Protocol::Tcp, Some(port), Peers::Anywhere);
+    let anywhere = |port| allow_rule(FirewallProtocol::Tcp, Some(port), FirewallPeers::Anywhere);
     nodes.get_mut("a").unwrap().set_rules(41, vec![anywhere(80)], vec![anywhere(81)]);
     nodes.values().for_each(Node::apply);
     for family in [4, 6] {
@@ -180,7 +184,11 @@ fn an_error_that_belongs_to_another_connection_does_not_pass() {
     }
     let (lab, mut nodes) = Lab::with_grains();
     let a = nodes.get_mut("a").unwrap();
-    a.set_rules(41, vec![allow_rule(Protocol::Tcp, Some(80), Peers::Anywhere)], vec![]);
+    a.set_rules(
+        41,
+        vec![allow_rule(FirewallProtocol::Tcp, Some(80), FirewallPeers::Anywhere)],
+        vec![],
+    );
     nodes.values().for_each(Node::apply);
     let receivers = Receivers::new(&lab);
     // A connection of the node itself, whose ports the grain has guessed.
@@ -216,7 +224,7 @@ fn grain_with_all_openings_cannot_forge_packets() {
     }
     let (lab, mut nodes) = Lab::with_grains();
     let a = nodes.get_mut("a").unwrap();
-    let anywhere = || vec![allow_rule(Protocol::Any, None, Peers::Anywhere)];
+    let anywhere = || vec![allow_rule(FirewallProtocol::Any, None, FirewallPeers::Anywhere)];
     a.set_rules(41, anywhere(), anywhere());
     a.set_rules(42, anywhere(), anywhere());
     nodes.values().for_each(Node::apply);

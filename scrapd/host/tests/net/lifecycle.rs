@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddrV6};
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto, sockopt};
-use scrap_host::net::{AllowRule, NetError, NetProblem, Peers, Protocol, interface};
+use scrap_host::net::{
+    AllowRule, FirewallPeers, FirewallProtocol, NetError, NetProblem, interface,
+};
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
 use crate::may_run;
@@ -313,10 +315,10 @@ fn hundreds_of_grains_are_arranged_at_once() {
         let mut one = attachment(
             41,
             vec![
-                opening(Protocol::Tcp, Some((80, 80)), Peers::Anywhere),
-                opening(Protocol::Icmp, None, Peers::Anywhere),
+                opening(FirewallProtocol::Tcp, Some((80, 80)), FirewallPeers::Anywhere),
+                opening(FirewallProtocol::Icmp, None, FirewallPeers::Anywhere),
             ],
-            vec![opening(Protocol::Any, None, Peers::Internet)],
+            vec![opening(FirewallProtocol::Any, None, FirewallPeers::Internet)],
         );
         one.grain.0 += u128::from(number);
         one.v4 = Some((lan4(0).to_bits() + 0x1_0000 + number).into());

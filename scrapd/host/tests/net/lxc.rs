@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use scrap_host::net::{AllowRule, Peers, Protocol, interface, lxc_keys};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, interface, lxc_keys};
 
 use crate::lab::{Lab, attachment, lan4, lan6};
 use crate::may_run;
@@ -133,8 +133,10 @@ fn a_container_has_its_network_after_every_start() {
     }
     let lab = Lab::new();
     let mut node = lab.node("a");
-    let echo = AllowRule { protocol: Protocol::Icmp, ports: None, peers: Peers::Anywhere };
-    let web = AllowRule { protocol: Protocol::Icmp, ports: None, peers: Peers::Internet };
+    let echo =
+        AllowRule { protocol: FirewallProtocol::Icmp, ports: None, peers: FirewallPeers::Anywhere };
+    let web =
+        AllowRule { protocol: FirewallProtocol::Icmp, ports: None, peers: FirewallPeers::Internet };
     let one = attachment(41, vec![echo], vec![web]);
     let host = interface(&one).host;
     node.wanted.insert(one.grain, one.clone());

@@ -5,7 +5,7 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use scrap_host::net::{AllowRule, Peers, Protocol};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol};
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
 use crate::may_run;
@@ -55,8 +55,11 @@ fn an_address_follows_its_grain() {
     for v4 in [true, false] {
         let lab = Lab::new();
         let (mut a, mut b) = (lab.node("a"), lab.node("b"));
-        let ingress =
-            AllowRule { protocol: Protocol::Tcp, ports: Some((80, 80)), peers: Peers::Anywhere };
+        let ingress = AllowRule {
+            protocol: FirewallProtocol::Tcp,
+            ports: Some((80, 80)),
+            peers: FirewallPeers::Anywhere,
+        };
         let grain = attachment(41, vec![ingress], vec![]);
         let address: IpAddr = if v4 { lan4(41).into() } else { lan6(41).into() };
         for name in ["a1", "b1"] {

@@ -5,7 +5,8 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use scrap_host::net::{
-    AllowRule, Attachment, ClusterAddresses, NetError, NetProblem, Peers, Protocol, SecondAddresses,
+    AllowRule, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, NetError, NetProblem,
+    SecondAddresses,
 };
 use scrap_schema::id::GrainId;
 
@@ -34,7 +35,13 @@ fn add_device(lab: &Lab) {
 
 /// Creates a grain on node a that allows all TCP connections.
 fn start(lab: &Lab, node: &mut Node, space: &str, last: u8, has_second: bool) {
-    let all = || vec![AllowRule { protocol: Protocol::Tcp, ports: None, peers: Peers::Anywhere }];
+    let all = || {
+        vec![AllowRule {
+            protocol: FirewallProtocol::Tcp,
+            ports: None,
+            peers: FirewallPeers::Anywhere,
+        }]
+    };
     let second = has_second.then(|| SecondAddresses {
         network: "devices".parse().unwrap(),
         v4: Some([10, 0, 20, last].into()),

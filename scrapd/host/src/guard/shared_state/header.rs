@@ -37,22 +37,22 @@ impl SharedState {
 
     /// Sets the watchdog that the guard should use, and its maximum timeout. The id 0 stands for none.
     pub(in crate::guard) fn request_watchdog(&self, device_id: u64, timeout: Span) {
-        self.set(head::DOG_MAY_WAIT, timeout.ms());
-        self.set(head::DOG_WANTED, device_id);
+        self.set(head::WATCHDOG_TIMEOUT_MAX, timeout.ms());
+        self.set(head::WATCHDOG_WANTED, device_id);
     }
 
     pub(in crate::guard) fn requested_watchdog(&self) -> (u64, Span) {
-        (self.get(head::DOG_WANTED), Span::from_ms(self.get(head::DOG_MAY_WAIT)))
+        (self.get(head::WATCHDOG_WANTED), Span::from_ms(self.get(head::WATCHDOG_TIMEOUT_MAX)))
     }
 
     /// Sets the watchdog that the guard uses, and its timeout. The id 0 stands for none.
     pub(in crate::guard) fn set_watchdog(&self, device_id: u64, timeout: Span) {
-        self.set(head::DOG_WAITS, timeout.ms());
-        self.set(head::DOG, device_id);
+        self.set(head::WATCHDOG_TIMEOUT, timeout.ms());
+        self.set(head::WATCHDOG, device_id);
     }
 
     pub(in crate::guard) fn watchdog(&self) -> (u64, Span) {
-        (self.get(head::DOG), Span::from_ms(self.get(head::DOG_WAITS)))
+        (self.get(head::WATCHDOG), Span::from_ms(self.get(head::WATCHDOG_TIMEOUT)))
     }
 
     /// Updates the heartbeat in the middle of a round.

@@ -52,7 +52,7 @@ pub(crate) struct GuardSlot<'a> {
 /// Holder of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::guard) enum Holder {
-    Nobody,
+    Free,
     /// The keeper with this pid is still writing the slot.
     Entering(i32),
     Keeper(Process),
@@ -62,7 +62,7 @@ impl GuardSlot<'_> {
     pub(in crate::guard) fn holder(&self) -> Holder {
         let state = self.shared_state.get(self.at + word::STATE);
         if state == FREE {
-            return Holder::Nobody;
+            return Holder::Free;
         }
         let pid = i32::try_from(state >> 8).unwrap_or(0);
         if state & READY == 0 {
@@ -133,7 +133,7 @@ impl SharedState {
     /// Returns whether a grain may be running: a live keeper has a slot, or is taking one.
     pub(in crate::guard) fn has_live_keeper(&self) -> bool {
         self.slots().any(|slot| match slot.holder() {
-            Holder::Nobody => false,
+            Holder::Free => false,
             Holder::Entering(_) => true,
             Holder::Keeper(keeper) => keeper.is_alive(),
         })

@@ -8,7 +8,9 @@ use super::HostNet;
 use super::plan::host_network;
 use crate::net::interfaces::Interfaces;
 use crate::net::rules::{HostNetwork, INSIDE4, INSIDE6, NEVER4, NEVER6};
-use crate::net::{AllowRule, Attachment, ClusterAddresses, Peers, Prefix, Protocol};
+use crate::net::{
+    AllowRule, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Prefix,
+};
 
 /// Files that list the name servers. The first one may contain only a resolver on this machine, such as 127.0.0.53.
 /// Then systemd-resolved or NetworkManager has the actual ones in another file.
@@ -54,15 +56,18 @@ fn servers_in(lists: &[String]) -> BTreeSet<IpAddr> {
 /// count, so that a grain without access to the internet cannot send data there with its queries.
 pub(super) fn allow_queries(attachment: &mut Attachment, servers: &BTreeSet<IpAddr>) {
     let is_internet = |rule: &AllowRule| {
-        matches!(rule.peers, Peers::Anywhere | Peers::Internet | Peers::Net(_, 0))
+        matches!(
+            rule.peers,
+            FirewallPeers::Anywhere | FirewallPeers::Internet | FirewallPeers::Net(_, 0)
+        )
     };
     if !attachment.egress.iter().any(is_internet) {
         return;
     }
     for server in servers {
-        let peers = Peers::Net(*server, if server.is_ipv4() { 32 } else { 128 });
+        let peers = FirewallPeers::Net(*server, if server.is_ipv4() { 32 } else { 128 });
         let rule = |protocol| AllowRule { protocol, ports: Some((PORT, PORT)), peers };
-        attachment.egress.extend([Protocol::Udp, Protocol::Tcp].map(rule));
+        attachment.egress.extend([FirewallProtocol::Udp, FirewallProtocol::Tcp].map(rule));
     }
 }
 
@@ -117,12 +122,12 @@ fn can_query(attachment: &Attachment, network: &HostNetwork, server: IpAddr) -> 
     }
     let is_internet = !contains(inside, server) && !is_in(&network.lans) && !is_in(&network.pools);
     attachment.egress.iter().any(|rule| {
-        let is_dns = matches!(rule.protocol, Protocol::Udp | Protocol::Any)
+        let is_dns = matches!(rule.protocol, FirewallProtocol::Udp | FirewallProtocol::Any)
             && rule.ports.is_none_or(|(first, last)| (first..=last).contains(&PORT));
         let is_peer = match rule.peers {
-            Peers::Anywhere => true,
-            Peers::Internet => is_internet,
-            Peers::Net(first, length) => {
+            FirewallPeers::Anywhere => true,
+            FirewallPeers::Internet => is_internet,
+            FirewallPeers::Net(first, length) => {
                 Prefix::new(first, length).is_some_and(|peers| peers.contains(server))
             }
         };
@@ -140,7 +145,7 @@ mod tests {
     }
 
     /// Returns the servers that a grain with this rule finds. The node is 192.168.1.11.
-    fn found(lists: &[&str], ports: Option<(u16, u16)>, peers: Peers) -> Vec<String> {
+    fn found(lists: &[&str], ports: Option<(u16, u16)>, peers: FirewallPeers) -> Vec<String> {
         let attachment = Attachment {
             grain: scrap_schema::id::GrainId(5),
             mac: [2, 0, 0, 0, 0, 5],
@@ -148,7 +153,7 @@ mod tests {
             v6: None,
             second: None,
             ingress: Vec::new(),
-            egress: vec![AllowRule { protocol: Protocol::Udp, ports, peers }],
+            egress: vec![AllowRule { protocol: FirewallProtocol::Udp, ports, peers }],
         };
         let network = HostNetwork {
             uplink: "eth0".to_owned(),
@@ -167,11 +172,11 @@ mod tests {
         let list = "# comment\nsearch home\nnameserver 127.0.0.53\nnameserver 192.168.1.11\n\
             nameserver fe80::1%eth0\nnameserver 2620:fe::fe\nnameserver 192.168.1.1\n\
             nameserver 9.9.9.9\n";
-        let router = Peers::Net([192, 168, 1, 1].into(), 32);
+        let router = FirewallPeers::Net([192, 168, 1, 1].into(), 32);
         for (ports, peers, expected) in [
-            (None, Peers::Anywhere, vec!["192.168.1.1", "9.9.9.9"]),
-            (None, Peers::Internet, vec!["192.168.1.1", "9.9.9.9"]),
-            (Some((443, 443)), Peers::Internet, vec!["192.168.1.1", "9.9.9.9"]),
+            (None, FirewallPeers::Anywhere, vec!["192.168.1.1", "9.9.9.9"]),
+            (None, FirewallPeers::Internet, vec!["192.168.1.1", "9.9.9.9"]),
+            (Some((443, 443)), FirewallPeers::Internet, vec!["192.168.1.1", "9.9.9.9"]),
             (Some((53, 53)), router, vec!["192.168.1.1"]),
             (Some((50, 60)), router, vec!["192.168.1.1"]),
             (Some((80, 443)), router, vec![]),
@@ -183,8 +188,11 @@ mod tests {
     #[test]
     fn local_resolver_is_replaced_by_its_own_servers() {
         let (local, actual) = ("nameserver 127.0.0.53\n", "nameserver 1.1.1.1\n");
-        assert_eq!(found(&[local, actual], None, Peers::Internet), ["1.1.1.1"]);
-        assert_eq!(found(&[actual, "nameserver 9.9.9.9"], None, Peers::Internet), ["1.1.1.1"]);
-        assert_eq!(found(&[local, ""], None, Peers::Internet), [""; 0]);
+        assert_eq!(found(&[local, actual], None, FirewallPeers::Internet), ["1.1.1.1"]);
+        assert_eq!(
+            found(&[actual, "nameserver 9.9.9.9"], None, FirewallPeers::Internet),
+            ["1.1.1.1"]
+        );
+        assert_eq!(found(&[local, ""], None, FirewallPeers::Internet), [""; 0]);
     }
 }

@@ -21,7 +21,11 @@ fn grain(id: u128, ingress: Vec<AllowRule>, egress: Vec<AllowRule>) -> (GrainId,
     (GrainId(id), attachment)
 }
 
-fn allow_rule(protocol: Protocol, ports: Option<(u16, u16)>, peers: Peers) -> AllowRule {
+fn allow_rule(
+    protocol: FirewallProtocol,
+    ports: Option<(u16, u16)>,
+    peers: FirewallPeers,
+) -> AllowRule {
     AllowRule { protocol, ports, peers }
 }
 
@@ -39,24 +43,24 @@ fn test_host_network() -> HostNetwork {
 
 #[test]
 fn a_node_with_three_grains() {
-    let net = |text: &str, length| Peers::Net(text.parse().unwrap(), length);
+    let net = |text: &str, length| FirewallPeers::Net(text.parse().unwrap(), length);
     let wanted = [
         grain(40, vec![], vec![]),
         grain(
             41,
             vec![
-                allow_rule(Protocol::Tcp, Some((80, 80)), Peers::Anywhere),
-                allow_rule(Protocol::Icmp, None, Peers::Anywhere),
-                allow_rule(Protocol::Udp, Some((5000, 5100)), net("192.168.60.7", 24)),
+                allow_rule(FirewallProtocol::Tcp, Some((80, 80)), FirewallPeers::Anywhere),
+                allow_rule(FirewallProtocol::Icmp, None, FirewallPeers::Anywhere),
+                allow_rule(FirewallProtocol::Udp, Some((5000, 5100)), net("192.168.60.7", 24)),
             ],
-            vec![allow_rule(Protocol::Any, None, Peers::Internet)],
+            vec![allow_rule(FirewallProtocol::Any, None, FirewallPeers::Internet)],
         ),
         grain(
             42,
-            vec![allow_rule(Protocol::Icmp, None, net("fd00:7::", 64))],
+            vec![allow_rule(FirewallProtocol::Icmp, None, net("fd00:7::", 64))],
             vec![
-                allow_rule(Protocol::Udp, Some((53, 53)), net("192.168.60.1", 32)),
-                allow_rule(Protocol::Tcp, None, Peers::Anywhere),
+                allow_rule(FirewallProtocol::Udp, Some((53, 53)), net("192.168.60.1", 32)),
+                allow_rule(FirewallProtocol::Tcp, None, FirewallPeers::Anywhere),
             ],
         ),
     ];
@@ -116,16 +120,16 @@ fn matches_never_mix_ipv4_and_ipv6() {
     let check = |protocol, peers, expected: &[&str]| {
         assert_eq!(match_expressions(&allow_rule(protocol, None, peers), "daddr"), expected);
     };
-    check(Protocol::Any, Peers::Anywhere, &[""]);
-    check(Protocol::Tcp, Peers::Anywhere, &["meta l4proto 6 "]);
+    check(FirewallProtocol::Any, FirewallPeers::Anywhere, &[""]);
+    check(FirewallProtocol::Tcp, FirewallPeers::Anywhere, &["meta l4proto 6 "]);
     check(
-        Protocol::Icmp,
-        Peers::Net("fd00::".parse().unwrap(), 8),
+        FirewallProtocol::Icmp,
+        FirewallPeers::Net("fd00::".parse().unwrap(), 8),
         &["ip6 daddr fd00::/8 icmpv6 type echo-request "],
     );
     check(
-        Protocol::Icmp,
-        Peers::Internet,
+        FirewallProtocol::Icmp,
+        FirewallPeers::Internet,
         &[
             "ip daddr != @inside4 icmp type echo-request ",
             "ip6 daddr != @inside6 icmpv6 type echo-request ",

@@ -71,7 +71,7 @@ async fn child_dataset_of_a_copy_does_not_hide_newer_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_dataset_with_a_mountpoint_does_not_keep_the_head_mounted() {
     let Some((mut bench, child)) = owner_with_child().await else { return };
-    bench.settings.patience = Duration::from_millis(300);
+    bench.settings.time_limit = Duration::from_millis(300);
     bench.reopen();
     let place = bench.head(WEB).join("other").display().to_string();
     zfs(&["set", &format!("mountpoint={place}"), &child]);

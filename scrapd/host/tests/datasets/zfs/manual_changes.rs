@@ -272,7 +272,7 @@ async fn busy_dataset_keeps_its_role() {
         return;
     }
     let mut bench = ZfsBench::new(1);
-    bench.settings.patience = Duration::from_millis(300);
+    bench.settings.time_limit = Duration::from_millis(300);
     bench.reopen();
     bench.datasets.create(WEB, E1, DatasetOptions::default()).await.unwrap();
     bench.write(WEB, "a", b"one");
@@ -282,7 +282,7 @@ async fn busy_dataset_keeps_its_role() {
     assert_cause!(refused, Cause::Busy(_));
     assert_eq!(bench.datasets.get(ID).await.unwrap().unwrap().role, DatasetRole::Owner);
     drop(used);
-    bench.settings.patience = Duration::from_secs(10);
+    bench.settings.time_limit = Duration::from_secs(10);
     bench.reopen();
     bench.write(WEB, "b", b"goes on");
     snap(&bench.datasets, 2).await;
@@ -298,7 +298,7 @@ fn fake_tools(folder: &Path, line: &str) -> ZfsSettings {
     settings.zfs = program.clone().into();
     settings.zpool = program.into();
     settings.limit = Duration::from_millis(500);
-    settings.patience = Duration::from_millis(200);
+    settings.time_limit = Duration::from_millis(200);
     settings
 }
 
