@@ -4,10 +4,10 @@
 //! Unknown keys, duplicate keys and wrong types are errors. The parser reports as many errors as possible at once.
 //! Types implement [`Validate`] to check the meaning of their values.
 
+mod decode;
 mod encoding;
 mod json;
 mod key_names;
-mod shape;
 mod suggest;
 mod tree;
 mod type_errors;
@@ -17,10 +17,10 @@ use serde::de::DeserializeOwned;
 
 use crate::problem::{Code, FieldError};
 
+pub(crate) use decode::{Decoded, read};
 pub use encoding::{InvalidEncoding, SAVE_AS_UTF8, decode_text};
 pub(crate) use key_names::manifest_key;
 pub use key_names::{KEY_NAMES, KeyName, adopt_key_names, manifest_pointer};
-pub(crate) use shape::{Decoded, read};
 pub use suggest::{list, nearest};
 pub(crate) use tree::{PathSegment, SourceTree, SourceValue, pointer};
 pub(crate) use type_errors::truncate;

@@ -312,7 +312,7 @@ impl ApiClient {
     }
 
     fn call_deadline(&self, call: &ApiCall, began: Instant) -> Instant {
-        let call_end = began + call.patience;
+        let call_end = began + call.retry_for;
         self.deadline.map_or(call_end, |deadline| deadline.min(call_end))
     }
 

@@ -38,7 +38,7 @@ use crate::datasets::scan_datasets;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 use crate::{execute, grain_network};
-use actions::{ROUND, freeze, plan, run_action};
+use actions::{ROUND, plan, run_action, take_snapshots};
 use measure::{list_runs, measure};
 
 pub(crate) use child_datasets::refresh_child_datasets;
@@ -113,11 +113,11 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         }
         changes.mark_unchanged();
         local.host.datasets.set_extended(local.consensus.read(Cluster::copies_extended_files));
-        let (freezes, others) = execute::split_snapshots(plan(&local, now, |_| true));
+        let (requests, others) = execute::split_snapshots(plan(&local, now, |_| true));
         // Before the actions start: the guard must not consider the lease expired while a grain starts under it.
         guard::send_deadline(&local, &mut sent_deadline);
-        if !freezes.is_empty() {
-            works.spawn(freeze(local.clone(), freezes));
+        if !requests.is_empty() {
+            works.spawn(take_snapshots(local.clone(), requests));
         }
         for action in others {
             let tracker = match action.lock() {

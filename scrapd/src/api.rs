@@ -82,18 +82,18 @@ pub use daemon::Daemon;
 pub use limits::ClientLimits;
 pub(crate) use limits::client_prefix;
 pub use metrics::failovers::FailoverCounter;
-pub use serve::{Listener, serve};
+pub use serve::{ApiListener, serve};
 
 /// Returns the API of a node whose host backends are not open yet. It rejects every request, and states the reason if
 /// the client may read it.
 pub(crate) fn not_ready(consensus: &Consensus, why: &str) -> Router {
     let (consensus, why) = (consensus.clone(), error::ApiError::not_ready(why));
-    let for_strangers =
+    let for_anonymous =
         error::ApiError::not_ready("see its log, or repeat the request with a token");
     Router::new().fallback(async move |request: Request| {
         let caller = request.extensions().get().copied().unwrap_or_default();
-        let may_hear = authentication::may_read_status(&consensus, caller, request.headers());
-        if may_hear { why.clone() } else { for_strangers.clone() }
+        let may_read = authentication::may_read_status(&consensus, caller, request.headers());
+        if may_read { why.clone() } else { for_anonymous.clone() }
     })
 }
 

@@ -16,12 +16,12 @@ use crate::config::DEFAULT_PATH;
 pub struct Cli {
     /// The command to run.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: DaemonCommand,
 }
 
 /// The commands of `scrapd`.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     Init(Init),
     /// Join a running cluster as a new node
@@ -144,7 +144,7 @@ mod tests {
         for arguments in [&["a.toml"][..], &["--config", "a.toml"]] {
             let line = ["scrapd", "check-config"].iter().chain(arguments);
             let cli = Cli::try_parse_from(line).unwrap();
-            let Command::CheckConfig(args) = cli.command else { panic!("{arguments:?}") };
+            let DaemonCommand::CheckConfig(args) = cli.command else { panic!("{arguments:?}") };
             assert_eq!(args.file.unwrap_or(args.config.config), PathBuf::from("a.toml"));
         }
     }
@@ -153,7 +153,7 @@ mod tests {
     fn recover_accepts_the_old_name_of_survivor() {
         for flag in ["--survivor", "--other"] {
             let cli = Cli::try_parse_from(["scrapd", "recover", flag, "a.txt"]).unwrap();
-            let Command::Recover(args) = cli.command else { panic!("{flag}") };
+            let DaemonCommand::Recover(args) = cli.command else { panic!("{flag}") };
             assert_eq!(args.survivor, [PathBuf::from("a.txt")]);
         }
     }

@@ -34,7 +34,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::agent;
 use crate::agent_state::handle::Handle;
-use crate::api::{self, ConnectionLimits, Listener};
+use crate::api::{self, ApiListener, ConnectionLimits};
 use crate::audit_buffer::AuditBuffer;
 use crate::certificates::CertificateManager;
 use crate::config::{Config, DatasetsBackend, RuntimeBackend};
@@ -47,7 +47,7 @@ use crate::trust::ClusterTlsAcceptor;
 /// Pause between two attempts.
 const RETRY: Duration = Duration::from_secs(2);
 /// Time after which the daemon logs that opening the backends takes long, and answers requests with this reason.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REPORT_AFTER: Duration = Duration::from_secs(3);
 /// Interval in which the daemon reports to the leader why it is not ready.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -87,18 +87,18 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Returns the listeners for the API: TCP and the local socket.
-    pub(crate) fn api(&self, consensus: &Consensus) -> anyhow::Result<[Listener; 2]> {
+    pub(crate) fn api(&self, consensus: &Consensus) -> anyhow::Result<[ApiListener; 2]> {
         // A socket belongs to the runtime in which it is created.
         let _there = self.front.enter();
         let local = self.local.try_clone().and_then(UnixListener::from_std);
         let local = local.context("the socket for users of this machine cannot be shared")?;
         Ok([
-            Listener::Sealed(
+            ApiListener::Tls(
                 clone_listener(&self.api)?,
                 self.acceptor(consensus)?,
                 self.connection_limits,
             ),
-            Listener::Local(local, self.connection_limits),
+            ApiListener::Local(local, self.connection_limits),
         ])
     }
 
@@ -114,8 +114,8 @@ impl Listeners {
     }
 
     /// Returns the listener for other nodes.
-    pub(crate) fn peer(&self, consensus: &Consensus) -> anyhow::Result<Listener> {
-        Ok(Listener::Sealed(
+    pub(crate) fn peer(&self, consensus: &Consensus) -> anyhow::Result<ApiListener> {
+        Ok(ApiListener::Tls(
             clone_listener(&self.peer)?,
             self.acceptor(consensus)?,
             ConnectionLimits::default(),
@@ -166,7 +166,7 @@ async fn open_with_retries(
         let opened = async {
             let opening = try_open(config, consensus);
             tokio::pin!(opening);
-            if let Ok(opened) = tokio::time::timeout(PATIENCE, &mut opening).await {
+            if let Ok(opened) = tokio::time::timeout(REPORT_AFTER, &mut opening).await {
                 return Ok(opened);
             }
             if waiting.is_none() {
@@ -230,9 +230,9 @@ impl NotReadyListeners {
         let routes = peer_routes::trust::routes(keeper.clone()).merge(keeper.consensus.routes());
         core.spawn(api::serve(listeners.peer(&keeper.consensus)?, routes, stop.clone()));
         core.spawn(report_reason(keeper.clone(), why.to_owned(), stop.clone()));
-        for entrance in listeners.api(&keeper.consensus)? {
+        for api_listener in listeners.api(&keeper.consensus)? {
             let routes = api::not_ready(&keeper.consensus, why);
-            listeners.front.spawn(api::serve(entrance, routes, stop.clone()));
+            listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
         }
         Ok(Self { stop })
     }

@@ -14,7 +14,7 @@ use scrap_wire::{ConnectionString, InvalidConnectionString};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{CheckConfig, Cli, Command, ConfigPath, Init, Join, Recover, Run};
+use crate::args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover, Run};
 use crate::config::{BadConfig, Config};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::identity::{IdentityError, NodeIdentity};
@@ -34,15 +34,15 @@ const USAGE: u8 = 2;
 pub fn main(cli: Cli) -> ExitCode {
     logging::abort_on_panic();
     let result = match cli.command {
-        Command::CheckConfig(args) => check_config(args),
-        Command::Init(args) => block_on(init(args)),
-        Command::Join(args) => block_on(join(args)),
-        Command::Recover(args) => block_on(recover(args)),
-        Command::Run(args) => {
+        DaemonCommand::CheckConfig(args) => check_config(args),
+        DaemonCommand::Init(args) => block_on(init(args)),
+        DaemonCommand::Join(args) => block_on(join(args)),
+        DaemonCommand::Recover(args) => block_on(recover(args)),
+        DaemonCommand::Run(args) => {
             scrap_host::allocator::limit_arenas();
             block_on(daemon(args))
         }
-        Command::Demo(args) => demo::main(args),
+        DaemonCommand::Demo(args) => demo::main(args),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

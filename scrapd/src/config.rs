@@ -19,8 +19,8 @@ use scrap_schema::strict::decode_text;
 pub use fault::{BadConfig, ConfigFault};
 pub use limits::{ConnectionLimits, LimitsConfig, RateLimits};
 pub use types::{
-    Config, DatasetsBackend, HostConfig, Listen, LoginConfig, NetworkConfig, OnShutdown, RaftPace,
-    Reserve, RuntimeBackend, ZfsConfig,
+    Config, DatasetsBackend, HostConfig, Listen, LoginConfig, NetworkConfig, OnShutdown,
+    RaftConfig, Reserve, RuntimeBackend, ZfsConfig,
 };
 
 pub use crate::logging::{LogConfig, LogFormat};

@@ -38,40 +38,41 @@ pub struct SnapshotRequest {
 /// Separates the snapshots from the other actions.
 #[must_use]
 pub fn split_snapshots(actions: Vec<HostAction>) -> (Vec<SnapshotRequest>, Vec<HostAction>) {
-    let mut freezes = Vec::new();
+    let mut requests = Vec::new();
     let mut others = Vec::new();
     for action in actions {
         // The other actions run individually.
         if let HostAction::Snapshot { grain, name } = action {
-            freezes.push(SnapshotRequest { grain, name });
+            requests.push(SnapshotRequest { grain, name });
         } else {
             others.push(action);
         }
     }
-    (freezes, others)
+    (requests, others)
 }
 
 /// Takes the snapshots of several grains at once. Each has its own result.
 pub async fn snapshots(
     local: &LocalNode,
-    freezes: Vec<SnapshotRequest>,
+    requests: Vec<SnapshotRequest>,
 ) -> Vec<(SnapshotRequest, ActionResult)> {
     let host = &*local.host;
     let probed = clock::boot_time();
-    let names: Vec<_> = freezes.iter().map(|freeze| (freeze.grain, freeze.name.clone())).collect();
+    let names: Vec<_> =
+        requests.iter().map(|request| (request.grain, request.name.clone())).collect();
     let taken = host.datasets.snapshot_all(&names, clock::wall()).await;
     // The duration of several snapshots does not show how long each of them took.
     if let [(grain, _)] = names.as_slice() {
         let took = clock::boot_time().since(probed);
         local.agent.with(|state| state.durations.record_snapshot(*grain, took));
     }
-    let mut results = Vec::with_capacity(freezes.len());
-    for (freeze, (grain, taken)) in freezes.into_iter().zip(taken) {
+    let mut results = Vec::with_capacity(requests.len());
+    for (request, (grain, taken)) in requests.into_iter().zip(taken) {
         let result = match taken {
             Ok(taken) => Ok(snapshot_updates(grain, taken, probed)),
             Err(error) => Err(error.into()),
         };
-        results.push((freeze, result));
+        results.push((request, result));
     }
     results
 }
@@ -256,7 +257,7 @@ async fn write_metadata(local: &LocalNode, grain: GrainId, generation: u64) -> A
         let manifest = serde_json::to_string(&grain.spec).ok()?;
         Some((grain.name.to_string(), manifest, dataset_options(&grain.spec.resources)))
     });
-    let Some((name, manifest, shape)) = described else { return Ok(Vec::new()) };
+    let Some((name, manifest, options)) = described else { return Ok(Vec::new()) };
     let mut properties = BTreeMap::from([
         ("scrap:cluster".to_owned(), local.keeper.cluster.to_string()),
         ("scrap:name".to_owned(), name),
@@ -264,14 +265,14 @@ async fn write_metadata(local: &LocalNode, grain: GrainId, generation: u64) -> A
         (PROPERTY_GENERATION.to_owned(), generation.to_string()),
     ]);
     let host = &*local.host;
-    let shaped = host.datasets.set_options(grain, shape).await;
-    if shaped.is_err() {
+    let options_set = host.datasets.set_options(grain, options).await;
+    if options_set.is_err() {
         // The generation states that all properties and limits are up to date. Without it, the agent repeats this
         // action.
         properties.remove(PROPERTY_GENERATION);
     }
     host.datasets.set_properties(DatasetId::Grain(grain), properties).await?;
-    shaped?;
+    options_set?;
     read_dataset(host, grain).await
 }
 

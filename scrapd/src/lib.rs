@@ -195,9 +195,9 @@ async fn run_node(
     let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
-    let [api, socket] = listeners.api(&consensus)?.map(|entrance| {
+    let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         let routes = api::routes(daemon.clone());
-        front.spawn(api::serve(entrance, routes, stop.listeners.clone()))
+        front.spawn(api::serve(api_listener, routes, stop.listeners.clone()))
     });
     drop(listeners);
     info!(node = %identity.name, api = %config.listen.api, peer = %config.listen.peer, "running");

@@ -28,7 +28,7 @@ const ANY_GROUP: &str = "*";
 /// Maximum length of a user's name, which is kept in the audit log for a long time.
 const NAME_MAX: usize = 100;
 /// How long one request waits for the user's approval. The client then sends the next one.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two queries for the approval. A provider that requires a longer one states this in its answer (RFC
 /// 8628, 3.5).
 const PAUSE: Duration = Duration::from_secs(5);
@@ -110,7 +110,7 @@ impl Login {
         let strange = LoginError::Strange("`ask` is not a value that `POST /v1/login` returned");
         let pending: PendingLogin = serde_json::from_str(&shown.ask).map_err(|_| strange)?;
         let provider = Provider::find(&self.0).await?;
-        let time_limit = if is_crowded { PAUSE } else { PATIENCE };
+        let time_limit = if is_crowded { PAUSE } else { TIMEOUT };
         let claims = match pending {
             PendingLogin::Device { code } => {
                 match provider.wait_for_approval(&code, time_limit, PAUSE).await? {
@@ -191,7 +191,7 @@ mod tests {
             name_claim: text("preferred_username"),
             groups_claim: text("groups"),
             roles: vec![(Role::Admin, text("keepers")), (Role::Owner, text("*"))],
-            lasts: Span::from_secs(60),
+            lifetime: Span::from_secs(60),
         })
     }
 

@@ -57,10 +57,10 @@ pub async fn diff(
 
 fn change(change: datasets::Change) -> OrphanChange {
     let (kind, from) = match change.kind {
-        datasets::ChangeKind::Added => (ChangeKind::Added, None),
-        datasets::ChangeKind::Removed => (ChangeKind::Removed, None),
-        datasets::ChangeKind::Modified => (ChangeKind::Modified, None),
-        datasets::ChangeKind::Renamed { from } => {
+        datasets::FileChangeKind::Added => (ChangeKind::Added, None),
+        datasets::FileChangeKind::Removed => (ChangeKind::Removed, None),
+        datasets::FileChangeKind::Modified => (ChangeKind::Modified, None),
+        datasets::FileChangeKind::Renamed { from } => {
             (ChangeKind::Renamed, Some(printable_path(&from)))
         }
     };

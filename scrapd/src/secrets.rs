@@ -26,7 +26,7 @@ pub enum SecretError {
     Lost(Name),
     /// No node with the CA key answers.
     #[error("cannot get the secrets of the grain from a node with the CA key: {0}")]
-    Nobody(String),
+    NoKeyHolder(String),
     /// The keys of this node cannot be read.
     #[error("the keys of this node cannot be read")]
     Keys(#[source] TrustError),
@@ -87,6 +87,6 @@ pub async fn deliver(
             Err(error) => last = chain(&error),
         }
     }
-    let opened = opened.ok_or(SecretError::Nobody(last))?;
+    let opened = opened.ok_or(SecretError::NoKeyHolder(last))?;
     place.write_grain(grain, owner, &opened).map_err(SecretError::Place)
 }

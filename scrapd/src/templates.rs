@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::body::BodyDataStream;
 use scrap_decide::plan_node::{ActionLock, needs_template};
 use scrap_decide::refusal::Refusal;
-use scrap_host::archive::{self, ArchiveError, Limits};
+use scrap_host::archive::{self, ArchiveError, ArchiveLimits};
 use scrap_host::clock;
 use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_host::runtime::{Runtime, RuntimeCause};
@@ -219,7 +219,7 @@ async fn unpack(tree: PathBuf, archive: BodyDataStream) -> Result<Option<String>
         }
         std::fs::create_dir(&tree).map_err(cannot)?;
         let plain = archive::decompress(input).map_err(ArchiveError::Damaged)?;
-        let unpacked = archive::unpack(plain, &tree, Limits::default())?;
+        let unpacked = archive::unpack(plain, &tree, ArchiveLimits::default())?;
         tracing::info!(entries = unpacked.entries, bytes = unpacked.bytes.0, "archive unpacked");
         Ok::<_, ArchiveError>(archive::architecture(&tree))
     });

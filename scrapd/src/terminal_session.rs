@@ -102,12 +102,8 @@ pub enum SessionError {
 /// A terminal of the host backend.
 impl TerminalStream for runtime::Terminal {
     fn resize(&self, window: Window) -> std::io::Result<()> {
-        Self::resize(self, to_window(window))
+        Self::resize(self, window)
     }
-}
-
-fn to_window(window: Window) -> runtime::Window {
-    runtime::Window { rows: window.rows, columns: window.columns }
 }
 
 /// Opens a session in a grain that runs on this node.
@@ -122,10 +118,10 @@ pub async fn attach(
     let runtime = &host.runtime;
     let begun = match attach {
         Attach::Exec { command, env, user, window } => {
-            let tty = window.map(to_window);
+            let tty = window;
             runtime.exec(Exec { grain, command, env, tty, user }).await
         }
-        Attach::Console { window } => runtime.console(grain, to_window(window)).await,
+        Attach::Console { window } => runtime.console(grain, window).await,
     };
     let ExecChild { child, terminal } = begun.map_err(|error| session_error(error, name))?;
     let terminal = terminal.map(|terminal| Box::new(terminal) as Box<dyn TerminalStream>);

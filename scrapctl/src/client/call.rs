@@ -48,7 +48,7 @@ pub(crate) struct ApiCall {
     /// Time limit for one node to answer.
     pub(crate) answer_within: Duration,
     /// Time limit for all attempts together.
-    pub(crate) patience: Duration,
+    pub(crate) retry_for: Duration,
 }
 
 impl ApiCall {
@@ -63,7 +63,7 @@ impl ApiCall {
             body: Body::Nothing,
             repeat: Repeat::Safe,
             answer_within: ANSWER_WITHIN,
-            patience: REQUEST_LIMIT,
+            retry_for: REQUEST_LIMIT,
         }
     }
 
@@ -161,8 +161,8 @@ impl ApiCall {
     }
 
     /// Sets the time limit for all attempts together.
-    pub(crate) fn with_total_limit(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub(crate) fn with_total_limit(mut self, retry_for: Duration) -> Self {
+        self.retry_for = retry_for;
         self
     }
 
@@ -170,7 +170,7 @@ impl ApiCall {
     /// be asked instead, and giving up early would leave the outcome unknown.
     pub(crate) fn send_at_most_once(mut self) -> Self {
         self.repeat = Repeat::Never;
-        self.answer_within = self.patience;
+        self.answer_within = self.retry_for;
         self
     }
 

@@ -14,7 +14,7 @@ use crate::failure::CommandFailure;
 /// Time without data after which a stream counts as dead. A node sends a heartbeat every 15 s, so three are missing.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Time limit for finding another node.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_FOR: Duration = Duration::from_secs(120);
 
 /// Selects the events to follow.
 #[derive(Debug, Clone, Default)]
@@ -91,7 +91,7 @@ impl<'a> Follow<'a> {
             .header("accept", "text/event-stream")
             .query_if("topic", self.filter.topic.as_ref())
             .query_if("grain", self.filter.grain.as_ref())
-            .with_total_limit(PATIENCE);
+            .with_total_limit(RETRY_FOR);
         if let Some(since) = self.since {
             call = call.header("last-event-id", since.to_string());
         }

@@ -16,7 +16,7 @@ use crate::render::log_times::LogTimes;
 /// Pause before a log that ended is requested again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Time limit for finding the next owner of the grain.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_FOR: Duration = Duration::from_secs(120);
 
 /// The part of a log that is requested.
 #[derive(Debug, Clone, Copy)]
@@ -99,7 +99,7 @@ async fn print_part(
         .query_if("tail", part.tail)
         .query_if("after", part.after);
     if part.follow {
-        call = call.query("follow", true).with_total_limit(PATIENCE);
+        call = call.query("follow", true).with_total_limit(RETRY_FOR);
     }
     if part.timestamps {
         call = call.query("timestamps", true);

@@ -26,7 +26,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// How long an operation must wait for the same reason before the reason is printed.
 const WAITING_AFTER: Duration = Duration::from_secs(2);
 /// How long all nodes may be unreachable before the command fails. Longer than an election and a failover together.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_FOR: Duration = Duration::from_secs(120);
 /// How long a command waits without `--timeout` until a grain runs. Longer than a slow node needs to fetch a large
 /// template. The cluster ends a start that cannot succeed much earlier.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -357,7 +357,7 @@ async fn watch_one(
     let call = ApiCall::get(&["operations", &id])
         .query("wait", format!("{}s", POLL.as_secs()))
         .with_node_wait(POLL)
-        .with_total_limit(PATIENCE);
+        .with_total_limit(RETRY_FOR);
     let mut before: Option<OperationView> = None;
     let mut current = begun;
     let mut waits = WaitReasonFilter::default();

@@ -21,7 +21,7 @@ use crate::render;
 /// Pause between two requests.
 const POLL: Duration = Duration::from_millis(500);
 /// How long all nodes may be unreachable before the command fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RETRY_FOR: Duration = Duration::from_secs(120);
 
 /// The target and its condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -169,7 +169,7 @@ pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<(), CommandFai
 async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String>, CommandFailure> {
     match wanted {
         WaitTarget::Grain(name, condition) => {
-            let call = ApiCall::get(&["grains", name.as_str()]).with_total_limit(PATIENCE);
+            let call = ApiCall::get(&["grains", name.as_str()]).with_total_limit(RETRY_FOR);
             match ctx.client.send_for_json::<GrainView>(&call).await {
                 Ok(grain) => Ok(grain_lacks(&grain, condition)),
                 Err(CommandFailure::Problem { problem, .. })
@@ -181,7 +181,7 @@ async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String
             }
         }
         WaitTarget::Node(name, condition) => {
-            let call = ApiCall::get(&["nodes", name.as_str()]).with_total_limit(PATIENCE);
+            let call = ApiCall::get(&["nodes", name.as_str()]).with_total_limit(RETRY_FOR);
             let node = ctx.client.send_for_json::<NodeView>(&call).await;
             let node = ctx.with_name_hint(node, &[(Noun::Node, name)]).await?;
             Ok(node_lacks(&node, *condition))

@@ -164,7 +164,7 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
         field("2nd network", &networks.join(", "));
     }
     for problem in status.runtime.iter().chain(&status.network) {
-        field("trouble", &theme.paint(Tone::Bad, &clock.localize(problem)));
+        field("problem", &theme.paint(Tone::Bad, &clock.localize(problem)));
     }
     field("grains", &names(&status.grains, theme));
     field("copies of", &names(&status.copies, theme));

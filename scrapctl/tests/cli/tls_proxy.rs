@@ -40,12 +40,12 @@ pub(crate) fn start_tls_proxy(node: SocketAddr) -> String {
         .with_single_cert(vec![certificate().cert.der().clone()], key)
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let (tell, address) = mpsc::channel();
+    let (notify, address) = mpsc::channel();
     thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async move {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            tell.send(listener.local_addr().unwrap()).unwrap();
+            notify.send(listener.local_addr().unwrap()).unwrap();
             loop {
                 let (outside, _) = listener.accept().await.unwrap();
                 let acceptor = acceptor.clone();

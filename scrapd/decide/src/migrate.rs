@@ -327,13 +327,13 @@ fn finish_migration(
         return fail_over::decide(view, grain, owner, &mut loads, plan);
     }
     let grace = grain.spec.health.as_ref().map_or(Span::ZERO, |health| health.grace);
-    let patience = START_WITHIN + grace;
+    let wait_limit = START_WITHIN + grace;
     // The owner can have restarted in the meantime.
     let boot = view.cluster.nodes.get(&owner).and_then(|node| node.boot);
     let timers = [Some(TimerKey::Starting(id)), boot.map(|boot| TimerKey::Online(owner, boot))];
     let mut waited =
         timers.into_iter().flatten().map(|it| view.observed.elapsed(it, view.now.boot));
-    let too_long = waited.all(|waited| waited >= patience);
+    let too_long = waited.all(|waited| waited >= wait_limit);
     if too_long || start_failed {
         // A grain goes back once. If it answers on neither node it stays there, and its owner continues to start it. A
         // promoted orphan stays as well, because an operator has chosen this data.

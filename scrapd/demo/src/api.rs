@@ -23,13 +23,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Clients for the API of each node.
 #[derive(Debug, Clone)]
-pub(super) struct ApiClient {
+pub(super) struct DemoClient {
     nodes: Vec<(Name, Client)>,
 }
 
 /// A request.
 #[derive(Debug, Clone)]
-pub(super) struct ApiCall<'a> {
+pub(super) struct DemoCall<'a> {
     method: Method,
     path: &'a str,
     /// Media type and text.
@@ -38,7 +38,7 @@ pub(super) struct ApiCall<'a> {
     key: Option<String>,
 }
 
-impl<'a> ApiCall<'a> {
+impl<'a> DemoCall<'a> {
     pub(super) fn get(path: &'a str) -> Self {
         Self { method: Method::GET, path, body: None, key: None }
     }
@@ -49,7 +49,7 @@ impl<'a> ApiCall<'a> {
     }
 }
 
-impl ApiClient {
+impl DemoClient {
     /// Creates the clients for the nodes of a demo.
     pub(super) fn of(layout: &Layout) -> anyhow::Result<Self> {
         let client = |node: &DemoNode| {
@@ -64,7 +64,7 @@ impl ApiClient {
         Self { nodes: self.nodes.iter().filter(|(node, _)| node == name).cloned().collect() }
     }
 
-    async fn send(http: &Client, call: &ApiCall<'_>) -> reqwest::Result<Response> {
+    async fn send(http: &Client, call: &DemoCall<'_>) -> reqwest::Result<Response> {
         let url = format!("http://localhost{}", call.path);
         let mut request = http.request(call.method.clone(), url).timeout(REQUEST_TIMEOUT);
         if let Some((media, text)) = &call.body {
@@ -80,7 +80,7 @@ impl ApiClient {
     /// reason.
     pub(super) async fn send_to_any<T: DeserializeOwned>(
         &self,
-        call: &ApiCall<'_>,
+        call: &DemoCall<'_>,
     ) -> anyhow::Result<T> {
         let request_line = || format!("{} {}", call.method, call.path);
         let mut failures = Vec::new();
@@ -115,13 +115,13 @@ impl ApiClient {
     pub(super) async fn invitation(&self, name: &Name, limit: Duration) -> anyhow::Result<String> {
         self.wait_for("/v1/cluster", limit, |_: ClusterView| Ok(())).await?;
         let body = json!({ "name": name, "role": "join", "node": { "name": name } });
-        let call = ApiCall::post("/v1/tokens", "application/json", body.to_string());
+        let call = DemoCall::post("/v1/tokens", "application/json", body.to_string());
         let token: TokenMade = self.send_to_any(&call).await?;
         Ok(token.pass)
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        self.send_to_any(&ApiCall::get(path)).await
+        self.send_to_any(&DemoCall::get(path)).await
     }
 
     /// Repeats a request until `enough` accepts the response. After the time limit, the error contains what was

@@ -13,7 +13,7 @@ use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use super::api::ApiClient;
+use super::api::DemoClient;
 use super::layout::{DemoNode, Layout};
 use super::ports;
 use super::process::{self, ProcessRecord};
@@ -96,7 +96,7 @@ async fn start(layout: &Layout, children: &mut JoinSet<NodeExit>) -> anyhow::Res
         programs::set_up("init", &first.config_path(), &["--cluster", CLUSTER], "").await?;
     }
     watch(children, first, spawn(first)?);
-    let api = ApiClient::of(layout)?;
+    let api = DemoClient::of(layout)?;
     for node in others {
         if !node.is_member()? {
             let invitation = api.invitation(&node.name, READY).await;

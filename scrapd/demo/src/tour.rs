@@ -18,7 +18,7 @@ use scrap_schema::operation::OperationState;
 use scrap_schema::unit::Span;
 use uuid::Uuid;
 
-use super::api::{ApiCall, ApiClient};
+use super::api::{DemoCall, DemoClient};
 use super::layout::Layout;
 use super::supervise::kill_node;
 use super::{ports, verbs};
@@ -49,7 +49,7 @@ const YOUNG_MS: u64 = 10_000;
 
 /// Runs the tour.
 pub(super) async fn tour(layout: &Layout) -> anyhow::Result<()> {
-    let api = ApiClient::of(layout)?;
+    let api = DemoClient::of(layout)?;
     let up: anyhow::Result<ClusterView> = api.get("/v1/cluster").await;
     if let Err(error) = up {
         let message = format!("no demo is running in `{}`: {error:#}", layout.dir.display());
@@ -112,13 +112,13 @@ fn node(grain: &GrainView) -> anyhow::Result<Name> {
 }
 
 /// Applies the policy and the grain, with the port of this demo.
-async fn apply(api: &ApiClient, layout: &Layout) -> anyhow::Result<()> {
+async fn apply(api: &DemoClient, layout: &Layout) -> anyhow::Result<()> {
     let port = layout.guestbook_port();
     if api.get::<GrainView>(GRAIN).await.is_err() {
         ports::check_guestbook(layout)?;
     }
     let manifests = format!("{POLICY}---\n{}", GUESTBOOK.replace(PORT, &port.to_string()));
-    let question = ApiCall::post("/v1/apply", "application/yaml", manifests);
+    let question = DemoCall::post("/v1/apply", "application/yaml", manifests);
     let applied: ApplyView = api.send_to_any(&question).await?;
     for item in &applied.items {
         let (kind, action) =
@@ -129,7 +129,7 @@ async fn apply(api: &ApiClient, layout: &Layout) -> anyhow::Result<()> {
 }
 
 /// Waits until the grain runs and all its copies are recent.
-async fn wait_until_protected(api: &ApiClient) -> anyhow::Result<GrainView> {
+async fn wait_until_protected(api: &DemoClient) -> anyhow::Result<GrainView> {
     api.wait_for(GRAIN, READY, |grain: GrainView| {
         let status = &grain.status;
         let young = |lag: Option<u64>| lag.is_some_and(|lag| lag <= YOUNG_MS);
@@ -158,10 +158,10 @@ async fn upload(url: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn migrate(api: &ApiClient, visitor: &Visitor) -> anyhow::Result<MigrationReport> {
+async fn migrate(api: &DemoClient, visitor: &Visitor) -> anyhow::Result<MigrationReport> {
     let path = format!("{GRAIN}/migrate");
     let body = |dry_run| serde_json::to_string(&MigrateBody { dry_run, ..MigrateBody::default() });
-    let dry = ApiCall::post(&path, "application/json", body(true)?);
+    let dry = DemoCall::post(&path, "application/json", body(true)?);
     let plan: DryRun = api.send_to_any(&dry).await?;
     plan.steps.iter().for_each(|step| print_line(format!("   plan: {step}")));
     if let Some(ms) = plan.expected_downtime_ms {
@@ -169,7 +169,7 @@ async fn migrate(api: &ApiClient, visitor: &Visitor) -> anyhow::Result<Migration
     }
     let from = node(&api.get(GRAIN).await?)?;
     let began = clock::boot_time();
-    let begin = ApiCall::post(&path, "application/json", body(false)?);
+    let begin = DemoCall::post(&path, "application/json", body(false)?);
     let operation: OperationView = api.send_to_any(&begin).await?;
     let done = finish(api, &operation).await?;
     let ended = visitor.wait_for_answers(10, READY).await?;
@@ -186,7 +186,7 @@ async fn migrate(api: &ApiClient, visitor: &Visitor) -> anyhow::Result<Migration
 }
 
 /// Waits until an operation has ended. Fails if the operation failed.
-async fn finish(api: &ApiClient, operation: &OperationView) -> anyhow::Result<OperationView> {
+async fn finish(api: &DemoClient, operation: &OperationView) -> anyhow::Result<OperationView> {
     let path = format!("/v1/operations/{}", operation.id);
     let done = api
         .wait_for(&path, MOVE, |view: OperationView| {
@@ -201,7 +201,7 @@ async fn finish(api: &ApiClient, operation: &OperationView) -> anyhow::Result<Op
 
 /// Cuts the power of the owner, waits for the failover, restarts the owner and finds the orphan.
 async fn power_cut(
-    api: &ApiClient,
+    api: &DemoClient,
     layout: &Layout,
     visitor: &Visitor,
 ) -> anyhow::Result<(FailoverReport, Option<OrphanView>)> {

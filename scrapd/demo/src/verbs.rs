@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use scrap_schema::api::ClusterView;
 use scrap_schema::id::Name;
 
-use super::api::ApiClient;
+use super::api::DemoClient;
 use super::layout::{DemoNode, Layout};
 use super::process::{self, ProcessRecord, RunningProcess};
 use super::supervise::{
@@ -35,7 +35,7 @@ fn daemon(node: &DemoNode) -> anyhow::Result<Option<RunningProcess>> {
 
 /// Starts the demo in the background. If it runs already, starts only the nodes that are down.
 pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
-    let api = ApiClient::of(layout)?;
+    let api = DemoClient::of(layout)?;
     if supervisor(layout)?.is_some() {
         for node in &layout.nodes {
             if daemon(node)?.is_none() {
@@ -130,7 +130,7 @@ pub(super) async fn restart(layout: &Layout, name: &Name) -> anyhow::Result<()> 
         ));
     }
     let mut child = spawn(node)?;
-    let api = ApiClient::of(layout)?.for_node(name);
+    let api = DemoClient::of(layout)?.for_node(name);
     tokio::select! {
         answer = api.wait_for("/v1/cluster?stale=true", ANSWER, |_: ClusterView| Ok(())) => {
             answer.with_context(|| log_tail(node))?;
@@ -164,7 +164,7 @@ pub(super) async fn status(layout: &Layout) -> anyhow::Result<()> {
             node.name, node.api
         ));
     }
-    match ApiClient::of(layout)?.get::<ClusterView>("/v1/cluster").await {
+    match DemoClient::of(layout)?.get::<ClusterView>("/v1/cluster").await {
         Ok(view) => {
             let leader = view.leader.map_or_else(|| "none".to_owned(), |name| name.to_string());
             print_line(format!(

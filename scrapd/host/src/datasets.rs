@@ -25,7 +25,7 @@ pub(crate) mod system;
 
 pub(crate) use dataset::template_name;
 pub use dataset::{CLONE_TAG, Dataset, DatasetId, DatasetOptions, Frozen, ORIGIN_TAG, Written};
-pub use diff::{Change, ChangeKind, Diff};
+pub use diff::{Change, Diff, FileChangeKind};
 pub use error::{Cause, DatasetError, Result};
 pub(crate) use orphan_request::OrphanRequest;
 pub use other::OtherDatasets;

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+pub use scrap_schema::api::Window;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
 use scrap_schema::time::{BootTime, Timestamp};
@@ -186,15 +187,6 @@ pub struct Exec {
     pub tty: Option<Window>,
     /// User inside the grain: a name, or a numeric `uid` or `uid:gid`. `None` for the user of the grain's program.
     pub user: Option<String>,
-}
-
-/// Size of a terminal in characters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
-    /// Number of lines.
-    pub rows: u16,
-    /// Number of columns.
-    pub columns: u16,
 }
 
 /// A program that was started inside a grain.

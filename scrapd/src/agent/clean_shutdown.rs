@@ -10,7 +10,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tracing::{info, warn};
 
-use super::actions::{ROUND, freeze, plan, run_action};
+use super::actions::{ROUND, plan, run_action, take_snapshots};
 use super::report;
 use crate::execute;
 use crate::local_node::LocalNode;
@@ -63,9 +63,9 @@ async fn save_all(local: &Arc<LocalNode>, last: &[HostAction]) {
         )
     };
     loop {
-        let (freezes, _) = execute::split_snapshots(missing_snapshots(local, last));
-        if !freezes.is_empty() {
-            freeze(local.clone(), freezes).await;
+        let (requests, _) = execute::split_snapshots(missing_snapshots(local, last));
+        if !requests.is_empty() {
+            take_snapshots(local.clone(), requests).await;
         }
         let is_frozen = missing_snapshots(local, last).is_empty();
         if is_frozen && unsaved_grains(local).is_empty() {

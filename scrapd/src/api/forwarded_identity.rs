@@ -17,7 +17,7 @@ pub(super) enum OnBehalfOf {
     /// By the original headers of the request.
     AsIs,
     /// By this value of [`HEADER_CLIENT_IDENTITY`], without the token.
-    Said(HeaderValue),
+    Header(HeaderValue),
     /// Not from this node: the next one must not read the token, and accepts its hash only from a node that can sign
     /// certificates. Such a node has to forward the request.
     NotFromHere,
@@ -41,7 +41,7 @@ pub(super) fn forwarded_identity(
         }
         Some(_) | None => return OnBehalfOf::AsIs,
     };
-    HeaderValue::from_str(&message).map_or(OnBehalfOf::AsIs, OnBehalfOf::Said)
+    HeaderValue::from_str(&message).map_or(OnBehalfOf::AsIs, OnBehalfOf::Header)
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
             let (role, grains, who) = (Some(Role::Operator), Labels::new(), "x".to_owned());
             Principal { role, grains, account: who.clone(), who, source }
         };
-        let message = |text| OnBehalfOf::Said(HeaderValue::from_static(text));
+        let message = |text| OnBehalfOf::Header(HeaderValue::from_static(text));
         let token = of(PrincipalSource::Token("ana".parse().unwrap(), "5f".to_owned()));
         let cases = [(true, true), (true, false), (false, true), (false, false)];
         let asked = cases.map(|(it, we)| forwarded_identity(Some(&token), it, we));

@@ -151,7 +151,7 @@ async fn send(
     }
     match identity {
         OnBehalfOf::AsIs => (),
-        OnBehalfOf::Said(identity) => {
+        OnBehalfOf::Header(identity) => {
             headers.remove(header::AUTHORIZATION);
             headers.insert(HEADER_CLIENT_IDENTITY, identity);
         }

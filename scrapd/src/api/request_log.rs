@@ -33,11 +33,11 @@ pub(super) async fn trace_request(mut request: Request, next: Next) -> Response 
         method = %request.method(),
         path = truncated_path(request.uri()),
     );
-    let (method, asks_whether_well) =
+    let (method, is_health_check) =
         (request.method().clone(), authorization::is_health_check(&request));
     let response = async {
         let response = next.run(request).await;
-        log(&method, asks_whether_well, &response);
+        log(&method, is_health_check, &response);
         response
     };
     add_request_id(response.instrument(span).await, &id)
@@ -61,7 +61,7 @@ fn request_id(request: &Request) -> String {
 /// Logs the result of a request. Rejected health checks, unauthenticated requests and requests above a rate limit are
 /// logged only at level `debug`, so that clients cannot fill the log. The audit log counts rejected unauthenticated
 /// requests.
-fn log(method: &Method, asks_whether_well: bool, response: &Response) {
+fn log(method: &Method, is_health_check: bool, response: &Response) {
     let status = response.status().as_u16();
     let problem = response.extensions().get::<Problem>();
     // The detail may contain text from the client.
@@ -72,7 +72,7 @@ fn log(method: &Method, asks_whether_well: bool, response: &Response) {
             tracing::error!(status, detail = problem.detail, "request failed");
         }
         Some(problem)
-            if asks_whether_well
+            if is_health_check
                 || matches!(problem.code, Code::Unauthenticated | Code::TooManyRequests) =>
         {
             tracing::debug!(status, code = %problem.code, detail, "request refused");

@@ -36,9 +36,9 @@ const SILENCE: Duration = Duration::from_secs(60);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A listening socket. Its kind determines how clients are identified.
-pub enum Listener {
+pub enum ApiListener {
     /// TLS. Nodes authenticate with their certificates. Requests without TLS receive an error that names the reason.
-    Sealed(TcpListener, ClusterTlsAcceptor, ConnectionLimits),
+    Tls(TcpListener, ClusterTlsAcceptor, ConnectionLimits),
     /// A Unix socket. The kernel identifies the local user.
     Local(UnixListener, ConnectionLimits),
 }
@@ -49,16 +49,16 @@ pub(super) struct ClientAddress(pub(super) IpAddr);
 
 /// A new connection.
 enum AcceptedStream {
-    Sealed(TcpStream, ClusterTlsAcceptor, IpAddr),
+    Tls(TcpStream, ClusterTlsAcceptor, IpAddr),
     Local(UnixStream),
 }
 
-impl Listener {
+impl ApiListener {
     async fn accept(&self) -> io::Result<AcceptedStream> {
         Ok(match self {
-            Self::Sealed(listener, acceptor, _) => {
+            Self::Tls(listener, acceptor, _) => {
                 let (stream, from) = listener.accept().await?;
-                AcceptedStream::Sealed(stream, acceptor.clone(), from.ip().to_canonical())
+                AcceptedStream::Tls(stream, acceptor.clone(), from.ip().to_canonical())
             }
             Self::Local(listener, _) => AcceptedStream::Local(listener.accept().await?.0),
         })
@@ -66,17 +66,17 @@ impl Listener {
 }
 
 /// Serves requests until `shutdown` is cancelled. Then it ends long responses, waits for the others and returns.
-pub async fn serve(entrance: Listener, router: Router, shutdown: CancellationToken) {
+pub async fn serve(api_listener: ApiListener, router: Router, shutdown: CancellationToken) {
     // `shutdown` ends long responses immediately.
     let router = router.layer(Extension(StreamGuard::with(shutdown.clone())));
-    let (Listener::Sealed(_, _, limits) | Listener::Local(_, limits)) = &entrance;
+    let (ApiListener::Tls(_, _, limits) | ApiListener::Local(_, limits)) = &api_listener;
     let limits = *limits;
     let (permits, limiter) =
         (Arc::new(Semaphore::new(limits.all)), ConnectionLimiter::with_capacity(limits.all));
     let graceful = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
-            accepted = entrance.accept() => accepted,
+            accepted = api_listener.accept() => accepted,
             () = shutdown.cancelled() => break,
         };
         let arrival = match accepted {
@@ -110,7 +110,7 @@ pub async fn serve(entrance: Listener, router: Router, shutdown: CancellationTok
         };
         tokio::spawn(handle_connection(arrival, served, shutdown.clone()));
     }
-    drop(entrance);
+    drop(api_listener);
     if tokio::time::timeout(GRACE, graceful.shutdown()).await.is_err() {
         tracing::warn!(grace_s = GRACE.as_secs(), "some requests did not end in time");
     }
@@ -120,14 +120,14 @@ impl AcceptedStream {
     /// Returns the address of a remote client.
     fn from(&self) -> Option<IpAddr> {
         match self {
-            Self::Sealed(_, _, from) => Some(*from),
+            Self::Tls(_, _, from) => Some(*from),
             Self::Local(_) => None,
         }
     }
 
     fn client_key(&self) -> Option<ClientKey> {
         match self {
-            Self::Sealed(_, _, from) => Some(ClientKey::Address(client_prefix(*from))),
+            Self::Tls(_, _, from) => Some(ClientKey::Address(client_prefix(*from))),
             // Root must be able to connect, whatever other users do.
             Self::Local(stream) => {
                 let user = stream.peer_cred().ok().map(|peer| peer.uid()).filter(|user| *user != 0);
@@ -170,7 +170,7 @@ async fn handle_connection(
             }
             served.connection(stream, caller).await;
         }
-        AcceptedStream::Sealed(stream, acceptor, from) => {
+        AcceptedStream::Tls(stream, acceptor, from) => {
             set_tcp_options(&stream);
             let refused = acceptor.clone();
             let accepted = tokio::select! {
@@ -179,14 +179,14 @@ async fn handle_connection(
                 () = shutdown.cancelled() => return,
             };
             match accepted {
-                Ok(Ok(Handshake::Sealed(stream, caller, is_ours))) => {
+                Ok(Ok(Handshake::Tls(stream, caller, is_ours))) => {
                     if is_ours {
                         served.counted = None;
                         served.slot.exempt_from_eviction();
                     }
                     served.connection(*stream, caller).await;
                 }
-                Ok(Ok(Handshake::Clear(stream))) => {
+                Ok(Ok(Handshake::Plaintext(stream))) => {
                     served.connection(stream, Caller::Plaintext).await
                 }
                 Ok(Err(error)) => {
@@ -202,8 +202,8 @@ async fn handle_connection(
 /// A connection after its first bytes.
 enum Handshake {
     /// TLS. The last field is `true` for members of the cluster.
-    Sealed(Box<TlsStream<TcpStream>>, Caller, bool),
-    Clear(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>, Caller, bool),
+    Plaintext(TcpStream),
 }
 
 /// Performs the TLS handshake. If the client does not start one, the connection is handled as HTTP without TLS.
@@ -212,10 +212,10 @@ async fn accept_tls(stream: TcpStream, acceptor: ClusterTlsAcceptor) -> io::Resu
     const HANDSHAKE: u8 = 22;
     let mut first = [0];
     if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
-        return Ok(Handshake::Clear(stream));
+        return Ok(Handshake::Plaintext(stream));
     }
     let (stream, caller) = acceptor.accept(stream).await?;
-    Ok(Handshake::Sealed(Box::new(stream), caller, acceptor.is_member(caller)))
+    Ok(Handshake::Tls(Box::new(stream), caller, acceptor.is_member(caller)))
 }
 
 /// Sends small responses without delay, and enables keepalive. Without keepalive, a stream without data would stay open

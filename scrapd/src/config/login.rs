@@ -10,8 +10,8 @@ use super::values::absolute_path;
 /// The roles that a group can have. Their names are the keys.
 const ROLES: [Role; 4] = [Role::Viewer, Role::Owner, Role::Operator, Role::Admin];
 /// Default and maximum validity of a login. It is limited, because the groups of a user are read only at the login.
-const LASTS: Span = Span::from_secs(12 * 3_600);
-const LASTS_MAX: Span = Span::from_secs(30 * 24 * 3_600);
+const LIFETIME: Span = Span::from_secs(12 * 3_600);
+const LIFETIME_MAX: Span = Span::from_secs(30 * 24 * 3_600);
 
 /// Reads the settings of the provider, if there are any.
 pub(super) fn login(root: &mut Section<'_, '_>) -> Option<LoginConfig> {
@@ -29,11 +29,12 @@ pub(super) fn login(root: &mut Section<'_, '_>) -> Option<LoginConfig> {
     let roles =
         ROLES.map(|role| non_empty_text(&mut section, role.word()).map(|group| (role, group)));
     let roles: Vec<(Role, String)> = roles.into_iter().flatten().collect();
-    let lasts = section.parse::<Span>("lasts");
-    if let Some(WithLine { line, value }) = &lasts
-        && (*value == Span::ZERO || *value > LASTS_MAX)
+    let lifetime = section.parse::<Span>("lasts");
+    if let Some(WithLine { line, value }) = &lifetime
+        && (*value == Span::ZERO || *value > LIFETIME_MAX)
     {
-        let message = format!("{value} must be more than zero and at most {}", LASTS_MAX.rounded());
+        let message =
+            format!("{value} must be more than zero and at most {}", LIFETIME_MAX.rounded());
         section.fault(
             *line,
             "lasts",
@@ -41,7 +42,7 @@ pub(super) fn login(root: &mut Section<'_, '_>) -> Option<LoginConfig> {
             "the roles of a user are updated only at the next login",
         );
     }
-    let lasts = lasts.map_or(LASTS, |at| at.value);
+    let lifetime = lifetime.map_or(LIFETIME, |at| at.value);
     let is_there = !section.is_empty();
     let (issuer, client) = match is_there {
         true => {
@@ -65,7 +66,7 @@ pub(super) fn login(root: &mut Section<'_, '_>) -> Option<LoginConfig> {
         name_claim,
         groups_claim,
         roles,
-        lasts,
+        lifetime,
     };
     Some(config)
 }

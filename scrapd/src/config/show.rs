@@ -135,7 +135,7 @@ fn login(f: &mut fmt::Formatter<'_>, login: Option<&LoginConfig>) -> fmt::Result
         ("scopes", Some(login.scopes.clone())),
         ("name_claim", Some(login.name_claim.clone())),
         ("groups_claim", Some(login.groups_claim.clone())),
-        ("lasts", Some(login.lasts.to_string())),
+        ("lasts", Some(login.lifetime.to_string())),
     ];
     let roles = login.roles.iter().map(|(role, group)| (role.word(), Some(group.clone())));
     for (key, text) in texts.into_iter().chain(roles) {

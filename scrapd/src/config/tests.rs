@@ -170,7 +170,7 @@ fn printed_configuration_round_trips() {
         data_dir: "/srv/a \"b\"\\c".into(),
         run_dir: "/run/ä".into(),
         labels: Labels::from([("zone.de".to_owned(), "x".to_owned())]),
-        raft: RaftPace { heartbeat: Span::from_ms(20), election: Span::from_ms(90) },
+        raft: RaftConfig { heartbeat: Span::from_ms(20), election: Span::from_ms(90) },
         ..config
     };
     assert_eq!(accepted(&odd.to_string()), odd);

@@ -55,7 +55,7 @@ pub struct Config {
     /// The lease timeouts. Only `init` uses them, because they are fixed when the cluster is created.
     pub timing: Timing,
     /// The timers of the consensus.
-    pub raft: RaftPace,
+    pub raft: RaftConfig,
 }
 
 /// The addresses on which a node listens.
@@ -167,12 +167,12 @@ pub struct LoginConfig {
     /// The roles and their groups. `*` means all users.
     pub roles: Vec<(Role, String)>,
     /// How long a login is valid.
-    pub lasts: Span,
+    pub lifetime: Span,
 }
 
 /// The timers of the consensus.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RaftPace {
+pub struct RaftConfig {
     /// Time between two heartbeats of the leader.
     pub heartbeat: Span,
     /// Shortest time without a message of the leader after which an election begins. A random part of up to a third is
@@ -180,7 +180,7 @@ pub struct RaftPace {
     pub election: Span,
 }
 
-impl Default for RaftPace {
+impl Default for RaftConfig {
     fn default() -> Self {
         // An election begins after eight missing heartbeats.
         Self { heartbeat: Span::from_ms(250), election: Span::from_secs(2) }

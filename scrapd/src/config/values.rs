@@ -17,7 +17,7 @@ use super::fault::ConfigFault;
 use super::limits::{ConnectionLimits, LimitsConfig, RateLimits};
 use super::reader::{Findings, Section, WithLine};
 use super::types::{
-    Config, DatasetsBackend, Listen, OnShutdown, RaftPace, Reserve, RuntimeBackend,
+    Config, DatasetsBackend, Listen, OnShutdown, RaftConfig, Reserve, RuntimeBackend,
 };
 use super::{host, login};
 use crate::logging::{LogConfig, LogFormat};
@@ -368,9 +368,9 @@ fn timing(root: &mut Section<'_, '_>) -> Timing {
     timing
 }
 
-fn raft(root: &mut Section<'_, '_>) -> RaftPace {
+fn raft(root: &mut Section<'_, '_>) -> RaftConfig {
     let mut section = root.section("raft");
-    let default = RaftPace::default();
+    let default = RaftConfig::default();
     let heartbeat = section.parse::<Span>("heartbeat").map_or(default.heartbeat, |at| at.value);
     let election = section.parse::<Span>("election");
     let line = election.as_ref().map_or(1, |at| at.line);
@@ -385,5 +385,5 @@ fn raft(root: &mut Section<'_, '_>) -> RaftPace {
         );
     }
     section.end();
-    RaftPace { heartbeat, election }
+    RaftConfig { heartbeat, election }
 }

@@ -18,7 +18,7 @@ use crate::raft::require_cluster_node;
 use crate::trust::Caller;
 
 /// Limits for the time and the size of a request from a client without a certificate.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const QUESTION_MAX: usize = 64 << 10;
 
 /// Returns the routes.
@@ -38,7 +38,7 @@ pub fn routes(keeper: CertificateManager) -> Router {
 
 /// Limits the time of a request, so that clients without a certificate cannot keep connections open.
 async fn limit_time(request: Request, next: Next) -> Response {
-    let answer = tokio::time::timeout(PATIENCE, next.run(request)).await;
+    let answer = tokio::time::timeout(TIMEOUT, next.run(request)).await;
     answer.unwrap_or_else(|_| StatusCode::REQUEST_TIMEOUT.into_response())
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::{broadcast, watch};
 
 use super::log::LogFacts;
 use super::types::{
-    ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, SnapshotFile,
+    ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, RaftSnapshotFile,
     SnapshotMeta, Types,
 };
 use crate::store::crash::{self, Point};
@@ -326,7 +326,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = RaftSnapshotFile;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
@@ -358,7 +358,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        file: SnapshotFile,
+        file: RaftSnapshotFile,
     ) -> Result<(), io::Error> {
         let stored = snapshot::load_snapshot(&file.path).await.map_err(io::Error::other)?;
         let path = self.db.path().to_owned();
@@ -401,7 +401,7 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = RaftSnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let number = self.snapshots.fetch_add(1, Ordering::Relaxed);
@@ -439,5 +439,5 @@ fn snapshot_file(dir: &Path, last: Option<&LogId>) -> PathBuf {
 
 fn raft_snapshot(position: Position, path: PathBuf) -> RaftSnapshot {
     let meta = SnapshotMeta { last_log_id: position.applied, last_membership: position.membership };
-    RaftSnapshot { meta, snapshot: SnapshotFile { path } }
+    RaftSnapshot { meta, snapshot: RaftSnapshotFile { path } }
 }

@@ -30,7 +30,7 @@ use super::addresses::AddressBook;
 use super::generation::Generation;
 use super::machine::Published;
 use super::settings::{RaftSettings, Timers};
-use super::types::{RaftSnapshot, SnapshotFile, Types, Vote};
+use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
 use crate::trust::{TrustError, certified_generation, certified_node};
 
@@ -384,7 +384,7 @@ async fn wait_until_stalled(moved: &AtomicU64, total: u64, timers: &Timers) {
 }
 
 impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = SnapshotFile;
+    type SnapshotData = RaftSnapshotFile;
 
     async fn append_entries(
         &mut self,

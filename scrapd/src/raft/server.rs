@@ -30,7 +30,7 @@ use tokio::io::AsyncWriteExt;
 use super::consensus::Consensus;
 use super::generation::text;
 use super::propose::{ProposalAttempt, check_size};
-use super::types::{RaftSnapshot, SnapshotFile, Types, Vote};
+use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
 use crate::store::{create_private, snapshot};
 use crate::trust::Caller;
@@ -337,7 +337,7 @@ async fn receive(
         return Err(invalid_message("the snapshot does not end with the expected log entry"));
     }
     let snapshot =
-        RaftSnapshot { meta: head.meta, snapshot: SnapshotFile { path: incoming.0.clone() } };
+        RaftSnapshot { meta: head.meta, snapshot: RaftSnapshotFile { path: incoming.0.clone() } };
     consensus.inner.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped_error)
 }
 

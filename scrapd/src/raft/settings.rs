@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use scrap_schema::id::{ClusterId, NodeId};
 
-use crate::config::{Config, RaftPace};
+use crate::config::{Config, RaftConfig};
 use crate::trust::Trust;
 
 /// How a node takes part in the consensus.
@@ -66,12 +66,12 @@ impl Timers {
     }
 }
 
-impl From<RaftPace> for Timers {
-    fn from(pace: RaftPace) -> Self {
+impl From<RaftConfig> for Timers {
+    fn from(config: RaftConfig) -> Self {
         let (election_min, election_max) =
-            election_window(Duration::from_millis(pace.election.ms()));
+            election_window(Duration::from_millis(config.election.ms()));
         Self {
-            heartbeat: Duration::from_millis(pace.heartbeat.ms()),
+            heartbeat: Duration::from_millis(config.heartbeat.ms()),
             election_min,
             election_max,
             rpc: Duration::from_secs(1),
@@ -87,7 +87,7 @@ impl From<RaftPace> for Timers {
 
 impl Default for Timers {
     fn default() -> Self {
-        RaftPace::default().into()
+        RaftConfig::default().into()
     }
 }
 

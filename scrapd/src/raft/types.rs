@@ -45,7 +45,7 @@ openraft::declare_raft_types!(
 
 /// A snapshot is a file.
 #[derive(Debug, Clone)]
-pub(crate) struct SnapshotFile {
+pub(crate) struct RaftSnapshotFile {
     pub(crate) path: PathBuf,
 }
 
@@ -54,5 +54,5 @@ pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type Membership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
-pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<Types, SnapshotFile>;
+pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<Types, RaftSnapshotFile>;
 pub(crate) type Metrics = openraft::RaftMetrics<Types>;

@@ -35,7 +35,7 @@ enum JoinAttempt {
     /// The cluster rejected the request for good.
     No(Box<Problem>),
     /// The address does not belong to a node of this cluster.
-    Stranger(String),
+    OtherCluster(String),
 }
 
 /// Joins the cluster that has invited this machine, through any of its nodes. Retries until `limit` has passed. With
@@ -148,7 +148,7 @@ async fn request_join(
                     }
                     last = failure;
                 }
-                Ok(JoinAttempt::Stranger(why)) => {
+                Ok(JoinAttempt::OtherCluster(why)) => {
                     foreign_servers += 1;
                     last = format!("{server}: {why}");
                 }
@@ -182,7 +182,7 @@ struct JoinRequest {
 
 async fn send_join_request(client: &Client, server: &str, question: &JoinRequest) -> JoinAttempt {
     let Some(url) = node_url(None, server) else {
-        return JoinAttempt::Stranger("the address is invalid".to_owned());
+        return JoinAttempt::OtherCluster("the address is invalid".to_owned());
     };
     let request = client
         .post(format!("{url}/v1/nodes"))
@@ -193,7 +193,7 @@ async fn send_join_request(client: &Client, server: &str, question: &JoinRequest
         Ok(response) => response,
         Err(error) if is_of_other_cluster(&error) => {
             let why = "its certificate was not signed by the cluster of the invitation";
-            return JoinAttempt::Stranger(why.to_owned());
+            return JoinAttempt::OtherCluster(why.to_owned());
         }
         Err(error) => return JoinAttempt::NotYet(connection_error(&error)),
     };
@@ -212,7 +212,7 @@ async fn send_join_request(client: &Client, server: &str, question: &JoinRequest
         Ok(problem) if status.is_client_error() => JoinAttempt::No(Box::new(problem)),
         Ok(problem) => JoinAttempt::NotYet(problem.detail),
         Err(_) if status.is_client_error() => {
-            JoinAttempt::Stranger(format!("it answered {status}, so it is not a node of SCRAP"))
+            JoinAttempt::OtherCluster(format!("it answered {status}, so it is not a node of SCRAP"))
         }
         Err(_) => JoinAttempt::NotYet(format!("it answered {status} without a reason")),
     }

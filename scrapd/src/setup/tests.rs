@@ -17,7 +17,7 @@ use scrap_wire::{ConnectionString, Token};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api::{self, ConnectionLimits, Listener};
+use crate::api::{self, ApiListener, ConnectionLimits};
 use crate::trust::{Authority, CertificateSubject};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -56,7 +56,7 @@ async fn serve(app: Router) -> SocketAddr {
     let signed = own.signed(&authority, &subject(1, &"ada".parse().unwrap()), clock::wall());
     let acceptor = own.trust(&signed.unwrap(), roots).unwrap().acceptor().unwrap();
     tokio::spawn(api::serve(
-        Listener::Sealed(listener, acceptor, ConnectionLimits::default()),
+        ApiListener::Tls(listener, acceptor, ConnectionLimits::default()),
         app,
         CancellationToken::new(),
     ));

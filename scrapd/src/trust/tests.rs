@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api::{ConnectionLimits, Listener, serve};
+use crate::api::{ApiListener, ConnectionLimits, serve};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
@@ -54,17 +54,17 @@ async fn open(trust: &Trust) -> SocketAddr {
     open_telling(trust, |_| ()).await
 }
 
-/// The same. Calls `tell` with the reason of each rejected handshake.
-async fn open_telling(trust: &Trust, tell: impl Fn(&str) + Send + Sync + 'static) -> SocketAddr {
+/// The same. Calls `notify` with the reason of each rejected handshake.
+async fn open_telling(trust: &Trust, notify: impl Fn(&str) + Send + Sync + 'static) -> SocketAddr {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let who = |Extension(caller): Extension<Caller>| async move {
         caller.node().map_or_else(|| "nobody".to_owned(), |node| node.to_string())
     };
     let router = Router::new().route("/", get(who));
-    let acceptor = trust.acceptor().unwrap().on_distrust(move |_, why| tell(why));
-    let entrance = Listener::Sealed(listener, acceptor, ConnectionLimits::default());
-    tokio::spawn(serve(entrance, router, CancellationToken::new()));
+    let acceptor = trust.acceptor().unwrap().on_distrust(move |_, why| notify(why));
+    let api_listener = ApiListener::Tls(listener, acceptor, ConnectionLimits::default());
+    tokio::spawn(serve(api_listener, router, CancellationToken::new()));
     address
 }
 

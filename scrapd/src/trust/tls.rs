@@ -327,7 +327,7 @@ impl Trust {
         Ok(ClusterTlsAcceptor {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             is_out: Arc::new(|_| false),
-            tell: Arc::new(|_, _| ()),
+            notify: Arc::new(|_, _| ()),
         })
     }
 }
@@ -340,15 +340,15 @@ type RejectionCallback = dyn Fn(IpAddr, &str) + Send + Sync;
 pub struct ClusterTlsAcceptor {
     acceptor: TlsAcceptor,
     is_out: Arc<dyn Fn(NodeId) -> bool + Send + Sync>,
-    tell: Arc<RejectionCallback>,
+    notify: Arc<RejectionCallback>,
 }
 
 impl ClusterTlsAcceptor {
-    /// Calls `tell` with the address and the reason when a handshake fails because one side does not trust the
+    /// Calls `notify` with the address and the reason when a handshake fails because one side does not trust the
     /// certificate of the other.
     #[must_use]
-    pub fn on_distrust(self, tell: impl Fn(IpAddr, &str) + Send + Sync + 'static) -> Self {
-        Self { tell: Arc::new(tell), ..self }
+    pub fn on_distrust(self, notify: impl Fn(IpAddr, &str) + Send + Sync + 'static) -> Self {
+        Self { notify: Arc::new(notify), ..self }
     }
 
     /// Reports a failed handshake if one side did not trust the certificate of the other. Ignores other errors.
@@ -366,7 +366,7 @@ impl ClusterTlsAcceptor {
             }
             Some(_) | None => return,
         };
-        (self.tell)(from, why);
+        (self.notify)(from, why);
     }
 
     /// Sets the function that recognizes removed nodes. Their certificates can still be valid, so they can connect, but

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::http::Request;
 use scrap_schema::id::NodeId;
 use scrap_wire::ConnectionString;
-use scrapd::api::{ConnectionLimits, Listener};
+use scrapd::api::{ApiListener, ConnectionLimits};
 use scrapd::trust::Caller;
 use serde_json::{Value, json};
 use tokio::net::UnixListener;
@@ -325,9 +325,14 @@ async fn the_user_of_the_daemon_may_do_everything_through_its_socket() {
     let lab = Lab::one().await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("scrapd.sock");
-    let entrance = Listener::Local(UnixListener::bind(&path).unwrap(), ConnectionLimits::default());
+    let api_listener =
+        ApiListener::Local(UnixListener::bind(&path).unwrap(), ConnectionLimits::default());
     let node = &lab.nodes[0];
-    tokio::spawn(scrapd::api::serve(entrance, node.router.clone(), node.daemon.shutdown.clone()));
+    tokio::spawn(scrapd::api::serve(
+        api_listener,
+        node.router.clone(),
+        node.daemon.shutdown.clone(),
+    ));
     let client = scrap_wire::plain_client().unix_socket(path).build().unwrap();
     let manifest = super::lab::manifest("web");
     let request =

@@ -24,7 +24,7 @@ use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 use scrapd::api::Daemon;
-use scrapd::api::{ConnectionLimits, Listener, RateLimits};
+use scrapd::api::{ApiListener, ConnectionLimits, RateLimits};
 use scrapd::certificates::CertificateManager;
 use scrapd::local_node::Host;
 use scrapd::peer::client::PeerClient;
@@ -315,23 +315,20 @@ impl Node {
             addresses,
             shutdown: stop.clone(),
         });
-        let sealed = Listener::Sealed(
-            peer,
-            consensus.trust().acceptor().unwrap(),
-            ConnectionLimits::default(),
-        );
+        let tls = |socket| {
+            ApiListener::Tls(
+                socket,
+                consensus.trust().acceptor().unwrap(),
+                ConnectionLimits::default(),
+            )
+        };
         let routes = consensus
             .routes()
             .merge(peer_routes::routes(daemon.local_node(), daemon.leader.clone()));
         let routes = routes.merge(peer_routes::trust::routes(daemon.keeper.clone()));
-        tokio::spawn(api::serve(sealed, routes, stop.clone()));
+        tokio::spawn(api::serve(tls(peer), routes, stop.clone()));
         let router = api::routes(daemon.clone());
-        let sealed = Listener::Sealed(
-            acceptor,
-            daemon.consensus.trust().acceptor().unwrap(),
-            ConnectionLimits::default(),
-        );
-        tokio::spawn(api::serve(sealed, router.clone(), stop.clone()));
+        tokio::spawn(api::serve(tls(acceptor), router.clone(), stop.clone()));
         Self { daemon, router, api, _stop: stop.drop_guard() }
     }
 

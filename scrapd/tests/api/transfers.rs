@@ -14,7 +14,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
-use scrapd::api::{ConnectionLimits, Listener};
+use scrapd::api::{ApiListener, ConnectionLimits};
 use scrapd::logging::BoxError;
 use scrapd::peer::messages::{HEADER_OFFER, OfferBody};
 use scrapd::stream_limiter::{FULL_MAX, StreamPermit};
@@ -48,12 +48,12 @@ async fn silent_sender(node: &Node, grain: GrainId, offer: &OfferBody) -> TcpStr
     let caller = Caller::Node(offer.sender, 0);
     let router = peer_routes::routes(node.daemon.local_node(), node.daemon.leader.clone())
         .layer(Extension(caller));
-    let entrance = Listener::Sealed(
+    let api_listener = ApiListener::Tls(
         listener,
         node.daemon.consensus.trust().acceptor().unwrap(),
         ConnectionLimits::default(),
     );
-    tokio::spawn(api::serve(entrance, router, node.daemon.shutdown.clone()));
+    tokio::spawn(api::serve(api_listener, router, node.daemon.shutdown.clone()));
     let offer = serde_json::to_string(offer).unwrap();
     let cluster = node.daemon.cluster_id;
     let head = format!(

@@ -14,7 +14,7 @@ use super::web_site::WebSite;
 use crate::cluster::{now, wait_for};
 
 /// Time limit for one write.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause between two writes.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -107,7 +107,7 @@ async fn write(site: WebSite, first: u64, report: Arc<Mutex<WriterReport>>, stop
         if stop.load(Ordering::Relaxed) {
             return;
         }
-        let result = site.write_within(page, PATIENCE).await;
+        let result = site.write_within(page, TIMEOUT).await;
         {
             let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
             match result {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use super::ledger::{Acknowledged, Ledger, ReceivedEntry};
 
 /// Interval between two entries.
-const PACE: Duration = Duration::from_millis(20);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// Time limit for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between two checks in [`Visitor::wait_for`].
@@ -102,7 +102,7 @@ impl Visitor {
 
 /// Adds numbered entries forever, and records the responses in the ledger.
 async fn add_entries(http: Client, url: String, run: String, ledger: Arc<Mutex<Ledger>>) {
-    let mut ticks = interval(PACE);
+    let mut ticks = interval(REQUEST_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 1_u64.. {
         ticks.tick().await;

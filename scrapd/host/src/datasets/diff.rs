@@ -15,12 +15,12 @@ pub struct Change {
     /// Path relative to the head, as raw bytes.
     pub path: Vec<u8>,
     /// How the path differs.
-    pub kind: ChangeKind,
+    pub kind: FileChangeKind,
 }
 
 /// How a path differs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ChangeKind {
+pub enum FileChangeKind {
     /// The path is new.
     Added,
     /// The path was removed.

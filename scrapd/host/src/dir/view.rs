@@ -12,7 +12,7 @@ use super::head;
 use super::manifest::{ManifestEntry, ManifestEntryKind, SnapshotManifest};
 use super::path::RelPath;
 use super::{DirBackend, scan};
-use crate::datasets::{Cause, Change, ChangeKind, DatasetId, Diff};
+use crate::datasets::{Cause, Change, DatasetId, Diff, FileChangeKind};
 
 /// Mode bits that a file keeps in a view: neither write nor execute permissions.
 const FILE_BITS: u32 = 0o444;
@@ -108,15 +108,15 @@ fn diff_entries(
     let mut changes = Vec::new();
     for (path, entry) in new.iter().filter(|(path, _)| **path != RelPath::ROOT) {
         let kind = match old.entries.get(path) {
-            None => ChangeKind::Added,
-            Some(was) if was != entry => ChangeKind::Modified,
+            None => FileChangeKind::Added,
+            Some(was) if was != entry => FileChangeKind::Modified,
             Some(_) => continue,
         };
         changes.push(Change { path: path.bytes().to_vec(), kind });
     }
     let removed = old.entries.keys().filter(|path| !new.contains_key(*path));
     changes.extend(
-        removed.map(|path| Change { path: path.bytes().to_vec(), kind: ChangeKind::Removed }),
+        removed.map(|path| Change { path: path.bytes().to_vec(), kind: FileChangeKind::Removed }),
     );
     changes.sort();
     let more = changes.len() > limit;

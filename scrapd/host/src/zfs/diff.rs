@@ -8,7 +8,7 @@ use scrap_schema::snapshot::Guid;
 use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::walk::{self, MountedTree, MtimeCutoff};
 use super::{Result, ZfsBackend, blocking};
-use crate::datasets::{Change, ChangeKind, DatasetId, Diff};
+use crate::datasets::{Change, DatasetId, Diff, FileChangeKind};
 
 impl ZfsBackend {
     /// See `Datasets::diff`.
@@ -64,18 +64,18 @@ fn diff_trees(old: &Path, new: &Path, cutoff: MtimeCutoff, limit: usize) -> Resu
     let mut all = Vec::new();
     for (path, stat) in is.iter().filter(|(path, _)| !path.is_empty()) {
         let kind = match was.get(path) {
-            None => ChangeKind::Added,
+            None => FileChangeKind::Added,
             Some(old)
                 if walk::is_same_entry(path, (&mut before, old), (&mut after, stat), cutoff)? =>
             {
                 continue;
             }
-            Some(_) => ChangeKind::Modified,
+            Some(_) => FileChangeKind::Modified,
         };
         all.push(Change { path: path.clone(), kind });
     }
     let removed = was.keys().filter(|path| !is.contains_key(*path));
-    all.extend(removed.map(|path| Change { path: path.clone(), kind: ChangeKind::Removed }));
+    all.extend(removed.map(|path| Change { path: path.clone(), kind: FileChangeKind::Removed }));
     Ok(sort_and_truncate(all, limit))
 }
 
@@ -94,12 +94,13 @@ pub(super) fn parse_diff(out: &str, mountpoint: &Path, limit: usize) -> Diff {
         let (kind, _type, path) = (parts.next()?, parts.next()?, parts.next()?);
         let path = relative(path)?;
         Some(match kind {
-            "+" => Change { path, kind: ChangeKind::Added },
-            "-" => Change { path, kind: ChangeKind::Removed },
-            "R" => {
-                Change { path: relative(parts.next()?)?, kind: ChangeKind::Renamed { from: path } }
-            }
-            _ => Change { path, kind: ChangeKind::Modified },
+            "+" => Change { path, kind: FileChangeKind::Added },
+            "-" => Change { path, kind: FileChangeKind::Removed },
+            "R" => Change {
+                path: relative(parts.next()?)?,
+                kind: FileChangeKind::Renamed { from: path },
+            },
+            _ => Change { path, kind: FileChangeKind::Modified },
         })
     });
     sort_and_truncate(rows.collect(), limit)
@@ -140,10 +141,10 @@ mod tests {
         assert_eq!(
             diff.changes,
             [
-                change("dir/new name", ChangeKind::Renamed { from: b"old".to_vec() }),
-                change("f2", ChangeKind::Added),
-                change("gone", ChangeKind::Removed),
-                change("ü", ChangeKind::Modified),
+                change("dir/new name", FileChangeKind::Renamed { from: b"old".to_vec() }),
+                change("f2", FileChangeKind::Added),
+                change("gone", FileChangeKind::Removed),
+                change("ü", FileChangeKind::Modified),
             ]
         );
         assert!(!diff.more && parse_diff(out, Path::new("/m/a"), 3).more);

@@ -14,7 +14,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{ConnectionLimits, Listener, serve};
+use crate::api::{ApiListener, ConnectionLimits, serve};
 use crate::raft::{Committed, Compaction, Consensus, FormError, RaftSettings, Timers};
 use crate::trust::{Authority, CertificateSubject, NodeKey, Trust};
 
@@ -76,7 +76,7 @@ impl Node {
         let stop = CancellationToken::new();
         let acceptor = consensus.trust().acceptor().unwrap();
         let served = tokio::spawn(serve(
-            Listener::Sealed(listener, acceptor, ConnectionLimits::default()),
+            ApiListener::Tls(listener, acceptor, ConnectionLimits::default()),
             consensus.routes(),
             stop.clone(),
         ));

@@ -12,8 +12,8 @@ use scrap_schema::unit::Bytes;
 
 use super::stream;
 use crate::datasets::{
-    Cause, Change, ChangeKind, Dataset, DatasetId, DatasetOptions, DatasetRole, Diff, ORIGIN_TAG,
-    Space, Written,
+    Cause, Change, Dataset, DatasetId, DatasetOptions, DatasetRole, Diff, FileChangeKind,
+    ORIGIN_TAG, Space, Written,
 };
 
 /// File contents by path. Head and snapshots share them until one of them changes.
@@ -107,15 +107,16 @@ pub(super) fn diff_trees(old: &MemTree, new: &MemTree, limit: usize) -> Diff {
     let mut changes = Vec::new();
     for (path, contents) in new {
         let kind = match old.get(path) {
-            None => ChangeKind::Added,
-            Some(was) if was != contents => ChangeKind::Modified,
+            None => FileChangeKind::Added,
+            Some(was) if was != contents => FileChangeKind::Modified,
             Some(_) => continue,
         };
         changes.push(Change { path: path.clone().into_bytes(), kind });
     }
     let removed = old.keys().filter(|path| !new.contains_key(*path));
     changes.extend(
-        removed.map(|path| Change { path: path.clone().into_bytes(), kind: ChangeKind::Removed }),
+        removed
+            .map(|path| Change { path: path.clone().into_bytes(), kind: FileChangeKind::Removed }),
     );
     changes.sort();
     let more = changes.len() > limit;

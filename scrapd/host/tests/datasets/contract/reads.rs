@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use scrap_host::datasets::{Cause, ChangeKind, DatasetId, DatasetRole, Datasets, PoolState};
+use scrap_host::datasets::{Cause, DatasetId, DatasetRole, Datasets, FileChangeKind, PoolState};
 use scrap_host::file_tree::FileTree;
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
@@ -111,10 +111,10 @@ pub(crate) async fn a_difference_names_every_path<B: Bench>() {
     bench.write(WEB, "dir/other", b"longer than before");
     bench.write(WEB, "dir/\u{fc} \"n\\\tew", b"new");
     let expected = [
-        ("changed", ChangeKind::Modified),
-        ("dir/other", ChangeKind::Modified),
-        ("dir/\u{fc} \"n\\\tew", ChangeKind::Added),
-        ("removed", ChangeKind::Removed),
+        ("changed", FileChangeKind::Modified),
+        ("dir/other", FileChangeKind::Modified),
+        ("dir/\u{fc} \"n\\\tew", FileChangeKind::Added),
+        ("removed", FileChangeKind::Removed),
     ];
     let diff = d.diff(ID, from, 20).await.unwrap();
     let mut reported = diff.changes.clone();
