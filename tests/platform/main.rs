@@ -6,6 +6,7 @@
 mod announced;
 mod by_hand;
 mod chaos;
+mod faults;
 mod full;
 mod groups;
 mod health;
@@ -15,7 +16,6 @@ mod names;
 mod planted;
 mod share;
 mod story;
-mod troubles;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
 use scrap_tests::platform::{Lab, LabSpec, skip_reason, template};

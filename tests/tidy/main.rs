@@ -8,8 +8,8 @@ mod docs;
 mod forbidden_symbols;
 mod language;
 mod licenses;
-mod shape;
 mod source;
+mod source_limits;
 
 use std::path::{Path, PathBuf};
 

@@ -31,7 +31,7 @@ pub enum FaultKind {
     /// Messages of the leader are lost. It receives all messages of the others.
     MuteLeader,
     /// Messages to the leader are lost. The others receive all messages of the leader.
-    DeafLeader,
+    LeaderCannotReceive,
     /// Messages of the owner are lost.
     MuteOwner,
     /// All nodes lose many network frames.
@@ -70,7 +70,7 @@ impl FaultKind {
         Self::CutLeader,
         Self::SplitLeaderAndOwner,
         Self::MuteLeader,
-        Self::DeafLeader,
+        Self::LeaderCannotReceive,
         Self::MuteOwner,
         Self::Lose,
         Self::Slow,
@@ -120,7 +120,7 @@ impl FaultKind {
             Self::CutLeader => "cut-leader",
             Self::SplitLeaderAndOwner => "split-leader-and-owner",
             Self::MuteLeader => "mute-leader",
-            Self::DeafLeader => "deaf-leader",
+            Self::LeaderCannotReceive => "deaf-leader",
             Self::MuteOwner => "mute-owner",
             Self::Lose => "lose",
             Self::Slow => "slow",
@@ -155,7 +155,7 @@ impl FaultKind {
             | Self::CutLeader
             | Self::SplitLeaderAndOwner
             | Self::MuteLeader
-            | Self::DeafLeader
+            | Self::LeaderCannotReceive
             | Self::MuteOwner
             | Self::Lose
             | Self::Slow
@@ -190,7 +190,7 @@ impl FaultKind {
             | Self::PauseDaemonAndKeepers
             | Self::PauseDaemonAndGuard => (2_000, 14_000),
             Self::CutOwner | Self::CutLeader | Self::SplitLeaderAndOwner => (2_000, 15_000),
-            Self::MuteLeader | Self::DeafLeader | Self::MuteOwner => (2_000, 12_000),
+            Self::MuteLeader | Self::LeaderCannotReceive | Self::MuteOwner => (2_000, 12_000),
             Self::Lose | Self::Slow => (5_000, 12_000),
             Self::PowerOwner | Self::PowerLeader | Self::PowerLeaderAndOwner | Self::PowerTwice => {
                 (1_000, 12_000)

@@ -125,7 +125,7 @@ pub async fn start_fault(
         | FaultKind::CutOwner
         | FaultKind::CutLeader
         | FaultKind::MuteLeader
-        | FaultKind::DeafLeader
+        | FaultKind::LeaderCannotReceive
         | FaultKind::MuteOwner
         | FaultKind::Lose
         | FaultKind::Slow
@@ -151,7 +151,7 @@ fn victims(cluster: &ChaosCluster, kind: FaultKind, leader: &str, owner: &str) -
         | FaultKind::PauseLeader
         | FaultKind::CutLeader
         | FaultKind::MuteLeader
-        | FaultKind::DeafLeader
+        | FaultKind::LeaderCannotReceive
         | FaultKind::PowerLeader
         | FaultKind::PowerLeaderAndOwner
         | FaultKind::FullLeader => vec![leader.to_owned()],
@@ -214,15 +214,15 @@ async fn fill(cluster: &ChaosCluster, node: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Drops the messages of a node to all nodes that are not victims, or the messages to it if it is deaf.
+/// Drops the messages of a node to all nodes that are not victims, or the messages to it if `inbound` is set.
 async fn mute(
     cluster: &ChaosCluster,
     node: &str,
     victims: &[String],
-    deaf: bool,
+    inbound: bool,
 ) -> anyhow::Result<()> {
     for other in cluster.others(victims) {
-        let (from, to) = if deaf { (other.as_str(), node) } else { (node, other.as_str()) };
+        let (from, to) = if inbound { (other.as_str(), node) } else { (node, other.as_str()) };
         cluster.run_command(&["oneway", from, to]).await?;
     }
     Ok(())
@@ -258,8 +258,8 @@ async fn apply_fault(
                 cluster.run_command(&["cut", node]).await?;
                 undo.push(FaultRepair::Join(node.clone()));
             }
-            FaultKind::MuteLeader | FaultKind::MuteOwner | FaultKind::DeafLeader => {
-                mute(cluster, node, victims, kind == FaultKind::DeafLeader).await?;
+            FaultKind::MuteLeader | FaultKind::MuteOwner | FaultKind::LeaderCannotReceive => {
+                mute(cluster, node, victims, kind == FaultKind::LeaderCannotReceive).await?;
                 undo.push(FaultRepair::Mend);
             }
             FaultKind::Lose => {

@@ -15,7 +15,7 @@ const UNSYNCED: usize = 50;
 /// Longest delay of a delayed message.
 const STALL_MS: u64 = 25_000;
 /// Longest time until a message arrives again.
-const ECHO_MS: u64 = 180_000;
+const DUPLICATE_MS: u64 = 180_000;
 
 impl Sim {
     /// Runs a command that causes a fault or changes members. Returns `false` for any other command.
@@ -25,12 +25,19 @@ impl Sim {
                 let (at, time): (usize, Span) = (self.machine_named(node)?, time.parse()?);
                 self.pause(at, part, time.ms());
             }
-            ["weather", stalls, losses, echoes] => {
-                let (stalls, losses, echoes) = (stalls.parse()?, losses.parse()?, echoes.parse()?);
-                let (stall_ms, echo_ms) = (STALL_MS, ECHO_MS);
+            ["network-faults", stalls, losses, duplicates] => {
+                let (stalls, losses, duplicates) =
+                    (stalls.parse()?, losses.parse()?, duplicates.parse()?);
+                let (stall_ms, duplicate_ms) = (STALL_MS, DUPLICATE_MS);
                 let fair = NetworkConditions::fair();
-                self.network_conditions =
-                    NetworkConditions { stalls, stall_ms, losses, echoes, echo_ms, ..fair };
+                self.network_conditions = NetworkConditions {
+                    stalls,
+                    stall_ms,
+                    losses,
+                    duplicates,
+                    duplicate_ms,
+                    ..fair
+                };
             }
             ["holds", state] => self.holds_fail = *state == "fail",
             ["slow-kills", time] => self.kill_slack = time.parse::<Span>()?.ms(),
@@ -42,7 +49,7 @@ impl Sim {
             ["kill-all"] => (0..self.machines.len()).for_each(|at| self.lose_power(at)),
             ["start-all"] => (0..self.machines.len()).for_each(|at| self.start(at)),
             // Messages from `b` do not reach `a`.
-            ["deaf", a, b, state] => {
+            ["drop-from", a, b, state] => {
                 let (a, b) = (self.machine_named(a)?, self.machine_named(b)?);
                 if a != b {
                     self.set_one_way(b, a, *state != "on");

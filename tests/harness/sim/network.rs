@@ -37,16 +37,16 @@ pub struct NetworkConditions {
     /// Number of messages in a thousand that are lost.
     pub losses: u64,
     /// Number of messages in a thousand that arrive a second time.
-    pub echoes: u64,
+    pub duplicates: u64,
     /// Upper limit of the delay of the second one.
-    pub echo_ms: u64,
+    pub duplicate_ms: u64,
 }
 
 impl NetworkConditions {
     /// Returns the values of a good local network.
     #[must_use]
     pub fn fair() -> Self {
-        Self { lag_ms: 5, stalls: 0, stall_ms: 0, losses: 0, echoes: 0, echo_ms: 0 }
+        Self { lag_ms: 5, stalls: 0, stall_ms: 0, losses: 0, duplicates: 0, duplicate_ms: 0 }
     }
 }
 
@@ -230,8 +230,8 @@ impl Sim {
         let stall = if stalled { self.random_below(conditions.stall_ms) } else { 0 };
         let lag = if from == to { 0 } else { conditions.lag_ms };
         let due = self.now + lag + stall;
-        if conditions.echoes > 0 && self.random_below(1000) < conditions.echoes {
-            let due = due + self.random_below(conditions.echo_ms);
+        if conditions.duplicates > 0 && self.random_below(1000) < conditions.duplicates {
+            let due = due + self.random_below(conditions.duplicate_ms);
             self.in_transit.push(InTransit { due, from, to, message: message.clone() });
         }
         self.in_transit.push(InTransit { due, from, to, message });
@@ -287,7 +287,7 @@ impl Sim {
     /// Proposes a report of a machine. It is delayed, lost or duplicated according to [`NetworkConditions`].
     pub(super) fn submit(&mut self, at: usize, command: Command) -> Result<Applied, NoLeader> {
         let conditions = self.network_conditions;
-        if conditions.losses == 0 && conditions.stalls == 0 && conditions.echoes == 0 {
+        if conditions.losses == 0 && conditions.stalls == 0 && conditions.duplicates == 0 {
             return self.propose(Some(at), command);
         }
         let delivery = self.random_below(1000);
@@ -299,11 +299,11 @@ impl Sim {
             _ => Delivery::Arrives,
         };
         let to = self.machines[at].known_leader.unwrap_or(at);
-        let echoes = self.random_below(1000) < conditions.echoes;
+        let duplicates = self.random_below(1000) < conditions.duplicates;
         let delay = match delivery {
             Delivery::Late => Some(1_000 + self.random_below(conditions.stall_ms.max(1) * 2)),
-            Delivery::Arrives | Delivery::Unanswered { .. } if echoes => {
-                Some(self.random_below(conditions.echo_ms))
+            Delivery::Arrives | Delivery::Unanswered { .. } if duplicates => {
+                Some(self.random_below(conditions.duplicate_ms))
             }
             Delivery::Arrives | Delivery::Unanswered { .. } => None,
         };

@@ -96,7 +96,7 @@ impl HistoryKind {
         match self {
             Self::Mild => "mild",
             Self::Hard => "hard",
-            Self::Orphans => "aside",
+            Self::Orphans => "orphans",
             Self::Storm => "storm",
             Self::Power => "power",
             Self::Members => "members",
@@ -112,13 +112,13 @@ impl HistoryKind {
             Self::Orphans => harder(fault::orphans(), 10..40, Just([0; 3]).boxed()),
             Self::Storm => {
                 let conditions = (0..200_u64, 0..100_u64, 0..300_u64);
-                let conditions =
-                    conditions.prop_map(|(stalls, losses, echoes)| [stalls, losses, echoes]);
+                let conditions = conditions
+                    .prop_map(|(stalls, losses, duplicates)| [stalls, losses, duplicates]);
                 harder(fault::storm(), 8..30, conditions.boxed())
             }
             Self::Power => {
                 let conditions =
-                    (0..50_u64, 0..300_u64).prop_map(|(some, echoes)| [some, some, echoes]);
+                    (0..50_u64, 0..300_u64).prop_map(|(some, duplicates)| [some, some, duplicates]);
                 harder(fault::power(), 8..30, conditions.boxed())
             }
             Self::Dense => dense(),
@@ -146,7 +146,7 @@ pub fn case() -> impl Strategy<Value = Case> {
     let rate = prop_oneof![3 => Just(100_u64 << 20), 1 => Just(1_u64 << 20)];
     let conditions = (stalls, any::<bool>());
     let conditions =
-        conditions.prop_map(|(it, echoes)| [it, it / 2, if echoes { it * 2 } else { 0 }]);
+        conditions.prop_map(|(it, duplicates)| [it, it / 2, if duplicates { it * 2 } else { 0 }]);
     cases(2..6, grains, faults, conditions, rate)
 }
 
@@ -290,9 +290,9 @@ impl Case {
     #[must_use]
     pub fn script(&self) -> String {
         let mut text = String::new();
-        let [stalls, losses, echoes] = self.network_conditions;
+        let [stalls, losses, duplicates] = self.network_conditions;
         if self.network_conditions != [0; 3] {
-            let _ = writeln!(text, "at 0 weather {stalls} {losses} {echoes}");
+            let _ = writeln!(text, "at 0 network-faults {stalls} {losses} {duplicates}");
         }
         if self.seed.is_multiple_of(2) {
             let _ = writeln!(text, "at 0 slow-kills {}s", if self.swift { 1 } else { 3 });

@@ -114,7 +114,7 @@ impl Sim {
                 let at = self.machine_named(node)?;
                 self.start(at);
             }
-            ["goodbye", node] => {
+            ["shutdown", node] => {
                 let at = self.machine_named(node)?;
                 self.shut_down(at);
             }
@@ -138,7 +138,7 @@ impl Sim {
                 let percent: i64 = percent.trim_end_matches('%').parse()?;
                 self.set_drift(at, percent * 10_000);
             }
-            ["tell-streams", state] => self.log_all_streams = is_on(state)?,
+            ["log-streams", state] => self.log_all_streams = is_on(state)?,
             ["pool", node, state] => {
                 let at = self.machine_named(node)?;
                 self.machines[at].pool = serde_json::from_value((*state).into())?;
@@ -170,14 +170,14 @@ impl Sim {
                 let (grain, time): (GrainId, Span) = (self.grain(grain)?, time.parse()?);
                 self.slow_stops.insert(grain, time.ms());
             }
-            ["sick", grain, "on", node, rest @ ..] => {
+            ["never-ready", grain, "on", node, rest @ ..] => {
                 let (grain, at) = (self.grain(grain)?, self.machine_named(node)?);
                 match rest {
                     ["no", "more"] => drop(self.machines[at].never_ready.remove(&grain)),
                     _ => drop(self.machines[at].never_ready.insert(grain)),
                 }
             }
-            ["ill", grain, "on", node, rest @ ..] => {
+            ["fail-health", grain, "on", node, rest @ ..] => {
                 let (grain, at) = (self.grain(grain)?, self.machine_named(node)?);
                 match rest {
                     ["no", "more"] => drop(self.machines[at].failing_health.remove(&grain)),
@@ -368,7 +368,7 @@ impl Sim {
                 text = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Fork { grain, of: key.grain, epoch: key.epoch, node: key.node }
             }
-            ["aside", grain, action] => {
+            ["orphan", grain, action] => {
                 let of = self.grain(grain)?;
                 let mut orphans = self.committed.orphans.values().map(|orphan| orphan.key);
                 let key = orphans.find(|key| key.grain == of).context("the grain has no orphan")?;

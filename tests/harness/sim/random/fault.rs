@@ -13,8 +13,8 @@ pub enum SimFault {
     KillDaemon(usize),
     /// `start`.
     Start(usize),
-    /// `goodbye`: shuts a node down cleanly.
-    Goodbye(usize),
+    /// `shutdown`: shuts a node down cleanly.
+    Shutdown(usize),
     /// `lose-power`: cuts the power of a node. Unsynced writes are lost.
     LosePower(usize),
     /// `kill-all` or `start-all`.
@@ -25,8 +25,8 @@ pub enum SimFault {
     Network(usize, bool),
     /// `partition`: splits the nodes by the bits of a number.
     Partition(usize),
-    /// `deaf`: messages of the second node do not reach the first one.
-    Deaf(usize, usize, bool),
+    /// `drop-from`: messages of the second node do not reach the first one.
+    DropFrom(usize, usize, bool),
     /// `bridge`: splits the nodes into two halves. Only one node reaches both.
     Bridge(usize),
     /// `heal`.
@@ -93,8 +93,8 @@ pub enum SimFault {
     Restore(usize, usize),
     /// `clone`.
     Clone(usize, usize),
-    /// `sick`: a grain never becomes ready on a node.
-    Sick(usize, usize, bool),
+    /// `never-ready`: a grain never becomes ready on a node.
+    NeverReady(usize, usize, bool),
     /// `slow-stop`.
     SlowStop(usize, u64),
     /// `policy`.
@@ -107,7 +107,7 @@ pub enum SimFault {
     Undelete(usize),
     /// `purge`.
     Purge(usize),
-    /// `aside`: promotes, forks or discards an orphan.
+    /// `orphan`: promotes, forks or discards an orphan.
     Orphan(usize, usize),
 }
 
@@ -125,7 +125,7 @@ pub(super) fn loss(node: usize, how: usize, away: u64) -> (Vec<SimFault>, Vec<Si
             vec![SimFault::Heal],
         ),
         8 => (vec![SimFault::Elect(node), SimFault::Kill(node)], vec![SimFault::Start(node)]),
-        _ => (vec![SimFault::Goodbye(node)], vec![SimFault::Start(node)]),
+        _ => (vec![SimFault::Shutdown(node)], vec![SimFault::Start(node)]),
     }
 }
 
@@ -139,7 +139,7 @@ pub(super) fn mild() -> impl Strategy<Value = SimFault> {
         4 => n().prop_map(SimFault::Kill),
         4 => n().prop_map(SimFault::KillDaemon),
         6 => n().prop_map(SimFault::Start),
-        1 => n().prop_map(SimFault::Goodbye),
+        1 => n().prop_map(SimFault::Shutdown),
         4 => (n(), any::<bool>()).prop_map(|(a, on)| SimFault::Network(a, on)),
         4 => (1..31_usize).prop_map(SimFault::Partition),
         4 => Just(SimFault::Heal),
@@ -164,7 +164,7 @@ fn operator_request() -> impl Strategy<Value = SimFault> {
         2 => (n(), n()).prop_map(|(g, s)| SimFault::Snapshot(g, s)),
         2 => (n(), n()).prop_map(|(g, s)| SimFault::Restore(g, s)),
         1 => (n(), n()).prop_map(|(g, s)| SimFault::Clone(g, s)),
-        2 => (n(), n(), any::<bool>()).prop_map(|(g, a, s)| SimFault::Sick(g, a, s)),
+        2 => (n(), n(), any::<bool>()).prop_map(|(g, a, s)| SimFault::NeverReady(g, a, s)),
         1 => (n(), 1..30_u64).prop_map(|(g, s)| SimFault::SlowStop(g, s)),
         1 => (n(), n()).prop_map(|(g, p)| SimFault::Policy(g, p)),
         1 => (n(), n()).prop_map(|(g, p)| SimFault::Create(g, p)),
@@ -181,7 +181,7 @@ pub(super) fn hard() -> impl Strategy<Value = SimFault> {
         6 => n().prop_map(SimFault::Kill),
         8 => n().prop_map(SimFault::Start),
         1 => n().prop_map(SimFault::KillDaemon),
-        1 => n().prop_map(SimFault::Goodbye),
+        1 => n().prop_map(SimFault::Shutdown),
         4 => (n(), prop::bool::weighted(0.4)).prop_map(|(a, on)| SimFault::Network(a, on)),
         3 => (1..31_usize).prop_map(SimFault::Partition),
         5 => Just(SimFault::Heal),
@@ -202,7 +202,7 @@ pub(super) fn orphans() -> impl Strategy<Value = SimFault> {
 pub(super) fn storm() -> impl Strategy<Value = SimFault> {
     let walls = prop_oneof![Just(3_600_i64), Just(-3_600), Just(0), Just(60), Just(-60)];
     prop_oneof![
-        6 => (n(), n(), prop::bool::weighted(0.3)).prop_map(|(a, b, on)| SimFault::Deaf(a, b, on)),
+        6 => (n(), n(), prop::bool::weighted(0.3)).prop_map(|(a, b, on)| SimFault::DropFrom(a, b, on)),
         3 => n().prop_map(SimFault::Bridge),
         4 => (1..31_usize).prop_map(SimFault::Partition),
         5 => Just(SimFault::Heal),
@@ -262,7 +262,7 @@ pub(super) fn members() -> impl Strategy<Value = SimFault> {
         3 => n().prop_map(SimFault::Undrain),
         4 => n().prop_map(SimFault::Kill),
         6 => n().prop_map(SimFault::Start),
-        2 => n().prop_map(SimFault::Goodbye),
+        2 => n().prop_map(SimFault::Shutdown),
         2 => (1..31_usize).prop_map(SimFault::Partition),
         4 => Just(SimFault::Heal),
         2 => n().prop_map(SimFault::Elect),
@@ -295,7 +295,7 @@ impl Case {
             SimFault::Kill(a) => format!("kill {}", n(a)),
             SimFault::KillDaemon(a) => format!("kill-daemon {}", n(a)),
             SimFault::Start(a) => format!("start {}", n(a)),
-            SimFault::Goodbye(a) => format!("goodbye {}", n(a)),
+            SimFault::Shutdown(a) => format!("shutdown {}", n(a)),
             SimFault::LosePower(a) => format!("lose-power {}", n(a)),
             SimFault::Blackout(true) => "kill-all".to_owned(),
             SimFault::Blackout(false) => "start-all".to_owned(),
@@ -306,20 +306,20 @@ impl Case {
             }
             SimFault::Network(a, state) => format!("network {} {}", n(a), on(state)),
             SimFault::Partition(bits) => self.partition(*bits),
-            SimFault::Deaf(a, b, receives) => format!("deaf {} {} {}", n(a), n(b), on(&!receives)),
+            SimFault::DropFrom(a, b, works) => {
+                format!("drop-from {} {} {}", n(a), n(b), on(&!works))
+            }
             SimFault::Bridge(a) => format!("bridge {}", n(a)),
             SimFault::Heal => "heal".to_owned(),
             SimFault::Elect(a) => format!("elect {}", n(a)),
-            SimFault::Flap(true) => "flap 15s".to_owned(),
-            SimFault::Flap(false) => "flap off".to_owned(),
+            SimFault::Flap(flaps) => format!("flap {}", if *flaps { "15s" } else { "off" }),
             SimFault::Wall(a, seconds) => format!("wall {} {seconds}", n(a)),
             SimFault::Drift(a, percent) => format!("clock {} drift {percent}%", n(a)),
             SimFault::Disk(a, true) => format!("disk {} 100GiB", n(a)),
             SimFault::Disk(a, false) => format!("disk {} 0B", n(a)),
             SimFault::SlowDisk(a, ms) => format!("slow-disk {} {ms}ms", n(a)),
             SimFault::Rate(kib) => format!("rate {kib}KiB"),
-            SimFault::Holds(true) => "holds fail".to_owned(),
-            SimFault::Holds(false) => "holds work".to_owned(),
+            SimFault::Holds(fail) => format!("holds {}", if *fail { "fail" } else { "work" }),
             SimFault::CutStreams(a, b, state) => {
                 format!("cut-streams {} {} {}", n(a), n(b), on(state))
             }
@@ -348,7 +348,7 @@ impl Case {
             | SimFault::Snapshot(..)
             | SimFault::Restore(..)
             | SimFault::Clone(..)
-            | SimFault::Sick(..)
+            | SimFault::NeverReady(..)
             | SimFault::SlowStop(..)
             | SimFault::Policy(..)
             | SimFault::Create(..)
@@ -371,8 +371,10 @@ impl Case {
             SimFault::Snapshot(a, s) => format!("snapshot {} s{}", g(a), s % 2),
             SimFault::Restore(a, s) => format!("restore {} s{}", g(a), s % 2),
             SimFault::Clone(a, s) => format!("clone {} c{}", g(a), s % 2),
-            SimFault::Sick(a, b, true) => format!("sick {} on {}", g(a), n(b)),
-            SimFault::Sick(a, b, false) => format!("sick {} on {} no more", g(a), n(b)),
+            SimFault::NeverReady(a, b, true) => format!("never-ready {} on {}", g(a), n(b)),
+            SimFault::NeverReady(a, b, false) => {
+                format!("never-ready {} on {} no more", g(a), n(b))
+            }
             SimFault::SlowStop(a, s) => format!("slow-stop {} {s}s", g(a)),
             SimFault::Policy(a, p) => format!("policy {} {}", g(a), POLICIES[p % POLICIES.len()]),
             SimFault::Create(a, p) => {
@@ -383,7 +385,7 @@ impl Case {
             SimFault::Undelete(a) => format!("undelete {}", g(a)),
             SimFault::Purge(a) => format!("purge {}", g(a)),
             SimFault::Orphan(a, choice) => {
-                format!("aside {} {}", g(a), ["promote", "fork", "discard"][choice % 3])
+                format!("orphan {} {}", g(a), ["promote", "fork", "discard"][choice % 3])
             }
             _ => "heal".to_owned(),
         }

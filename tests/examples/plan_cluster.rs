@@ -1,6 +1,6 @@
 //! Measures one call of `plan_cluster` for 1 000 nodes and 10 000 grains, and one call of `plan_node` for 200 grains.
 //!
-//! `cargo run --release -p scrap-tests --example lead`
+//! `cargo run --release -p scrap-tests --example plan_cluster`
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
