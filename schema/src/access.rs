@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_are_read_as_they_are_written() {
+    fn roles_round_trip() {
         for role in Role::ALL {
             assert_eq!(role.word().parse(), Ok(role));
             assert_eq!(serde_json::to_string(&role).unwrap(), format!("\"{role}\""));
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn grants_make_sense_or_are_refused() {
+    fn invalid_grants_are_rejected() {
         let grains = Labels::from([("owner".to_owned(), "ana".to_owned())]);
         let node = Some(Invited { role: NodeRole::Data, name: None, worker: true });
         let check = |role, grains: &Labels, node: &Option<Invited>| {

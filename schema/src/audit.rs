@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_or_taken_out_is_found() {
+    fn verification_detects_changed_or_removed_entries() {
         assert_eq!(first_broken_entry(&entries()), None);
         type Change = fn(&mut AuditEntry);
         let changes: [Change; 6] = [

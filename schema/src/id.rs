@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_name_shows_what_cannot_be_seen() {
+    fn name_error_escapes_invisible_characters() {
         let refused = "web\r".parse::<Name>().unwrap_err();
         assert_eq!(refused.to_string(), r"`web\r` is not a name: only a-z, 0-9 and - are allowed");
     }

@@ -148,7 +148,7 @@ fn old_bytes_decode_and_keep_their_meaning() {
 }
 
 #[test]
-fn what_is_written_today_is_in_the_file() {
+fn golden_file_contains_current_command_encodings() {
     let known = lines();
     let mut all = known.clone();
     for sample in samples() {

@@ -13,7 +13,7 @@ fn refused(text: &str, reason: &str) {
 }
 
 #[test]
-fn ids_that_are_refused() {
+fn invalid_ids_are_rejected() {
     refused("", "it must have 26 characters");
     refused("01k2x4f7m8n9p0q1r2s3t4v5w", "it must have 26 characters");
     refused("01k2x4f7m8n9p0q1r2s3t4v5w67", "it must have 26 characters");
@@ -24,7 +24,7 @@ fn ids_that_are_refused() {
 }
 
 #[test]
-fn names_that_are_refused() {
+fn invalid_names_are_rejected() {
     let refused = |text: &str, reason: &str| {
         assert_eq!(text.parse::<Name>().unwrap_err().reason, reason, "{text}");
     };
@@ -38,7 +38,7 @@ fn names_that_are_refused() {
 }
 
 #[test]
-fn the_ends_of_the_range() {
+fn smallest_and_largest_id_are_encoded() {
     assert_eq!(GrainId(0).to_string(), "00000000000000000000000000");
     assert_eq!(GrainId(u128::MAX).to_string(), "7zzzzzzzzzzzzzzzzzzzzzzzzz");
     assert_eq!("7zzzzzzzzzzzzzzzzzzzzzzzzz".parse(), Ok(GrainId(u128::MAX)));
@@ -46,7 +46,7 @@ fn the_ends_of_the_range() {
 
 proptest! {
     #[test]
-    fn ids_read_back(number: u128, other: u128) {
+    fn ids_round_trip(number: u128, other: u128) {
         let (grain, operation, cluster) = (GrainId(number), OperationId(number), ClusterId(number));
         prop_assert_eq!(grain.to_string().parse::<GrainId>().unwrap(), grain);
         prop_assert_eq!(operation.to_string().parse::<OperationId>().unwrap(), operation);
@@ -58,14 +58,14 @@ proptest! {
     }
 
     #[test]
-    fn only_one_text_names_an_id(text in "[0-7][0-9a-z]{25}") {
+    fn id_has_one_canonical_form(text in "[0-7][0-9a-z]{25}") {
         if let Ok(id) = text.parse::<GrainId>() {
             prop_assert_eq!(id.to_string(), text);
         }
     }
 
     #[test]
-    fn names_read_back(text in "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?") {
+    fn names_round_trip(text in "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?") {
         let name: Name = text.parse().unwrap();
         prop_assert_eq!(name.as_str(), text.as_str());
         let json = serde_json::to_string(&name).unwrap();

@@ -123,7 +123,7 @@ fn texts(value: &Value, at: String, found: &mut Vec<String>) {
 }
 
 #[test]
-fn strange_text_is_refused_in_every_field_that_is_not_free_text() {
+fn unsafe_text_is_rejected_except_in_free_text_fields() {
     let mut fields = 0;
     for manifest in manifests() {
         let sound = parse("sound", &manifest.to_string());
@@ -153,7 +153,7 @@ fn strange_text_is_refused_in_every_field_that_is_not_free_text() {
 }
 
 #[test]
-fn strange_keys_are_refused() {
+fn unsafe_keys_are_rejected() {
     let maps = [
         "/metadata/labels",
         "/metadata/annotations",

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_runs_only_with_identity_and_log() {
+    fn daemon_requires_identity_and_log() {
         let dir = tempfile::tempdir().unwrap();
         let config = config(dir.path());
         let of_daemon = || NodeIdentity::of_daemon(&config);

@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a test of the end of a process needs one")]
-    fn a_panic_in_any_thread_ends_the_process_with_its_place() {
+    fn panic_in_any_thread_exits_process_and_logs_location() {
         let exe = std::env::current_exe().unwrap();
         let output = std::process::Command::new(exe)
             .args(["--exact", "--nocapture", "logging::tests::exits_on_request"])

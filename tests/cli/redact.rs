@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_replaced_by_its_kind() {
+    fn redaction_replaces_variable_values_with_placeholders() {
         let check = |line, expected| check(Level::Usual, line, expected);
         check("web   running   0.8 s  1.2 MiB", "web  running  [span]  [size]");
         check("at 2026-11-21T02:07:23.085Z: done", "at [time]: done");
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_is_left_alone() {
+    fn redaction_keeps_stable_text() {
         let check = |line| check(Level::Usual, line, line);
         check("grain web is on node ada, epoch 2");
         check("  copies: 2");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_replace_more_or_less() {
+    fn redaction_level_selects_replaced_values() {
         check(Level::Exact, "every 15s  2 copies", "every 15s  2 copies");
         check(Level::Numbers, "every 15s  2 copies", "every [span]  [n] copies");
         check(Level::Numbers, "bob:804,64G", "bob:[n],[size]");

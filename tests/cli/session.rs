@@ -53,7 +53,7 @@ impl CliSession {
 }
 
 #[tokio::test]
-async fn empty_cluster_and_nodes() -> anyhow::Result<()> {
+async fn cli_shows_empty_cluster_and_nodes() -> anyhow::Result<()> {
     let session = CliSession::start().await?;
     session.settled().await?;
     let t = &session.terminal;
@@ -88,7 +88,7 @@ async fn empty_cluster_and_nodes() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_grain_from_manifest_to_trash() -> anyhow::Result<()> {
+async fn cli_manages_grain_from_manifest_to_trash() -> anyhow::Result<()> {
     let mut session = CliSession::start().await?;
     session.cluster.api.apply(&policy(1)).await?;
     let (book, file) = session.book("book", "ada")?;
@@ -144,7 +144,7 @@ async fn a_grain_from_manifest_to_trash() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn moves_and_operations() -> anyhow::Result<()> {
+async fn cli_migrates_grains_and_shows_operations() -> anyhow::Result<()> {
     let mut session = CliSession::start().await?;
     session.cluster.api.apply(&policy(2)).await?;
     let (book, _) = session.book("book", "ada")?;

@@ -217,7 +217,7 @@ async fn orphan_entries(cluster: &LocalCluster, node: &str) -> anyhow::Result<Ve
 
 /// The data folder of one node is on a small file system that becomes full.
 #[tokio::test]
-async fn a_full_disk_stops_one_node_and_not_the_cluster() -> anyhow::Result<()> {
+async fn full_disk_stops_only_affected_node() -> anyhow::Result<()> {
     if let Some(reason) = disk::skip_reason() {
         eprintln!("SKIPPED: cannot mount a file system here: {reason}");
         return Ok(());

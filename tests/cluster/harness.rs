@@ -33,7 +33,7 @@ fn entry(number: u64, epoch: &str, node: &str) -> GuestbookEntry {
 }
 
 #[tokio::test]
-async fn the_watch_sees_a_grain_that_runs_twice() -> anyhow::Result<()> {
+async fn single_instance_check_detects_grain_that_runs_twice() -> anyhow::Result<()> {
     let root = tempfile::tempdir_in("/tmp")?;
     let mut ada = grain(root.path(), "web", "ada")?;
     let mut other = grain(root.path(), "mail", "bob")?;
@@ -52,7 +52,7 @@ async fn the_watch_sees_a_grain_that_runs_twice() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn the_janitor_clears_up_behind_a_test_that_was_killed() -> anyhow::Result<()> {
+async fn harness_cleans_up_after_killed_test() -> anyhow::Result<()> {
     let root = tempfile::tempdir_in("/tmp")?;
     let mut sleeper = grain(root.path(), "web", "ada")?;
     let mut janitor = janitor(root.path())?;
@@ -78,7 +78,7 @@ fn reused_pid_is_another_process() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_lost_write_and_an_old_owner_that_goes_on_are_noticed() {
+fn harness_detects_lost_write_and_active_old_owner() {
     let acknowledged = (1..=3).map(|number| (entry(number, "1", "ada"), now())).collect();
     let report = WriterReport { acknowledged, ..WriterReport::default() };
     let remaining = [entry(1, "1", "ada"), entry(3, "1", "ada")];

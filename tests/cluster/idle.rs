@@ -10,7 +10,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 const VARIABLE: &str = "SCRAP_IDLE_SECS";
 
 #[tokio::test]
-async fn an_idle_cluster_writes_nothing_to_disk() -> anyhow::Result<()> {
+async fn idle_cluster_writes_nothing_to_disk() -> anyhow::Result<()> {
     // A busy machine delays heartbeats, and each warning about this in the log would be a write.
     let seconds = std::env::var(VARIABLE).ok().map(|text| text.parse()).transpose()?.unwrap_or(20);
     let mut cluster =

@@ -11,7 +11,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
 #[tokio::test]
-async fn an_apply_whose_leader_dies_is_done_once() -> anyhow::Result<()> {
+async fn apply_takes_effect_once_when_leader_fails() -> anyhow::Result<()> {
     const GRAINS: usize = 24;
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let names: Vec<String> = (0..GRAINS).map(|number| format!("idle-{number:02}")).collect();

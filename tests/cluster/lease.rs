@@ -22,7 +22,7 @@ pub(crate) fn long_lease() -> Timing {
 }
 
 #[tokio::test]
-async fn a_daemon_that_is_killed_and_back_in_time_stops_no_grain() -> anyhow::Result<()> {
+async fn grains_keep_running_when_killed_daemon_restarts_in_time() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).timing(long_lease())).await?;
     let book = cluster.create_guestbook("bob", 2).await?;
     let writer = Writer::start(&book);
@@ -43,7 +43,7 @@ async fn a_daemon_that_is_killed_and_back_in_time_stops_no_grain() -> anyhow::Re
 }
 
 #[tokio::test]
-async fn an_owner_that_is_back_before_the_fence_keeps_its_grain() -> anyhow::Result<()> {
+async fn owner_keeps_grain_when_it_returns_before_fence() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).timing(long_lease())).await?;
     let book = cluster.create_guestbook("bob", 2).await?;
     let watch = cluster.watch();
@@ -64,7 +64,7 @@ async fn an_owner_that_is_back_before_the_fence_keeps_its_grain() -> anyhow::Res
 }
 
 #[tokio::test]
-async fn a_daemon_that_hangs_loses_its_grain_and_nothing_runs_twice() -> anyhow::Result<()> {
+async fn hanging_daemon_loses_its_grain_without_double_run() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = cluster.create_guestbook("bob", 2).await?;
     let watch = cluster.watch();
@@ -116,8 +116,8 @@ fn endless_countdown() -> Timing {
 }
 
 #[tokio::test]
-async fn the_guard_of_a_node_whose_daemon_and_keepers_hang_ends_its_grains_and_the_countdown()
--> anyhow::Result<()> {
+async fn guard_kills_grains_and_ends_countdown_when_daemon_and_keepers_hang() -> anyhow::Result<()>
+{
     let mut cluster =
         LocalCluster::start(LocalClusterSpec::new(3).timing(endless_countdown())).await?;
     let book = cluster.create_guestbook("bob", 2).await?;
@@ -150,7 +150,7 @@ async fn the_guard_of_a_node_whose_daemon_and_keepers_hang_ends_its_grains_and_t
 }
 
 #[tokio::test]
-async fn a_leader_that_hangs_is_replaced_and_does_not_act_on_what_it_knew() -> anyhow::Result<()> {
+async fn hanging_leader_is_replaced_and_does_not_act_on_stale_state() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let leader = cluster.leader().await?;
     let book = cluster.create_guestbook(&leader, 2).await?;

@@ -13,7 +13,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, program, wait_f
 use serde_json::json;
 
 #[tokio::test]
-async fn apply_makes_a_grain_that_answers_and_has_copies() -> anyhow::Result<()> {
+async fn apply_creates_responding_grain_with_copies() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = cluster.create_guestbook("bob", 2).await?;
     let grain = cluster.api.grain("book").await?;
@@ -28,7 +28,7 @@ async fn apply_makes_a_grain_that_answers_and_has_copies() -> anyhow::Result<()>
 }
 
 #[tokio::test]
-async fn a_drained_node_is_empty_until_it_is_undrained() -> anyhow::Result<()> {
+async fn drained_node_is_empty_until_it_is_undrained() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = cluster.create_guestbook("ada", 2).await?;
     let watch = cluster.watch();
@@ -241,7 +241,7 @@ async fn wait_for_failover(cluster: &LocalCluster, former: &str) -> anyhow::Resu
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_log_never_runs_again() -> anyhow::Result<()> {
+async fn node_does_not_start_after_losing_its_log() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let bob = cluster.node_mut("bob")?;
     bob.stop().await?;

@@ -23,7 +23,7 @@ async fn with_witness() -> anyhow::Result<LocalCluster> {
 }
 
 #[tokio::test]
-async fn with_a_witness_each_of_two_nodes_takes_over_from_the_other() -> anyhow::Result<()> {
+async fn two_nodes_with_witness_fail_over_in_both_directions() -> anyhow::Result<()> {
     let mut cluster = with_witness().await?;
     let view = quorum(&cluster).await?;
     let witness = view.members.iter().find(|member| member.role == NodeRole::Witness);
@@ -76,8 +76,8 @@ async fn with_a_witness_each_of_two_nodes_takes_over_from_the_other() -> anyhow:
 }
 
 #[tokio::test]
-async fn without_its_witness_nothing_stops_and_without_two_only_what_needs_no_lease_goes_on()
--> anyhow::Result<()> {
+async fn witness_loss_stops_nothing_and_quorum_loss_stops_only_leased_grains() -> anyhow::Result<()>
+{
     let mut cluster = with_witness().await?;
     let book = cluster.create_guestbook("ada", 1).await?;
     let manual = "apiVersion: scrap/v1\nkind: Policy\nmetadata:\n  name: by-hand\nspec:\n  \
@@ -192,7 +192,7 @@ async fn leader_that_shuts_down_transfers_the_leadership() -> anyhow::Result<()>
 }
 
 #[tokio::test]
-async fn the_only_voter_passes_its_vote_on_before_it_goes() -> anyhow::Result<()> {
+async fn sole_voter_transfers_its_vote_before_removal() -> anyhow::Result<()> {
     // With these timeouts its vote has moved before its next renewal is due. No node contacts it any more, and it still
     // considers itself the leader.
     let timing = Preset::Calm.timing();
@@ -221,7 +221,7 @@ async fn the_only_voter_passes_its_vote_on_before_it_goes() -> anyhow::Result<()
 /// Each of the two nodes votes until the others can decide without it, and deletes its CA key. Another node learns of
 /// its removal only when it is started again.
 #[tokio::test]
-async fn two_voters_that_are_removed_at_once_leave_a_cluster_that_decides() -> anyhow::Result<()> {
+async fn cluster_keeps_quorum_when_two_voters_are_removed_at_once() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(4)).await?;
     let removed_voters = cluster.nodes_by_raft_role("voter").await?;
     let learner = cluster.nodes_by_raft_role("learner").await?.concat();
@@ -261,7 +261,7 @@ async fn two_voters_that_are_removed_at_once_leave_a_cluster_that_decides() -> a
 /// In a cluster of two nodes each can replace the other one, unless one is a worker. Then the other one cannot be
 /// removed.
 #[tokio::test]
-async fn a_worker_has_neither_a_vote_nor_the_key_of_the_authority() -> anyhow::Result<()> {
+async fn worker_has_neither_vote_nor_ca_key() -> anyhow::Result<()> {
     let cluster =
         LocalCluster::start(LocalClusterSpec { worker: Some("bob"), ..LocalClusterSpec::new(2) })
             .await?;
@@ -339,7 +339,7 @@ async fn removed_voter_is_replaced_and_wiped_node_joins_again() -> anyhow::Resul
 }
 
 #[tokio::test]
-async fn off_and_on_again_in_any_order() -> anyhow::Result<()> {
+async fn cluster_recovers_when_nodes_restart_in_any_order() -> anyhow::Result<()> {
     // The lease timeouts are long enough for all nodes to return before one of them is fenced.
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).timing(long_lease())).await?;
     let book = cluster.create_guestbook("bob", 2).await?;

@@ -84,7 +84,7 @@ fn snapshots_on_disk(
 }
 
 #[tokio::test]
-async fn a_copy_that_was_away_while_its_grain_moved_catches_up() -> anyhow::Result<()> {
+async fn copy_catches_up_after_being_offline_during_migration() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = cluster.create_guestbook("ada", 2).await?;
     let retention = "  snapshots: {keep-last: 1, keep-hourly: 0, keep-daily: 0}\n";

@@ -91,7 +91,7 @@ async fn wait_for_failover(cluster: &LocalCluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_node_whose_power_is_cut_needs_no_countdown() -> anyhow::Result<()> {
+async fn power_cut_skips_countdown() -> anyhow::Result<()> {
     let mut cluster =
         LocalCluster::start(LocalClusterSpec::new(3).timing(slow_countdown())).await?;
     let hook = FencingHook::new(&cluster)?;

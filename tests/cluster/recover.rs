@@ -185,7 +185,7 @@ async fn rejoin_nodes(cluster: &mut LocalCluster) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn recovering_is_refused_where_it_is_not_needed_or_not_safe() -> anyhow::Result<()> {
+async fn recovery_is_rejected_when_unneeded_or_unsafe() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
     let (ok, output) = cluster.node("bob")?.run_to_end(&["recover", "--show"]).await?;
     assert!(
@@ -270,7 +270,7 @@ async fn kill_recovery(
 }
 
 #[tokio::test]
-async fn a_recovery_that_is_killed_anywhere_is_done_again() -> anyhow::Result<()> {
+async fn recovery_can_be_repeated_after_kill_at_any_step() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
     cluster.api.apply(&policy(0)).await?;
     cluster.node_mut("bob")?.stop().await?;

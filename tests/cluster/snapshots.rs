@@ -8,7 +8,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
 #[tokio::test]
-async fn file_and_grain_come_back_from_an_automatic_snapshot() -> anyhow::Result<()> {
+async fn file_and_grain_are_restored_from_automatic_snapshot() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
     let book = Guestbook::new("book", cluster.port()?)?.prefer_node("bob");
     let policy = format!("{}  snapshots: {{keepLast: 1000}}\n", policy(1));

@@ -7,7 +7,7 @@ use scrap_tests::cluster::writer::Writer;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, now, wait_for};
 
 #[tokio::test]
-async fn with_two_nodes_grains_go_on_when_the_other_one_dies() -> anyhow::Result<()> {
+async fn grains_keep_running_when_other_of_two_nodes_fails() -> anyhow::Result<()> {
     for victim in ["ada", "bob"] {
         let mut cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
         let survivor = if victim == "ada" { "bob" } else { "ada" };

@@ -68,7 +68,7 @@ impl AnnouncementRecorder {
 }
 
 #[tokio::test]
-async fn an_address_that_moves_is_announced_on_the_lan() -> anyhow::Result<()> {
+async fn moved_address_is_announced_on_lan() -> anyhow::Result<()> {
     let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 2).await? else {
         return Ok(());
     };

@@ -132,7 +132,7 @@ async fn wait_for_loss_report(lab: &Lab, before: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_copy_that_was_renamed_or_destroyed_is_named_and_made_again() -> anyhow::Result<()> {
+async fn renamed_or_destroyed_copy_is_reported_and_recreated() -> anyhow::Result<()> {
     let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
         return Ok(());
     };

@@ -20,7 +20,7 @@ async fn snapshots(lab: &Lab, node: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test]
-async fn a_full_pool_stops_copies_and_not_grains() -> anyhow::Result<()> {
+async fn full_pool_stops_replication_but_not_grains() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--size", "512M").option("--nodes", "2");
     let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 1).await? else { return Ok(()) };
     let web = WebSite::new("web", WebServer::Busybox, 71)?.prefer_node("ada");

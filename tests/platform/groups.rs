@@ -18,7 +18,7 @@ async fn ctl_as_user(
 }
 
 #[tokio::test]
-async fn groups_of_a_machine_are_roles() -> anyhow::Result<()> {
+async fn host_groups_map_to_roles() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--nodes", "1").option("--datasets", "dir");
     let Some(lab) = start_or_skip(spec.option("--runtime", "process")).await? else {
         return Ok(());

@@ -69,7 +69,7 @@ async fn check_failure_and_recovery(
 }
 
 #[tokio::test]
-async fn every_check_must_hold_and_the_one_that_does_not_is_named() -> anyhow::Result<()> {
+async fn all_health_checks_must_pass_and_failing_one_is_reported() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--nodes", "1").option("--size", "1G");
     let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 0).await? else { return Ok(()) };
     let web = WebSite::new("web", WebServer::Busybox, 75)?.prefer_node("ada");

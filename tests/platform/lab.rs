@@ -20,7 +20,7 @@ fn lab_without_daemons() -> LabSpec {
 }
 
 #[tokio::test]
-async fn machines_have_cables_power_and_pools_of_their_own() -> anyhow::Result<()> {
+async fn lab_machines_have_own_links_power_and_pools() -> anyhow::Result<()> {
     let Some(lab) = start_or_skip(lab_without_daemons()).await? else { return Ok(()) };
     lab.sh("client", "ping -c 1 -W 5 10.99.0.2 && ping -6 -c 1 -W 5 fd99::2").await?;
     let page = lab.sh("ben", "busybox wget -q -O - http://8.8.8.8/").await?;
@@ -57,7 +57,7 @@ async fn machines_have_cables_power_and_pools_of_their_own() -> anyhow::Result<(
 }
 
 #[tokio::test]
-async fn two_labs_do_not_meet() -> anyhow::Result<()> {
+async fn two_labs_are_isolated() -> anyhow::Result<()> {
     let spec = lab_without_daemons().option("--nodes", "1");
     let Some(one) = start_or_skip(spec.clone()).await? else { return Ok(()) };
     let Some(two) = start_or_skip(spec).await? else { return Ok(()) };
@@ -68,7 +68,7 @@ async fn two_labs_do_not_meet() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_lab_that_was_killed_in_the_middle_is_taken_down() -> anyhow::Result<()> {
+async fn interrupted_lab_is_torn_down() -> anyhow::Result<()> {
     if skip_reason().is_some() {
         return Ok(());
     }
@@ -98,7 +98,7 @@ async fn a_lab_that_was_killed_in_the_middle_is_taken_down() -> anyhow::Result<(
 }
 
 #[tokio::test]
-async fn a_lab_goes_with_the_program_that_holds_it() -> anyhow::Result<()> {
+async fn lab_is_removed_when_its_owner_process_exits() -> anyhow::Result<()> {
     let Some(lab) = start_or_skip(lab_without_daemons()).await? else { return Ok(()) };
     let trace = lab.trace.clone();
     leave_network()?;

@@ -79,7 +79,7 @@ async fn links_in_grains_are_never_followed() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-async fn a_template_cannot_write_outside_of_itself() -> anyhow::Result<()> {
+async fn template_cannot_write_outside_its_tree() -> anyhow::Result<()> {
     let Some(lab) = scrap_tests::platform::start_or_skip(LabSpec::default()).await? else {
         return Ok(());
     };

@@ -18,7 +18,7 @@ use crate::{launch, start_prepared_lab};
 const DATA: usize = 256 << 20;
 
 #[tokio::test]
-async fn a_grain_of_debian_keeps_its_address_and_its_pages() -> anyhow::Result<()> {
+async fn debian_grain_keeps_its_address_and_pages() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--size", "16G");
     let Some(lab) = start_prepared_lab(spec, WebServer::Nginx, 2).await? else { return Ok(()) };
     let site = WebSite::new("book", WebServer::Nginx, 40)?.prefer_node("ada");

@@ -96,7 +96,7 @@ fn incomplete_scenarios(paths: &[String]) -> Vec<String> {
 }
 
 #[test]
-fn every_scenario_is_whole() {
+fn every_scenario_has_all_its_files() {
     let paths = |names: &[&str]| {
         names.iter().map(|name| format!("tests/scenarios/a/{name}")).collect::<Vec<_>>()
     };
@@ -250,7 +250,7 @@ fn dead_links(path: &str, text: &str, exists: impl Fn(&str) -> bool) -> Vec<Stri
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_has_a_target() {
     assert_eq!(dead_links("docs/a.md", "[b](b.md) [c](https://c) [d](#d)", |_| false).len(), 1);
     let documents = files(&root()).into_iter().filter(|path| path.ends_with(".md"));
     assert_no_violations(

@@ -100,7 +100,7 @@ fn check_shells(source: &SourceFile) -> Vec<String> {
 }
 
 #[test]
-fn nothing_is_put_together_for_a_shell() {
+fn no_code_builds_shell_commands() {
     let shell = "fn f() { Command::new(\"sh\").arg(\"-c\").arg(format!(\"zfs list {name}\")) }";
     assert_eq!(check_shells(&SourceFile::new("scrapd/host/src/zfs.rs", shell)).len(), 1);
     let words = "fn f() { push(\"bash is a shell\"); // \"sh\"\n }";

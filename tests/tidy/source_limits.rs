@@ -114,7 +114,7 @@ fn check_merge_marks(source: &SourceFile) -> Vec<String> {
 }
 
 #[test]
-fn no_merge_is_left_half_done() {
+fn no_file_contains_conflict_markers() {
     let text = format!("fn a() {{}}\n{} HEAD\n", "<".repeat(7));
     assert_eq!(check_merge_marks(&SourceFile::new("a.rs", &text)).len(), 1);
     check_every_source(check_merge_marks);
@@ -156,7 +156,7 @@ fn no_function_is_too_long() {
 }
 
 #[test]
-fn nothing_is_left_for_later() {
+fn no_source_has_unfinished_work_markers() {
     for bad in [
         concat!("// TO", "DO later"),
         concat!("#[ig", "nore]\nfn a() {}"),

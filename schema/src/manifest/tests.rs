@@ -392,7 +392,7 @@ proptest! {
 }
 
 #[test]
-fn explain_knows_every_key_of_a_manifest() {
+fn explain_covers_every_manifest_key() {
     fn paths(parent: &str, value: &serde_json::Value, found: &mut Vec<String>) {
         for (key, value) in value.as_object().into_iter().flatten() {
             let path = format!("{parent}.{key}");

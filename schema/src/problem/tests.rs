@@ -28,12 +28,12 @@ fn reference() -> String {
 }
 
 #[test]
-fn the_reference_page_is_current() {
+fn reference_page_is_current() {
     expect_file!["../../../docs/reference/problems.md"].assert_eq(&reference());
 }
 
 #[test]
-fn every_code_reads_back_and_is_unique() {
+fn every_code_round_trips_and_is_unique() {
     let mut seen = BTreeSet::new();
     for code in Code::ALL {
         assert!(seen.insert(code.slug()), "{code} twice");
@@ -60,7 +60,7 @@ fn renamed_codes_keep_their_old_name_in_json() {
 }
 
 #[test]
-fn the_schema_lists_the_codes_as_json_carries_them() {
+fn schema_lists_codes_by_their_json_names() {
     let schema = serde_json::to_value(<Code as utoipa::PartialSchema>::schema()).unwrap();
     let listed: Vec<&str> =
         schema["enum"].as_array().unwrap().iter().filter_map(|code| code.as_str()).collect();
@@ -69,7 +69,7 @@ fn the_schema_lists_the_codes_as_json_carries_them() {
 }
 
 #[test]
-fn a_body_carries_only_what_it_has() {
+fn problem_body_omits_absent_fields() {
     let problem = Problem::new(Code::NoLeader, 503, "no leader since 4 s").with_hint("wait");
     expect![[r#"
         {

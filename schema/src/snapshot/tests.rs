@@ -26,7 +26,7 @@ prop_compose! {
 }
 
 #[test]
-fn names_look_like_this() {
+fn snapshot_names_have_expected_format() {
     let name = |purpose| SnapshotName { epoch: Epoch(2), seq: 255, purpose }.to_string();
     assert_eq!(name(Purpose::Replication), "scrap.0000000000000002.00000000000000ff");
     assert_eq!(name(Purpose::Orphan), "scrap.0000000000000002.00000000000000ff.orphan");
@@ -42,7 +42,7 @@ fn names_look_like_this() {
 }
 
 #[test]
-fn what_is_not_ours_is_refused() {
+fn parser_rejects_foreign_snapshot_names() {
     const FRONT: &str = "scrap.0000000000000002.0000000000000007";
     let numbers = "epoch and number must have 16 hex digits each";
     assert_rejected("", "it does not begin with `scrap.`");
@@ -68,7 +68,7 @@ fn what_is_not_ours_is_refused() {
 
 proptest! {
     #[test]
-    fn names_read_back(name in name()) {
+    fn names_round_trip(name in name()) {
         let text = name.to_string();
         prop_assert_eq!(text.parse::<SnapshotName>().unwrap(), name.clone());
         let json = serde_json::to_string(&name).unwrap();
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn text_orders_as_epoch_and_number_do(a in name(), b in name()) {
+    fn names_sort_by_epoch_and_number(a in name(), b in name()) {
         let texts = (a.to_string(), b.to_string());
         if (a.epoch, a.seq) < (b.epoch, b.seq) {
             prop_assert!(texts.0 < texts.1);
@@ -87,14 +87,14 @@ proptest! {
     }
 
     #[test]
-    fn only_one_text_names_a_snapshot(text in "scrap\\.[0-9a-fA-F]{15,17}\\.[0-9a-f]{16}(\\.(orphan|template|user\\.[a-z.-]{0,4}))?") {
+    fn snapshot_name_has_one_canonical_form(text in "scrap\\.[0-9a-fA-F]{15,17}\\.[0-9a-f]{16}(\\.(orphan|template|user\\.[a-z.-]{0,4}))?") {
         if let Ok(name) = text.parse::<SnapshotName>() {
             prop_assert_eq!(name.to_string(), text);
         }
     }
 
     #[test]
-    fn guids_read_back(guid: u64) {
+    fn guids_round_trip(guid: u64) {
         let guid = Guid(guid);
         prop_assert_eq!(guid.to_string().parse::<Guid>().unwrap(), guid);
         let json = serde_json::to_string(&guid).unwrap();

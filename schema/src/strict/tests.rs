@@ -23,7 +23,7 @@ fn check(body: &str, expected: Expect) {
 }
 
 #[test]
-fn a_good_body_is_read() {
+fn valid_body_is_parsed() {
     let body = br#"{"command": ["\u00e4 \ud83d\ude00 \"q\"", "x"], "resources": {"cpu": 1.5}}"#;
     let spec: GrainSpec = strict_json(body).unwrap();
     assert_eq!(spec.command, ["ä 😀 \"q\"", "x"]);
@@ -31,7 +31,7 @@ fn a_good_body_is_read() {
 }
 
 #[test]
-fn broken_json() {
+fn parser_rejects_malformed_json() {
     check(
         "{\n  \"command\": [\"a\" \"b\"]\n}",
         expect![[r#"
@@ -70,13 +70,13 @@ fn broken_json() {
 }
 
 #[test]
-fn not_utf_8() {
+fn parser_rejects_invalid_utf8() {
     let bad = strict_json::<GrainSpec>(b"{\n \"x\": \"\xff\"}").unwrap_err();
     assert_eq!(print(&bad.errors), "2:8  the body is not UTF-8\n");
 }
 
 #[test]
-fn only_unknown_keys() {
+fn parser_reports_unknown_keys() {
     check(
         "{\"comand\": [],\n \"helth\": {}}",
         expect![[r#"
@@ -88,14 +88,14 @@ fn only_unknown_keys() {
 }
 
 #[test]
-fn an_unknown_key_beside_another_fault_is_a_bad_request() {
+fn unknown_key_with_another_error_is_bad_request() {
     let bad = strict_json::<GrainSpec>(b"{\"comand\": [], \"running\": 1}").unwrap_err();
     assert_eq!((bad.code, bad.errors.len()), (Code::BadRequest, 2));
     assert_eq!(bad.to_string(), "there is no key `comand` here (and 1 more)");
 }
 
 #[test]
-fn many_faults_at_once() {
+fn parser_reports_all_errors_at_once() {
     check(
         r#"{
   "command": ["ok", 7],
@@ -134,7 +134,7 @@ fn depth_is_limited() {
 }
 
 #[test]
-fn meaning_is_checked_with_lines() {
+fn validation_errors_have_line_numbers() {
     let body =
         b"{\"stop\": {\"timeout\": \"11m\"},\n \"command\": [],\n  \"health\": {\"tcp\": {\"port\": 0}}}";
     let bad = strict_json_valid::<GrainSpec>(body).unwrap_err();
@@ -160,7 +160,7 @@ fn nearest_finds_typos_prefixes_and_other_spellings() {
 }
 
 #[test]
-fn a_list_is_no_block() {
+fn parser_rejects_list_in_place_of_object() {
     check(
         r#"{"command": ["x"], "resources": [0.5, "64MiB"]}"#,
         expect![[r#"

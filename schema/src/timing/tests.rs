@@ -12,7 +12,7 @@ fn check(change: fn(&mut Timing), expected: &str) {
 }
 
 #[test]
-fn the_default_is_safe_and_is_the_documented_one() {
+fn default_timing_is_safe_and_matches_documentation() {
     check(|_| {}, "safe");
     let json = serde_json::to_string(&Timing::default()).unwrap();
     assert_eq!(
@@ -39,7 +39,7 @@ fn every_preset_is_safe_and_keeps_its_time() {
 
 /// The margins are those in `docs/lease.md`. A lease that is longer by the margin makes the preset unsafe.
 #[test]
-fn the_margin_of_every_preset_is_the_documented_one() {
+fn preset_margins_match_documentation() {
     let margin = |preset: Preset| {
         let timing = preset.timing();
         let countdown = timing.tick.ms() * u64::from(timing.ticks) * 100 / 101;
@@ -107,7 +107,7 @@ fn span() -> impl Strategy<Value = Span> {
 proptest! {
     /// Every accepted set is safe, calculated here with exact arithmetic and the worst clock drift.
     #[test]
-    fn what_is_safe_keeps_the_promise(
+    fn accepted_timing_is_safe_under_worst_clock_drift(
         (renew, suspect, stop, lease) in (span(), span(), span(), span()),
         (kill, tick, ticks) in (span(), span(), any::<u32>()),
     ) {

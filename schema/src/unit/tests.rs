@@ -19,7 +19,7 @@ fn assert_text(value: impl Display, expected: &str) {
 }
 
 #[test]
-fn sizes() {
+fn sizes_are_parsed() {
     good("0B", Bytes(0));
     good("1B", Bytes(1));
     good("256MiB", Bytes(256 << 20));
@@ -34,7 +34,7 @@ fn sizes() {
 }
 
 #[test]
-fn sizes_that_are_refused() {
+fn invalid_sizes_are_rejected() {
     assert_rejected::<Bytes>(
         "256",
         "`256` is not a size: it has no unit; write `256MiB` or `256GiB`",
@@ -84,7 +84,7 @@ fn sizes_that_are_refused() {
 }
 
 #[test]
-fn spans() {
+fn spans_are_parsed() {
     good("0s", Span::ZERO);
     good("250ms", Span::from_ms(250));
     good("1.5s", Span::from_ms(1500));
@@ -99,7 +99,7 @@ fn spans() {
 }
 
 #[test]
-fn spans_that_are_refused() {
+fn invalid_spans_are_rejected() {
     assert_rejected::<Span>("30", "`30` is not a time span: it has no unit; write `30s` or `30m`");
     assert_rejected::<Span>(
         "5min",
@@ -125,7 +125,7 @@ fn spans_that_are_refused() {
 }
 
 #[test]
-fn cores() {
+fn cores_are_parsed() {
     good("2", MilliCpu(2000));
     good("1.5", MilliCpu(1500));
     good("0.001", MilliCpu(1));
@@ -147,7 +147,7 @@ fn cores() {
 }
 
 #[test]
-fn for_people() {
+fn sizes_and_spans_are_rounded_for_display() {
     assert_eq!(Bytes(1023).rounded(), "1023 B");
     assert_eq!(Bytes((6 << 30) / 5).rounded(), "1.2 GiB");
     assert_eq!(Bytes((1 << 30) - 1).rounded(), "1.0 GiB");
@@ -184,7 +184,7 @@ where
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(value: u64, shift in 0_u32..64) {
+    fn units_round_trip(value: u64, shift in 0_u32..64) {
         // Shifted, because most uniformly distributed numbers are very large.
         let value = value >> shift;
         round_trip(Bytes(value))?;
@@ -193,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text: String, number in "[0-9]{0,25}(\\.[0-9]{0,4})?[a-zA-Z]{0,4}") {
+    fn unit_parsers_never_panic(text: String, number in "[0-9]{0,25}(\\.[0-9]{0,4})?[a-zA-Z]{0,4}") {
         for text in [text, number] {
             let _ = (text.parse::<Bytes>(), text.parse::<Span>(), text.parse::<MilliCpu>());
         }

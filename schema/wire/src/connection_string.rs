@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_back_and_does_not_show_its_secret() {
+    fn token_round_trips_and_hides_its_secret() {
         let token = pass().token.unwrap();
         let text = token.expose_secret();
         assert!(text.starts_with("scrap_viewer_my-laptop_"), "{text}");
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_comes_back_whole_or_not_at_all() {
+    fn connection_string_round_trips_and_rejects_truncation() {
         for pass in [pass(), ConnectionString { token: None, ..pass() }] {
             let text = pass.expose_secret();
             assert!(ConnectionString::has_prefix(&text) && !text.contains(char::is_whitespace));

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_travels_in_a_name_and_comes_back() {
+    fn address_round_trips_through_host_name() {
         for address in ["10.99.0.1:7273", "[fd00::1]:7273", "0.0.0.1:1"] {
             let url = node_url(Some(NodeId(3)), address).unwrap();
             let name = url.strip_prefix("https://").unwrap().rsplit_once(':').unwrap().0;
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_else_is_resolved() {
+    fn resolver_rejects_other_host_names() {
         assert_eq!(node_url(None, "ada:7273"), None);
         for name in
             ["example.org", "v4-a000001.example.org", "v4-x.n1.scrap.internal", "scrap.internal"]

@@ -9,12 +9,12 @@ use expect_test::expect_file;
 use super::ScrapctlArgs;
 
 #[test]
-fn the_definitions_are_sound() {
+fn cli_definitions_are_valid() {
     ScrapctlArgs::command().debug_assert();
 }
 
 #[test]
-fn help_of_every_command() {
+fn help_of_every_command_matches_expected_text() {
     let mut text = String::new();
     let mut root = ScrapctlArgs::command().term_width(100);
     root.build();

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn parser_rejects_invalid_frames() {
         assert_eq!(ExecFrameParser::default().push(b"HTTP/1.1"), Err(InvalidFrame::Kind(b'H')));
         assert_eq!(
             ExecFrameParser::default().push(&[1, 0xff, 0, 0, 0]),

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_ends_with_an_empty_line() {
+    fn empty_line_ends_message() {
         check("event: node\ndata: {\"a\":1}\nid: 7\n\n", &[("node", "{\"a\":1}", Some("7"))]);
         check("event: node\ndata: unfinished\n", &[]);
     }
@@ -134,17 +134,17 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_and_unknown_fields_are_no_messages() {
+    fn parser_ignores_heartbeats_and_unknown_fields() {
         check(": still here\n\nretry: 10\n\ndata: x\n\n", &[("", "x", None)]);
     }
 
     #[test]
-    fn several_data_lines_are_one_text() {
+    fn parser_joins_multiple_data_lines() {
         check("data: a\ndata:b\ndata\n\n", &[("", "a\nb\n", None)]);
     }
 
     #[test]
-    fn an_id_belongs_to_its_message_only() {
+    fn id_applies_only_to_its_message() {
         check("id: 4\ndata: a\n\ndata: b\n\n", &[("", "a", Some("4")), ("", "b", None)]);
     }
 

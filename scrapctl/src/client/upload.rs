@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_packed_whole_and_links_are_not_followed() {
+    fn upload_packs_whole_folder_without_following_links() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("etc")).unwrap();
         std::fs::write(dir.path().join("etc/hostname"), "web\n").unwrap();

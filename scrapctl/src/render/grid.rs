@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_shows_the_ordinary_columns() {
+    fn table_shows_default_columns() {
         check(
             &ListArgs::default(),
             false,
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_is_for_programs() {
+    fn csv_output_is_machine_readable() {
         let csv = grid().csv(&list(&[], Some("name"), false)).unwrap();
         assert_eq!(
             csv,
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_column_gets_a_hint() {
+    fn unknown_column_gets_a_hint() {
         let failure =
             grid().table(&list(&["nmae"], None, false), false, Theme { color: false, utf8: true });
         match failure {

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshots_as_a_table() {
+    fn snapshots_render_as_table() {
         let all = [snapshot(10, SnapshotPurpose::User), snapshot(71, SnapshotPurpose::Automatic)];
         let grid = grid(&all, &clock(), THEME);
         expect![[r#"
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn files_as_a_table() {
+    fn files_render_as_table() {
         let file = |name: &str, kind, target: Option<&str>| FileView {
             name: name.to_owned(),
             kind,

@@ -37,7 +37,7 @@ fn stopped_grain() -> GrainView {
 }
 
 #[test]
-fn grains_as_a_table() {
+fn grains_render_as_table() {
     let all = [stopped_grain(), grain_with_problems(), grain("xmpp")];
     table(
         &grains::grid(&all, PLAIN),
@@ -68,7 +68,7 @@ fn grains_as_a_table() {
 }
 
 #[test]
-fn grains_for_programs() {
+fn grains_render_as_csv() {
     let all = [grain_with_problems(), grain("xmpp")];
     expect![[r#"
         name,state,node,cpu_cores,memory_bytes,disk_bytes,copies,lag_ms,policy,epoch,restarts,labels,id,template,address
@@ -78,7 +78,7 @@ fn grains_for_programs() {
 }
 
 #[test]
-fn a_grain_in_full() {
+fn grain_renders_in_detail() {
     expect![[r#"
         xmpp  running on ada, epoch 4
           id          00000000000000000000000005
@@ -112,7 +112,7 @@ fn age_of_a_copy_is_unknown_without_a_report_of_the_owner() {
 }
 
 #[test]
-fn a_grain_in_trouble() {
+fn grain_details_show_failing_conditions() {
     expect![[r#"
         mail-alice  moving, ada → cy, epoch 4
           id          00000000000000000000000005
@@ -146,7 +146,7 @@ fn a_grain_in_trouble() {
 }
 
 #[test]
-fn nodes_as_a_table_and_in_full() {
+fn nodes_render_as_table_and_in_detail() {
     let mut bob = node("bob");
     bob.status.state = NodeState::Suspect;
     bob.status.usage = None;
@@ -198,7 +198,7 @@ fn only_csv_has_the_state_of_the_api() {
 }
 
 #[test]
-fn policies_as_a_table_and_in_full() {
+fn policies_render_as_table_and_in_detail() {
     let mut manual = policy("by-hand");
     manual.spec.failover.mode = scrap_schema::spec::FailoverMode::Manual;
     manual.spec.replicate.copies = 1;
@@ -230,7 +230,7 @@ fn policies_as_a_table_and_in_full() {
 }
 
 #[test]
-fn events_are_lines() {
+fn events_render_as_lines() {
     let text = events::line(&event(4711, 0, "web: bob -> ada, epoch 4"), &clock(), PLAIN);
     expect![[r#"
         |   4711  2026-11-20 23:59:30  failover     web: bob -> ada, epoch 4
@@ -239,7 +239,7 @@ fn events_are_lines() {
 }
 
 #[test]
-fn orphans_as_a_table_and_in_full() {
+fn orphans_render_as_table_and_in_detail() {
     let all = [orphan()];
     table(
         &orphans::grid(&all, &clock(), PLAIN),
@@ -292,7 +292,7 @@ fn placement() -> PlacementView {
 }
 
 #[test]
-fn places_best_first() {
+fn placement_lists_best_node_first() {
     table(
         &place::grid(&placement()),
         false,

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_in_words_are_written_as_all_others() {
+    fn timestamps_in_text_use_local_format() {
         let clock = LocalClock { now: Timestamp(0), zone: jiff::tz::TimeZone::UTC };
         let text =
             "kept until 2026-11-28T03:50:46.177Z: ada, (2026-11-28T03:50:46Z)  at 2026-11-28";

@@ -110,7 +110,7 @@ fn connection_string_provides_servers_and_certificate() {
 }
 
 #[test]
-fn an_unknown_context_gets_a_hint() {
+fn unknown_context_gets_a_hint() {
     match resolve(&flags(&[], Some("hoem")), ProcessEnvironment::default(), &config()) {
         Err(CommandFailure::Usage { message, hint }) => {
             assert_eq!(message, "there is no context `hoem`");
@@ -121,7 +121,7 @@ fn an_unknown_context_gets_a_hint() {
 }
 
 #[test]
-fn addresses_are_written_in_many_ways() {
+fn server_address_accepts_several_forms() {
     let good = [
         ("ada", "https://ada:7272"),
         ("ada:443", "https://ada:443"),
@@ -178,14 +178,14 @@ fn progress_is_live_on_a_terminal_only() {
 }
 
 #[test]
-fn a_timeout_is_a_span() {
+fn timeout_is_parsed_as_span() {
     let flags = GlobalArgs { timeout: Some(Span::from_secs(300)), ..GlobalArgs::default() };
     let settings = resolve(&flags, ProcessEnvironment::default(), &ConfigFile::default()).unwrap();
     assert_eq!(settings.timeout, Some(Duration::from_secs(300)));
 }
 
 #[test]
-fn the_configuration_comes_back_as_it_was_written() {
+fn configuration_round_trips() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("deep/config.toml");
     assert_eq!(config::load(Some(&path)).unwrap(), ConfigFile::default());

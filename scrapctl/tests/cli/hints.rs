@@ -67,7 +67,7 @@ fn refused_secret_without_a_value_names_the_ways_to_pass_one() {
 }
 
 #[test]
-fn function_that_a_node_does_not_know_names_the_nodes_to_upgrade() {
+fn unsupported_function_names_nodes_to_upgrade() {
     let old = FakeNode::start(|seen, _| match seen.line.as_str() {
         "POST /v1/grains/web/rename" => {
             problem(Code::NotFound, 404, "there is nothing at `/v1/grains/web/rename`")

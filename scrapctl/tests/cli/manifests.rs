@@ -100,7 +100,7 @@ fn diff_ends_with_1_if_something_differs() {
 }
 
 #[test]
-fn a_wrong_manifest_is_refused_before_anything_is_sent() {
+fn invalid_manifest_is_rejected_before_any_request() {
     let node = apply_node(ApplyAction::Created);
     let wrong = MANIFEST.replace("command", "comand");
     let ran = run_with_stdin(&[&node.address], &["diff", "-f", "-"], wrong.as_bytes());
@@ -116,7 +116,7 @@ fn a_wrong_manifest_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn a_file_that_is_no_text_is_refused_like_a_wrong_one() {
+fn binary_file_is_rejected_as_invalid_manifest() {
     let node = apply_node(ApplyAction::Created);
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), b"kind: \xff").unwrap();

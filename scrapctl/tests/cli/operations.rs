@@ -42,7 +42,7 @@ fn migrate_waits_for_the_end() {
 }
 
 #[test]
-fn an_operation_that_fails_is_exit_8() {
+fn failed_operation_exits_with_8() {
     let node = migration_node(OperationState::Failed);
     let ran = run(&[&node.address], &["mv", "mail-alice"]);
     expect![[r#"
@@ -99,7 +99,7 @@ fn failed_start_shows_the_end_of_the_log() {
 
 /// The log of the present node does not show why the grain did not start on the other one.
 #[test]
-fn migration_that_went_back_shows_the_log_of_the_target() {
+fn rolled_back_migration_shows_log_of_target() {
     let node = FakeNode::start(|seen, _| match seen.line.as_str() {
         "POST /v1/grains/mail-alice/migrate" => {
             let mut operation = ended(OperationState::Failed);
@@ -138,7 +138,7 @@ fn grain_that_no_node_can_take_is_exit_7() {
 }
 
 #[test]
-fn programs_read_the_operation() {
+fn json_output_contains_operation_and_progress() {
     let node = migration_node(OperationState::Succeeded);
     let args = ["migrate", "mail-alice", "-o", "json", "--progress", "json"];
     let ran = run(&[&node.address], &args);
@@ -151,7 +151,7 @@ fn programs_read_the_operation() {
 }
 
 #[test]
-fn quiet_leaves_only_the_answer() {
+fn quiet_prints_only_the_result() {
     let node = migration_node(OperationState::Succeeded);
     let ran = run(&[&node.address], &["-q", "migrate", "mail-alice"]);
     assert_eq!((ran.status, ran.stderr.as_str()), (0, ""));
@@ -174,7 +174,7 @@ fn wait_continues_when_node_fails() {
 }
 
 #[test]
-fn a_timeout_leaves_the_operation_alone() {
+fn timeout_does_not_cancel_operation() {
     let node = FakeNode::start(|seen, _| match seen.line.as_str() {
         line if line.starts_with("POST") => accepted(&operation()),
         _ => ok(&operation()),
@@ -214,7 +214,7 @@ fn ctrl_c_detaches() {
 }
 
 #[test]
-fn a_dry_run_is_a_plan_and_its_refusal_a_failure() {
+fn dry_run_prints_plan_and_fails_when_rejected() {
     let node = FakeNode::start(|seen, _| {
         assert!(seen.body.contains(r#""dryRun":true"#), "{}", seen.body);
         let refused = seen.body.contains(r#""to":"bob""#).then(|| "bob is draining".to_owned());

@@ -16,7 +16,7 @@ fn node_with_grains() -> FakeNode {
 }
 
 #[test]
-fn lists_have_many_forms() {
+fn lists_support_several_output_formats() {
     let node = node_with_grains();
     let ls = |args: &[&str]| {
         let ran = run(&[&node.address], &[&["ls"], args].concat());
@@ -78,7 +78,7 @@ fn all_formats_escape_control_characters() {
 }
 
 #[test]
-fn colour_only_where_it_is_wanted() {
+fn colour_is_used_only_when_enabled() {
     let node = node_with_grains();
     let home = tempfile::tempdir().unwrap();
     let stdout = |name: &str, value: &str, args: &[&str]| {
@@ -93,7 +93,7 @@ fn colour_only_where_it_is_wanted() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_failure() {
+fn closed_stdout_is_not_an_error() {
     let many: Vec<GrainView> = (0..3000).map(|at| grain(&format!("web-{at}"))).collect();
     let node = FakeNode::start(move |_, _| ok(&many));
     let home = tempfile::tempdir().unwrap();
@@ -378,7 +378,7 @@ fn manuals_are_written() {
 }
 
 #[test]
-fn mistakes_on_the_command_line_look_like_errors() {
+fn usage_errors_use_standard_error_format() {
     let ran = run(&[], &["shwo"]);
     assert_eq!(ran.status, 2);
     assert!(ran.stderr.starts_with("error: unrecognized subcommand 'shwo'\n"), "{ran:?}");

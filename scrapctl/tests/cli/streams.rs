@@ -30,7 +30,7 @@ fn stream(events: &[(Event, bool)], stay: bool) -> Reaction {
 }
 
 #[test]
-fn events_go_on_where_they_broke_off_without_doubles() {
+fn event_stream_resumes_without_duplicates() {
     let node = FakeNode::start(|seen, before| match (seen.line.as_str(), before) {
         ("GET /v1/cluster", _) => ok(&cluster()),
         // This stream breaks off within index 12.
@@ -170,7 +170,7 @@ fn program_waits_for_a_moving_grain_and_is_started_once() {
 }
 
 #[test]
-fn a_program_that_cannot_be_run_is_126() {
+fn exec_exits_with_126_when_program_cannot_run() {
     let end = br#"{"status":null,"error":"no such program"}"#;
     let length = u32::try_from(end.len()).unwrap().to_be_bytes();
     let bytes = [&[3][..], &length, end].concat();

@@ -13,7 +13,7 @@ fn healthy_node() -> FakeNode {
 }
 
 #[test]
-fn the_next_node_answers_when_one_is_not_there() {
+fn client_tries_next_node_when_one_is_unreachable() {
     let good = healthy_node();
     let ran = run(&[&unused_address(), &good.address], &["status"]);
     assert_eq!((ran.status, ran.stderr.as_str()), (0, ""));
@@ -34,7 +34,7 @@ fn client_exits_with_6_when_no_node_responds() {
 }
 
 #[test]
-fn a_write_whose_answer_is_lost_is_repeated_with_the_same_key() {
+fn write_is_retried_with_same_key_when_response_is_lost() {
     let dying = FakeNode::start(|_, _| Reaction::Drop);
     let good = FakeNode::start(|_, _| accepted(&operation()));
     let ran = run(&[&dying.address, &good.address], &["stop", "web", "--no-wait"]);
@@ -66,7 +66,7 @@ fn truncated_response_is_requested_again() {
 }
 
 #[test]
-fn a_node_that_hangs_is_left_for_the_next_one() {
+fn client_tries_next_node_when_one_hangs() {
     let hanging = FakeNode::start(|_, _| Reaction::Silence);
     let good = FakeNode::start(|_, _| accepted(&operation()));
     let ran = run(&[&hanging.address, &good.address], &["stop", "web", "--no-wait"]);
@@ -97,7 +97,7 @@ fn rejected_request_is_not_repeated() {
 }
 
 #[test]
-fn a_program_is_not_started_twice() {
+fn exec_does_not_start_program_twice() {
     let dying = FakeNode::start(|_, _| Reaction::Drop);
     let other = FakeNode::start(|_, _| Reaction::Echo(0));
     let ran = run(&[&dying.address, &other.address], &["exec", "web", "--", "true"]);
@@ -190,7 +190,7 @@ fn client_reports_response_of_another_server() {
 }
 
 #[test]
-fn a_removal_whose_answer_was_lost_is_done() {
+fn removal_succeeds_when_response_was_lost() {
     let dying = FakeNode::start(|seen, _| match seen.line.as_str() {
         "GET /v1/policies/old" => {
             let etag = vec![("etag", "\"17\"".to_owned())];

@@ -105,7 +105,7 @@ fn cancelled_restart_releases_the_grain() {
 }
 
 #[test]
-fn the_state_before_a_restore_is_one_that_people_can_go_back_to() {
+fn snapshot_before_restore_is_restorable_by_users() {
     let mut world = TestCluster::web(&[2]);
     let (grain, epoch, before) = (WEB, Epoch(1), snapshot("1.9#"));
     let operation = world.begin(Work::Restore { grain, snapshot: snapshot("1.1").guid });
@@ -114,7 +114,7 @@ fn the_state_before_a_restore_is_one_that_people_can_go_back_to() {
 }
 
 #[test]
-fn a_node_whose_drain_was_given_up_is_in_use_again() {
+fn node_returns_to_service_when_drain_is_abandoned() {
     for (failed, cancelled) in [(true, false), (false, true), (false, false)] {
         let mut world = TestCluster::web(&[2]);
         let operation = world.begin(Work::Drain { node: NodeId(1) });
@@ -212,7 +212,7 @@ fn incomplete_reports_do_not_count() {
 }
 
 #[test]
-fn a_grain_that_need_not_run_has_moved_when_its_new_owner_has_the_head() {
+fn migration_of_stopped_grain_ends_when_new_owner_has_head() {
     let mut world = TestCluster::web(&[2]);
     let operation = world.begin(Work::Migrate { grain: WEB, to: None });
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
@@ -239,7 +239,7 @@ fn a_grain_that_need_not_run_has_moved_when_its_new_owner_has_the_head() {
 }
 
 #[test]
-fn a_grain_that_moves_runs_until_its_next_owner_has_a_copy() {
+fn migrating_grain_runs_until_target_has_copy() {
     let mut world = TestCluster::web(&[]);
     let operation = world.begin(Work::Migrate { grain: WEB, to: Some(NodeId(2)) });
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
@@ -254,7 +254,7 @@ fn a_grain_that_moves_runs_until_its_next_owner_has_a_copy() {
 }
 
 #[test]
-fn the_state_before_a_restore_is_not_pruned() {
+fn snapshot_before_restore_is_not_pruned() {
     let mut world = TestCluster::web(&[2]);
     let data = facts(DatasetRole::Owner, "1.1 1.2# 1.3 1.4", 1);
     let keep = SnapshotRetention { keep_last: 1, keep_hourly: 0, keep_daily: 0 };
@@ -283,7 +283,7 @@ fn base_of_an_offline_copy_is_pinned() {
 /// Without the entry in the log, the next owner would prune the snapshots that the copy needs. Only copies that are
 /// behind get one.
 #[test]
-fn the_log_names_a_copy_while_it_is_behind() {
+fn log_records_copy_while_it_is_behind() {
     let mut world = TestCluster::web(&[2, 3]);
     // The owner has renewed its lease for a while.
     round(&mut world);
@@ -319,7 +319,7 @@ fn the_log_names_a_copy_while_it_is_behind() {
 }
 
 #[test]
-fn a_node_that_is_emptied_keeps_its_copy_until_another_one_is_in_step() {
+fn draining_node_keeps_copy_until_another_is_in_sync() {
     let mut world = TestCluster::web(&[2]);
     let prompt = world.cluster.policies.get_mut(&"prompt".parse().unwrap()).unwrap();
     prompt.policy.replicate.copies = 1;
@@ -386,7 +386,7 @@ fn restore_takes_a_snapshot_first() {
 }
 
 #[test]
-fn data_of_an_epoch_that_is_not_known_here_yet_are_left_alone() {
+fn agent_does_not_change_data_of_unknown_newer_epoch() {
     let world = TestCluster::web(&[2]);
     for role in [DatasetRole::Owner, DatasetRole::Standby] {
         let host = host(&world, facts(role, "1.5 2.6", 2));
@@ -396,7 +396,7 @@ fn data_of_an_epoch_that_is_not_known_here_yet_are_left_alone() {
 }
 
 #[test]
-fn nothing_is_pruned_while_a_stream_is_under_way() {
+fn nothing_is_pruned_during_a_stream() {
     let world = TestCluster::web(&[2]);
     let states: Vec<String> = (1..=40).map(|seq| format!("1.{seq}")).collect();
     let looked = Dirty { bytes: Bytes(0), at: AT, probed: world.now.boot };

@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn start_of_a_grain_that_has_answered_succeeds_only_while_it_is_well() {
+    fn start_of_responding_grain_succeeds_only_while_it_is_healthy() {
         for (up, healthy, is_maintained, succeeds) in [
             (true, None, false, true),
             (true, Some(true), false, true),

@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_keeps_its_ports_until_it_is_purged() {
+    fn demo_keeps_its_ports_until_it_is_purged() {
         let dir = tempfile::tempdir().unwrap();
         let place = dir.path().join("demo");
         demo(&place, Some(17272)).unwrap().write().unwrap();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn purging_leaves_what_it_has_not_made() {
+    fn purge_keeps_files_that_demo_did_not_create() {
         let dir = tempfile::tempdir().unwrap();
         let layout = demo(dir.path(), None).unwrap();
         layout.write().unwrap();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_path_gets_a_short_folder_for_sockets() {
+    fn long_path_gets_short_socket_folder() {
         let long =
             Path::new("/home/somebody/with/a/very/long/path/to/their/projects/scrap/.demo/ada");
         let run_dir = run_dir(long, "ada");

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_holder_of_a_port_is_named() {
+    fn process_that_uses_port_is_reported() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let holder = describe_listener(listener.local_addr().unwrap());
         assert!(holder.starts_with(&format!("process {} (", std::process::id())), "{holder}");

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_holds_what_is_below_it_and_nothing_beside_it() {
+    fn cgroup_contains_descendants_but_not_siblings() {
         const ONE: &str = "scrap-0123456789abcdef-00000000000000000000000001";
         const TWO: &str = "scrap-0123456789abcdef-00000000000000000000000002";
         let group = Cgroup { path: ONE };
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_of_a_process_is_known_in_every_hierarchy() {
+    fn cgroup_of_process_is_found_in_every_hierarchy() {
         let mounts =
             "c /a cgroup rw,cpu 0 0\nc /b cgroup rw,name=systemd 0 0\nc /c cgroup2 rw 0 0\n";
         let lines = "3:cpu,cpuacct:/one\n2:name=systemd:/two:x\n0::/three\n";

@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reader_follows_over_every_rotation() {
+    fn reader_follows_log_across_rotations() {
         let folder = tempfile::tempdir().unwrap();
         let mut writer = LogWriter::open(folder.path()).unwrap();
         let (mut all, mut read_back, mut next) = (Vec::new(), Vec::new(), 0);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn tail_and_the_end() {
+    fn read_supports_tail_and_offsets_at_end_of_log() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path(), 7, None, 10).unwrap(), LogChunk::default());
         let mut writer = LogWriter::open(folder.path()).unwrap();

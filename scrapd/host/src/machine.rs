@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn load_is_what_was_not_idle() {
+    fn cpu_load_is_non_idle_time() {
         let stat = |line: &str| parse_ticks(&format!("{line}\ncpu0 1 2 3\nintr 5\n")).unwrap();
         let before = stat("cpu  100 0 100 700 100 0 0 0 50 0");
         let after = stat("cpu  150 10 120 800 110 5 5 0 90 0");

@@ -404,7 +404,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_interface_is_named_by_the_end_of_the_id() {
+    fn interface_name_uses_end_of_grain_id() {
         let grain = GrainId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
         let attachment = Attachment {
             grain,

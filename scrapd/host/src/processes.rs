@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_contain_anything() {
+    fn stat_parser_accepts_any_process_name() {
         let text =
             "42 (a) R 1 (b\n) S 7 42 42 0 -1 4194560 1 2 3 4 10 20 30 40 20 0 1 0 99 1000 55 1";
         let stat = parse(text).unwrap();

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_of_a_stream_is_no_news() {
+    fn stream_progress_does_not_count_as_report_change() {
         let report = |sending: Option<(u64, u64)>, rounds| {
             let sending = sending.map(|(bytes, total)| (Bytes(bytes), Bytes(total)));
             let copy = CopyReport {

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_orphan_is_measured_once() {
+    async fn orphan_is_measured_once() {
         let datasets = MemDatasets::new(1);
         datasets.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
         let name = SnapshotName { epoch: Epoch(1), seq: 1, purpose: Purpose::Orphan };

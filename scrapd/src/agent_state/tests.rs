@@ -78,7 +78,7 @@ fn grain_with_unknown_state_counts_as_alive() {
 }
 
 #[test]
-fn an_extension_is_tried_again_at_its_own_pace() {
+fn lease_extension_is_retried_without_backoff() {
     let mut state = AgentState::default();
     for attempt in 1..9 {
         let now = BootTime(10_000 * attempt);
@@ -100,7 +100,7 @@ fn failed_deadline_extension_is_retried() {
 }
 
 #[test]
-fn an_answered_question_does_not_shorten_the_pause_after_the_next_failure() {
+fn successful_query_does_not_reset_backoff() {
     let lock = ActionLock::Copy(WEB, NodeId(2));
     let mut state = AgentState::default();
     let mut pauses = Vec::new();
@@ -150,7 +150,7 @@ fn dataset(role: DatasetRole, epoch: u64) -> Dataset {
 }
 
 #[test]
-fn new_owner_forgets_old_facts_about_copies() {
+fn new_owner_discards_old_facts_about_copies() {
     let mut state = AgentState::default();
     state.apply_update(Update::Data(WEB, Some(dataset(DatasetRole::Owner, 1))));
     state.apply_update(Update::Copy(WEB, NodeId(2), vec![Guid(5)]));
@@ -303,7 +303,7 @@ fn commit(cluster: &mut Cluster, command: Command) {
 
 /// Without this, the error would be shown again when the grain comes out of the trash.
 #[test]
-fn failed_start_is_forgotten_when_the_grain_is_in_the_trash() {
+fn failed_start_is_cleared_when_grain_is_trashed() {
     let mut cluster = Cluster::default();
     for (name, policy) in Policy::built_in() {
         cluster.policies.insert(name, PolicyState { policy, modified: 0 });

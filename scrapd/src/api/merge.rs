@@ -66,7 +66,7 @@ mod tests {
 
     // The examples of RFC 7396, appendix A.
     #[test]
-    fn a_patch_replaces_adds_and_removes() {
+    fn merge_patch_replaces_adds_and_removes_fields() {
         check(json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"}));
         check(json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"}));
         check(json!({"a": "b"}), json!({"a": null}), json!({}));

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_must_fit() {
+    fn selector_requires_all_terms_to_match() {
         check("app=blog", "app=blog,tier=x", true);
         check("app=blog,tier=y", "app=blog,tier=x", false);
         check("app=blog,tier!=y", "app=blog,tier=x", true);

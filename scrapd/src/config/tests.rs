@@ -32,7 +32,7 @@ fn accepted(text: &str) -> Config {
 }
 
 #[test]
-fn two_keys_are_enough() {
+fn minimal_configuration_needs_two_keys() {
     let config = accepted(SMALLEST);
     expect![[r#"
         data_dir = "/var/lib/scrap"
@@ -218,7 +218,7 @@ kill = "40s"
 }
 
 #[test]
-fn a_preset_gives_the_numbers_and_single_ones_override_it() {
+fn explicit_timing_values_override_preset() {
     let timing = |text: &str| accepted(&format!("{SMALLEST}\n[timing]\n{text}")).timing;
     assert_eq!(timing(""), Preset::Standard.timing());
     for preset in Preset::ALL {
@@ -411,7 +411,7 @@ fn second_networks_have_an_interface_of_their_own() {
 }
 
 #[test]
-fn the_pace_of_the_consensus_reaches_it() {
+fn raft_settings_determine_timers() {
     let text = format!("{SMALLEST}[raft]\nheartbeat = \"20ms\"\nelection = \"150ms\"");
     let timers = crate::raft::Timers::from(accepted(&text).raft);
     let ms = [timers.heartbeat, timers.election_min, timers.election_max].map(|d| d.as_millis());

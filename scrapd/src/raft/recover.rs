@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_term_has_more_then_the_higher_index() {
+    fn survivors_are_compared_by_term_then_index() {
         let known = |last| SurvivorReport::parse(&survivor(last).to_string()).unwrap();
         for (mine, theirs, behind) in [
             ((4, 44), (4, 45), true),

@@ -203,7 +203,7 @@ fn init_cleans_up_after_an_interrupted_init() {
 
 /// Regardless of how the mark got there.
 #[test]
-fn a_folder_with_data_of_grains_is_never_emptied() {
+fn folder_with_grain_data_is_never_emptied() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     std::fs::create_dir_all(config.data_dir.join("pool/web")).unwrap();

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn every_object_comes_back_from_its_row_with_the_same_bytes() {
+    fn every_object_round_trips_through_its_row() {
         let cluster = cluster_with_all_objects();
         let mut kinds = std::collections::BTreeSet::new();
         let mut back = Cluster::default();

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_flipped_bit_anywhere_is_found() {
+    async fn flipped_bit_is_detected_at_any_position() {
         let data: Vec<u8> = (0..FRAME_MAX + 5).map(|at| (at % 251) as u8).collect();
         let wire = wire_of(&data).await;
         for at in [0, 3, 4, 1000, FRAME_MAX, wire.len() - 40, wire.len() - 33, wire.len() - 1] {

@@ -321,7 +321,7 @@ async fn connection_string_works_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_user_of_the_daemon_may_do_everything_through_its_socket() {
+async fn daemon_user_has_full_access_through_socket() {
     let lab = Lab::one().await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("scrapd.sock");

@@ -23,7 +23,7 @@ async fn apply_names_the_changes_that_restart_a_grain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_set_of_manifests_is_all_or_nothing() {
+async fn manifest_set_is_applied_atomically() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     let set = "apiVersion: scrap/v1\nkind: Policy\nmetadata: {name: mine}\nspec: {replicate: {copies: 1}}\n---\n\

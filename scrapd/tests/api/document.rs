@@ -58,13 +58,13 @@ pub(crate) fn operations() -> Vec<(String, String)> {
 }
 
 #[test]
-fn the_document_is_the_golden_one() {
+fn openapi_document_matches_golden_file() {
     let text = scrapd::api::openapi().to_pretty_json().unwrap() + "\n";
     expect_test::expect_file!["../../../schema/openapi.json"].assert_eq(&text);
 }
 
 #[test]
-fn the_document_is_the_contract() {
+fn openapi_document_lists_exactly_the_contract_routes() {
     let mut documented = operations();
     let mut promised: Vec<(String, String)> =
         CONTRACT.iter().map(|(method, path)| ((*method).to_owned(), (*path).to_owned())).collect();
@@ -89,7 +89,7 @@ fn every_operation_has_its_own_id_and_states_whether_it_needs_a_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_documented_is_served_and_nothing_else() {
+async fn server_serves_exactly_the_documented_routes() {
     let lab = Lab::one().await;
     let documented = operations();
     let mut paths: Vec<&str> = documented.iter().map(|(_, path)| path.as_str()).collect();
@@ -113,7 +113,7 @@ async fn what_is_documented_is_served_and_nothing_else() {
 }
 
 #[test]
-fn every_answer_with_a_body_has_a_schema_that_exists() {
+fn every_response_body_has_existing_schema() {
     let document = serde_json::to_value(scrapd::api::openapi()).unwrap();
     let schemas = document["components"]["schemas"].as_object().unwrap();
     fn references(value: &serde_json::Value, found: &mut Vec<String>) {

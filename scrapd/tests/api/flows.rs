@@ -15,7 +15,7 @@ fn operation(reply: &Reply) -> OperationId {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_request_is_one_effect() {
+async fn repeated_request_takes_effect_once() {
     let lab = Lab::one().await;
     let key = ("idempotency-key", "6f1c");
     let first = lab.send("POST", "/v1/grains", &[JSON, key], &manifest("web")).await.ok(202);
@@ -31,7 +31,7 @@ async fn a_repeated_request_is_one_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_refusal_stays_a_refusal() {
+async fn repeated_request_returns_original_rejection() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     let key = ("idempotency-key", "a");
@@ -85,7 +85,7 @@ async fn put_accepts_the_body_of_get_if_it_is_current() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_patch_changes_what_it_names() {
+async fn patch_changes_only_given_fields() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     let patch = json!({
@@ -109,7 +109,7 @@ async fn a_patch_changes_what_it_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forced_patches_at_the_same_time_are_all_there() {
+async fn concurrent_forced_patches_are_all_applied() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     let one = |key: &str| {
@@ -137,7 +137,7 @@ async fn waiting_ends_with_the_operation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_waits_gets_the_end() {
+async fn waiting_request_returns_finished_operation() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     let asked =
@@ -159,7 +159,7 @@ async fn a_request_that_waits_gets_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_stale_answers_have_an_age() {
+async fn only_stale_responses_have_an_age() {
     let lab = Lab::one().await;
     let fresh = lab.get("/v1/cluster").await.ok(200);
     assert_eq!(fresh.header("x-scrap-index"), lab.index().to_string());
@@ -170,7 +170,7 @@ async fn only_stale_answers_have_an_age() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trashed_grain_comes_back() {
+async fn trashed_grain_can_be_undeleted() {
     let lab = Lab::one().await;
     let id = lab.grain("web").await;
     let plan = lab.send("DELETE", "/v1/grains/web?dryRun=true", &[], "").await.ok(200).json();
@@ -206,7 +206,7 @@ async fn undelete_looks_in_the_trash_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_purge_waits_until_the_grain_is_stopped() {
+async fn purge_waits_until_the_grain_is_stopped() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await;
     let late = lab.send("DELETE", "/v1/grains/web?purge=true&force=true&wait=50ms", &[], "").await;

@@ -47,7 +47,7 @@ async fn join(lab: &Lab, token: &str, name: &str, role: &str, request: &str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_invitation_is_for_one_machine_and_nothing_else_gets_in() {
+async fn join_requires_invitation_and_admits_one_machine() {
     let lab = Lab::one().await;
     let members = || lab.nodes[0].daemon.consensus.read(|cluster| cluster.nodes.len());
     let request = NodeKey::generate().unwrap().request().unwrap();

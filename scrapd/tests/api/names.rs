@@ -1,4 +1,4 @@
-//! Tests new names of grains and nodes.
+//! Tests renaming grains and nodes.
 
 use serde_json::json;
 

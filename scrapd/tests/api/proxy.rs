@@ -44,7 +44,7 @@ async fn follower_forwards_reads_to_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_answers_stale_questions_itself() {
+async fn follower_serves_stale_reads_locally() {
     let lab = Lab::three().await;
     let (leader, follower) = roles(&lab);
     let stale = follower.send("GET", "/v1/nodes?stale=true", &[], "").await.ok(200);
@@ -58,7 +58,7 @@ async fn a_follower_answers_stale_questions_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_is_sent_on_once() {
+async fn request_is_forwarded_at_most_once() {
     let lab = Lab::three().await;
     let (_, follower) = roles(&lab);
     let reply = follower.send("GET", "/v1/grains", &[("x-scrap-hop", "1")], "").await.ok(503);
@@ -68,7 +68,7 @@ async fn a_request_is_sent_on_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nothing_changes_and_stale_reads_go_on() {
+async fn writes_fail_and_stale_reads_work_without_majority() {
     let lab = Lab::three().await;
     let (leader, _) = roles(&lab);
     for node in lab.nodes.iter().filter(|node| node.daemon.me != leader.daemon.me) {

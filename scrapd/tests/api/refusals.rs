@@ -221,7 +221,7 @@ async fn rejected_entry_does_not_change_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_over_the_limit_is_refused_with_and_without_its_length() {
+async fn oversized_body_is_rejected_with_and_without_content_length() {
     let lab = Lab::one().await;
     let before = lab.index();
     let large = format!("{}{}", " ".repeat(1 << 20), manifest("web"));

@@ -31,7 +31,7 @@ async fn start_unkillable_process(node: &Node, grain: GrainId) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_changed_spec_does_not_wait_for_the_pause_after_a_failure() {
+async fn changed_spec_skips_failure_backoff() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await;
     let node = &lab.nodes[0];
@@ -128,7 +128,7 @@ async fn agent_does_nothing_before_registration_is_applied() {
 /// A daemon that registers again after it lost its lease was not restarted, so `registered` stays the same. The cluster
 /// uses this value to find out which nodes were started after a power failure of all nodes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_that_registers_again_was_not_started_again() {
+async fn repeated_registration_does_not_count_as_restart() {
     let lab = Lab::one().await;
     let daemon = lab.nodes[0].daemon.clone();
     let me = || daemon.consensus.read(|cluster| cluster.nodes[&daemon.me].clone());

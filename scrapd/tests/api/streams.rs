@@ -79,7 +79,7 @@ fn key(frame: &Frame) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_begins_with_what_was_and_goes_on_with_what_is() {
+async fn event_stream_sends_history_then_live_events() {
     let lab = Lab::one().await;
     let mut events = Events::open(&lab, "/v1/events?since=0", None).await;
     let before = known(&lab, 0);
@@ -133,7 +133,7 @@ async fn reconnecting_client_gets_each_event_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_reader_finds_what_it_missed_in_the_state() {
+async fn slow_reader_receives_missed_events_from_state() {
     // More events than the queues between the log and a client can hold.
     const CHANGES: usize = 2_500;
     let lab = Lab::one().await;
@@ -148,7 +148,7 @@ async fn a_slow_reader_finds_what_it_missed_in_the_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_takes_what_it_names() {
+async fn filter_selects_matching_events() {
     let lab = Lab::one().await;
     lab.grain("web").await;
     lab.grain("mail").await;
@@ -164,7 +164,7 @@ async fn a_filter_takes_what_it_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_ends_when_the_server_stops() {
+async fn stream_ends_when_server_stops() {
     let lab = Lab::one().await;
     let pass = super::access::create_token(&lab, "listener", "viewer").await;
     let door = scrap_wire::node_url(None, &lab.nodes[0].api.to_string()).unwrap();
@@ -256,7 +256,7 @@ async fn exec(lab: &Lab, request: &str) -> (String, String, Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_runs_inside_a_grain() {
+async fn exec_runs_program_inside_grain() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await;
     let none =
@@ -287,7 +287,7 @@ async fn a_program_runs_inside_a_grain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_ends_when_its_caller_goes() {
+async fn exec_ends_when_client_disconnects() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await;
     run(&lab.nodes[0], grain).await;

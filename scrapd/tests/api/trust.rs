@@ -111,7 +111,7 @@ async fn peer_endpoint_rejects_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_authority_is_for_voters_and_a_removed_node_is_out_at_once() {
+async fn only_voters_get_ca_key_and_removed_node_is_rejected_at_once() {
     let mut lab = Lab::three().await;
     lab.more(4).await;
     let authority = async |lab: &Lab, node| {
@@ -138,7 +138,7 @@ async fn the_authority_is_for_voters_and_a_removed_node_is_out_at_once() {
 
 /// The certificate has already expired, as on a machine that was off for long.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_renews_its_certificate_and_gets_the_authority_when_it_votes() {
+async fn node_renews_certificate_and_gets_ca_key_as_voter() {
     let lab = Lab::three().await;
     let daemon = lab.nodes[2].daemon.clone();
     let (files, trust) = (daemon.keeper.files.clone(), daemon.consensus.trust().clone());
@@ -161,7 +161,7 @@ async fn a_node_renews_its_certificate_and_gets_the_authority_when_it_votes() {
 
 /// Existing connections stay open and new ones are accepted while the certificate changes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_certificate_breaks_no_connection() {
+async fn certificate_renewal_breaks_no_connection() {
     let lab = Lab::three().await;
     let pass = create_token(&lab, "phone", "viewer").await;
     let node = &lab.nodes[2];

@@ -76,7 +76,7 @@ macro_rules! targets {
         })*
 
         #[test]
-        fn every_target_is_here() {
+        fn every_fuzz_target_has_corpus_test() {
             assert_eq!(TARGETS.map(|target| target.name), [$(stringify!($name)),*]);
         }
     };
@@ -84,7 +84,7 @@ macro_rules! targets {
 
 /// The backend must accept a complete stream of its present format. `UPDATE_EXPECT=1` saves the stream in `corpus`.
 #[tokio::test]
-async fn a_stream_of_these_days_is_taken() {
+async fn dir_backend_accepts_stream_of_current_format() {
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let template = TemplateId(7);
     let from = DirDatasets::open(homes[0].path()).await.unwrap();

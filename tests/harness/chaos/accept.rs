@@ -336,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_figure_that_is_too_large_or_missing_is_no_pass() {
+    fn acceptance_fails_when_metric_is_too_large_or_missing() {
         let result_of = |value: Option<u64>| {
             let mut figures = Figures::default();
             if let Some(value) = value {

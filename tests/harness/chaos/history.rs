@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn planted_wrong_answer_is_found() {
+    fn injected_wrong_response_is_detected() {
         let history = History::default();
         for (key, operation) in [
             ("a", ClientOperation::Write(2)),

@@ -300,14 +300,14 @@ mod tests {
     const DATA: &str = "w 1 ada 1 100\nb ada 1 110\nw 3 ada 1 120\nw 4 ben 2 200\nw 5 be";
 
     #[test]
-    fn entries_are_read_and_a_torn_one_is_none() {
+    fn parser_reads_entries_and_skips_torn_one() {
         assert_eq!(serials(DATA), BTreeSet::from([1, 3, 4]));
         assert_eq!(entry("w 4 ben 2 200"), Some((4, "ben".to_owned(), 2)));
         assert_eq!(entry("b ben 2 200"), None);
     }
 
     #[test]
-    fn an_old_epoch_after_a_new_one_is_disorder() {
+    fn old_epoch_after_new_one_is_out_of_order() {
         assert_eq!(disorder(DATA), Vec::<String>::new());
         assert_eq!(disorder(&format!("{DATA}\nb ada 1 300\n")).len(), 1);
     }

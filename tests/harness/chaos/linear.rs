@@ -263,13 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_one_after_the_other_are_fine() {
+    fn empty_and_sequential_histories_are_linearizable() {
         assert!(is_linear(""));
         assert!(is_linear("r0@1-2 w1@3-4 r1@5-6 s1>2@7-8 r2@9-10 f1>3@11-12 r2@13-14"));
     }
 
     #[test]
-    fn what_overlaps_may_have_happened_in_any_order() {
+    fn concurrent_operations_may_take_effect_in_any_order() {
         assert!(is_linear("w1@1-10 r0@2-3 r1@4-5"));
         assert!(is_linear("w1@1-10 w2@2-9 r1@3-4 r2@5-6"));
         assert!(is_linear("w1@1-10 w2@2-9 r2@3-4 r1@5-6"));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_value_after_a_new_one_was_read_is_wrong() {
+    fn stale_read_after_newer_read_is_a_violation() {
         assert!(!is_linear("w1@1-2 r0@3-4"));
         assert!(!is_linear("w1@1-10 r1@2-3 r0@4-5"));
         assert!(!is_linear("w1@1-10 w2@2-9 r1@3-4 r2@5-6 r1@7-8"));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_swaps_of_the_same_value_one_fails() {
+    fn only_one_of_two_swaps_of_same_value_succeeds() {
         assert!(is_linear("s0>1@1-4 f0>2@2-3 r1@5-6"));
         assert!(!is_linear("s0>1@1-4 s0>2@2-3"));
         // The register never had another value than the expected one, so the swap could not fail.
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_answered_may_have_happened_late_or_never() {
+    fn unanswered_operation_may_take_effect_late_or_never() {
         assert!(is_linear("u1@1- r0@2-3"));
         assert!(is_linear("u1@1- r0@2-3 r1@4-5"));
         assert!(is_linear("v0>1@1- w2@2-3 r2@4-5"));
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stuck_is_named() {
+    fn checker_reports_operation_that_cannot_be_linearized() {
         let ops = history("w1@1-2 w2@3-4 r1@5-6 r2@7-8");
         assert_eq!(check(0, &ops, 1000), SearchResult::NotLinear { explained: 2, stuck: 2 });
         assert_eq!(check(0, &ops, 2), SearchResult::Undecided);
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn long_histories_of_a_real_register_are_linear_and_one_wrong_answer_is_found() {
+    fn checker_accepts_long_valid_histories_and_detects_one_wrong_response() {
         let mut found = 0;
         for seed in 0..30 {
             let mut ops = played(seed, 100);

@@ -341,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_deals_the_same_again_and_every_kind_before_any_comes_twice() {
+    fn fault_order_is_deterministic_and_uses_every_kind_before_repeating() {
         let deal = |seed| FaultSequence::new(&FaultKind::ALL, seed).take(60).collect::<Vec<_>>();
         assert_eq!(deal(7), deal(7));
         assert_ne!(deal(7), deal(8));

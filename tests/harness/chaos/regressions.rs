@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_story_is_listed_under_its_name() {
+    fn scenario_descriptions_begin_with_their_name() {
         for scenario in Scenario::ALL {
             assert!(
                 scenario.description().starts_with(&format!("{} ", scenario.name())),

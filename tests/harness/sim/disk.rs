@@ -225,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn what_one_has_and_the_other_lacks() {
+    fn without_returns_set_difference() {
         let left = content(&[0, 1, 2, 3, 7, 8]).without(&content(&[1, 2, 8]));
         assert_eq!(left, content(&[0, 3, 7]));
         assert!(content(&[1]).without(&content(&[0, 1])).is_empty());
     }
 
     #[test]
-    fn joining_fills_the_gaps() {
+    fn join_merges_adjacent_ranges() {
         let mut all = content(&[0, 1, 5]);
         all.join(&content(&[2, 3, 4]));
         assert_eq!(all, Content::all(6));

@@ -41,7 +41,7 @@ fn policy(change: Value, expected: &[&str]) {
 }
 
 #[test]
-fn a_power_cut_names_a_program_and_nothing_that_could_be_a_shell() {
+fn fence_spec_accepts_agents_and_rejects_shells() {
     let node = |fence: Value| faults::<NodeSpec>(json!({}), json!({"fence": fence}));
     let none: [&str; 0] = [];
     assert_eq!(node(json!({"program": "fence_ipmilan"})), none);
@@ -58,7 +58,7 @@ fn a_power_cut_names_a_program_and_nothing_that_could_be_a_shell() {
 }
 
 #[test]
-fn sound_specs_pass() {
+fn valid_specs_pass_validation() {
     grain(json!({}), &[]);
     grain(json!({"command": ["run", "", "ä"]}), &[]);
     grain(json!({"health": {"tcp": {"port": 1}}}), &[]);
@@ -87,7 +87,7 @@ fn built_in_policies_are_valid() {
 }
 
 #[test]
-fn a_part_that_is_left_out_equals_a_part_that_is_empty() {
+fn omitted_section_equals_empty_section() {
     let from = |value: Value| serde_json::from_value::<Policy>(value).unwrap();
     let defaults = from(json!({}));
     assert_eq!(from(json!({"replicate": {}, "failover": {}, "snapshots": {}})), defaults);
@@ -97,7 +97,7 @@ fn a_part_that_is_left_out_equals_a_part_that_is_empty() {
 }
 
 #[test]
-fn programs() {
+fn invalid_programs_are_rejected() {
     grain(json!({"command": []}), &["/command a grain of the template `process` needs a command"]);
     grain(json!({"command": [""]}), &["/command/0 the name of the program is empty"]);
     grain(json!({"command": ["run", "a\0b"]}), &["/command/1 the text contains a NUL"]);
@@ -108,7 +108,7 @@ fn programs() {
 }
 
 #[test]
-fn environments() {
+fn invalid_environments_are_rejected() {
     grain(json!({"env": {"": "x"}}), &["/env/ `` is not a name for a variable: it is empty"]);
     grain(json!({"env": {"1A": "x"}}), &["/env/1A "]);
     grain(json!({"env": {"A=B": "x"}}), &["/env/A=B "]);
@@ -126,7 +126,7 @@ fn environments() {
 }
 
 #[test]
-fn second_networks() {
+fn invalid_second_networks_are_rejected() {
     let change = |template: &str, first: Value, second: &str| {
         let second = json!({"name": second});
         json!({"template": template, "network": first, "secondNetwork": second})
@@ -139,7 +139,7 @@ fn second_networks() {
 }
 
 #[test]
-fn resources() {
+fn invalid_resources_are_rejected() {
     grain(json!({"resources": {"cpu": 0}}), &["/resources/cpu 0 cores"]);
     grain(json!({"resources": {"cpu": 1025}}), &["/resources/cpu 1025 cores"]);
     grain(json!({"resources": {"memory": "4095KiB"}}), &["/resources/memory 4095KiB of memory"]);
@@ -163,7 +163,7 @@ fn resources() {
 }
 
 #[test]
-fn a_system_needs_no_command_and_has_a_limit_of_processes() {
+fn container_needs_no_command_and_has_process_limit() {
     let spec = |text: Value| serde_json::from_value::<GrainSpec>(text).unwrap();
     let system = spec(json!({"template": "debian-13"}));
     assert_eq!(system.validate(), []);
@@ -190,7 +190,7 @@ fn program_is_limited_by_values_that_differ_from_the_defaults() {
 }
 
 #[test]
-fn health() {
+fn invalid_health_checks_are_rejected() {
     let both = json!({"tcp": {"port": 1}, "http": {"port": 1}});
     grain(json!({"health": {}}), &["/health a health check needs"]);
     grain(json!({"health": both}), &[]);
@@ -246,7 +246,7 @@ fn services_have_names_and_need_a_container() {
 }
 
 #[test]
-fn placement_and_stop() {
+fn placement_and_stop_settings_are_validated() {
     let long = "x".repeat(64);
     grain(json!({"place": {"require": {"": "x"}}}), &["/place/require/ `` is not a key"]);
     grain(json!({"place": {"require": {&long: "x"}}}), &["/place/require/xxx"]);
@@ -260,7 +260,7 @@ fn placement_and_stop() {
 }
 
 #[test]
-fn labels_are_counted() {
+fn number_of_labels_is_limited() {
     let labels = |count: usize| (0..count).map(|at| (format!("k{at}"), String::new())).collect();
     assert_eq!(validate_labels(&labels(LABELS_MAX)), []);
     let faults = validate_labels(&labels(LABELS_MAX + 1));
@@ -268,7 +268,7 @@ fn labels_are_counted() {
 }
 
 #[test]
-fn policies() {
+fn invalid_policies_are_rejected() {
     policy(json!({"replicate": {"every": "999ms"}}), &["/replicate/every an interval of 999ms"]);
     policy(json!({"replicate": {"copies": 9}}), &["/replicate/copies 9 copies"]);
     policy(json!({"replicate": {"spread": "a zone"}}), &["/replicate/spread "]);

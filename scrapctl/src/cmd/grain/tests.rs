@@ -49,7 +49,7 @@ fn container_keeps_a_given_size() {
 }
 
 #[test]
-fn a_port_alone_is_a_tcp_check() {
+fn bare_port_becomes_tcp_check() {
     check(
         "scrapctl launch process web --health-port 80 -- x",
         expect![[
@@ -59,7 +59,7 @@ fn a_port_alone_is_a_tcp_check() {
 }
 
 #[test]
-fn a_system_with_an_address_and_open_ports() {
+fn launch_sets_container_address_and_open_ports() {
     check(
         "scrapctl launch debian-13 mail --network grains --ip 10.0.0.7 --ip fd00::7 --expose 25 --expose 8000-8010/udp",
         expect![[

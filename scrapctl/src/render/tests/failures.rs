@@ -33,7 +33,7 @@ fn attempt(server: &str, outcome: &str, problem: Option<Problem>) -> NodeAttempt
 }
 
 #[test]
-fn a_refusal_with_candidates() {
+fn rejection_lists_candidates() {
     let mut problem = Problem::new(Code::NoPlacement, 409, "no node can take grain `web`")
         .with_hint("undrain with `scrapctl node undrain bob`, or lower `memory` in its spec");
     problem.request_id = Some("01k2".to_owned());
@@ -69,7 +69,7 @@ fn a_refusal_with_candidates() {
 }
 
 #[test]
-fn faults_of_a_manifest_name_file_line_and_column() {
+fn manifest_errors_name_file_line_and_column() {
     let fault = FieldError {
         line: Some(7),
         column: Some(3),
@@ -90,7 +90,7 @@ fn faults_of_a_manifest_name_file_line_and_column() {
 }
 
 #[test]
-fn nobody_answers() {
+fn unreachable_servers_are_reported() {
     let tried = vec![
         attempt("ada:7272", "cannot be reached (connection refused)", None),
         attempt("bob:7272", "did not answer within 8 s", None),
@@ -137,7 +137,7 @@ fn missing_leader_is_reported() {
 }
 
 #[test]
-fn a_failed_operation() {
+fn failed_operation_is_reported() {
     let mut failed = ended(OperationState::Failed);
     failed.summary.message = "cy did not start it".to_owned();
     failed.summary.downtime_ms = None;
@@ -183,7 +183,7 @@ fn interrupted_operation_continues() {
 }
 
 #[test]
-fn a_refusal_after_a_lost_answer() {
+fn rejection_after_lost_response_mentions_earlier_attempt() {
     let problem = Problem::new(Code::Changed, 412, "grain `web` was changed meanwhile");
     let server = "bob:7272".to_owned();
     let failure = CommandFailure::Problem { problem: Box::new(problem), server, repeated: true };
@@ -214,7 +214,7 @@ fn local_errors_have_one_line() {
 }
 
 #[test]
-fn a_closed_pipe_is_no_failure() {
+fn closed_pipe_is_not_an_error() {
     let error = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
     let failure = CommandFailure::Stdout(error);
     assert!(failure.is_silent());

@@ -43,7 +43,7 @@ fn finished_phase_is_printed_once() {
 }
 
 #[test]
-fn a_failed_phase_is_marked() {
+fn failed_phase_is_marked() {
     let mut failed = operation();
     failed.state = OperationState::Failed;
     failed.finished = Some(ago(1));
@@ -86,7 +86,7 @@ fn wait_reason_is_printed_when_it_changes() {
 }
 
 #[test]
-fn what_is_under_way() {
+fn progress_line_shows_current_phase() {
     expect!["copy           3.0 s"].assert_eq(&progress_line(&operation(), &clock(), PLAIN));
     let progress = Progress {
         text: "round 2".to_owned(),
@@ -121,7 +121,7 @@ fn result_shows_downtime_and_loss() {
 }
 
 #[test]
-fn operations_as_a_table() {
+fn operations_render_as_table() {
     let mut second = ended(OperationState::Failed);
     second.target = "nodes/ada".to_owned();
     second.kind = "drain".to_owned();

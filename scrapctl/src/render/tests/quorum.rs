@@ -57,7 +57,7 @@ pub(super) fn three() -> QuorumView {
 }
 
 #[test]
-fn one_node() {
+fn quorum_report_describes_one_node() {
     let next = "there is only one voter: if it fails, the cluster rejects changes until it returns";
     let lost = "the quorum is lost until it returns; web is down until it returns";
     let view = view((1, 1), next, vec![member("ada", "leader", lost)]);
@@ -70,7 +70,7 @@ fn one_node() {
 }
 
 #[test]
-fn two_nodes() {
+fn quorum_report_describes_two_nodes() {
     let next = "there is only one voter: if it fails, the cluster rejects changes until it returns";
     let mut view = view(
         (1, 1),
@@ -96,7 +96,7 @@ fn two_nodes() {
 }
 
 #[test]
-fn two_nodes_and_a_witness() {
+fn quorum_report_describes_two_nodes_with_witness() {
     let mut view = view(
         (3, 3),
         "one more voter may fail",
@@ -129,7 +129,7 @@ fn two_nodes_and_a_witness() {
 }
 
 #[test]
-fn nodes_with_different_versions() {
+fn quorum_report_shows_different_versions() {
     let kept = "the quorum is kept";
     let of = |name: &str, raft: &str, version: &str| {
         let version = Some(version.to_owned());
@@ -163,7 +163,7 @@ fn nodes_with_different_versions() {
 }
 
 #[test]
-fn three_nodes_one_of_them_dead() {
+fn quorum_report_describes_three_nodes_with_one_offline() {
     expect![[r#"
         home   2 of 3 voters   2 needed   leader ada
           if one more voter fails, the cluster rejects changes until it returns; 2 grains with a lease stop
@@ -186,7 +186,7 @@ fn three_nodes_one_of_them_dead() {
 }
 
 #[test]
-fn five_nodes() {
+fn quorum_report_describes_five_nodes() {
     let members = ["ada", "bob", "cy", "dan", "eve"];
     let part = |of: &&str| if *of == "ada" { "leader" } else { "voter" };
     let members = members.iter().map(|of| member(of, part(of), "the quorum is kept")).collect();

@@ -66,7 +66,7 @@ mod tests {
     use crate::fixture::{TestCluster, WEB};
 
     #[test]
-    fn a_secret_stays_as_long_as_a_grain_wants_it() {
+    fn secret_is_kept_while_a_grain_uses_it() {
         let mut world = TestCluster::web(&[]);
         let name: Name = "db".parse().unwrap();
         let grain = world.grain_state(WEB).clone();

@@ -200,7 +200,7 @@ fn create_is_refused_with_a_used_operation_id() {
 }
 
 #[test]
-fn a_grain_that_is_still_being_made_can_be_removed() {
+fn grain_can_be_removed_during_creation() {
     let mut world = TestCluster::nodes(3);
     let (grain, operation, keep_until) = (WEB, OperationId(7), AT);
     world.apply_ok(Command::CreateGrain { grain, operation, text: text("web") });
@@ -212,7 +212,7 @@ fn a_grain_that_is_still_being_made_can_be_removed() {
 }
 
 #[test]
-fn facts_that_are_known_change_nothing() {
+fn unchanged_facts_do_not_change_state() {
     let mut world = TestCluster::web(&[2]);
     let (grain, epoch) = (WEB, Epoch(1));
     world.apply_ok(Command::GrainLeaseEnabled { grain, epoch, seen: None });
@@ -244,7 +244,7 @@ fn facts_that_are_known_change_nothing() {
 }
 
 #[test]
-fn a_snapshot_that_is_reported_twice_is_remembered_once() {
+fn snapshot_reported_twice_is_recorded_once() {
     let mut world = TestCluster::web(&[2]);
     let operation = world.begin(Work::Snapshot { grain: WEB, name: "kept".parse().unwrap() });
     let taken = Command::SnapshotTaken {
@@ -277,7 +277,7 @@ fn trash_frees_the_name_and_undelete_needs_it() {
 /// A node that keeps a copy again may have old data. The leader counts the age of the copy until it has seen the copy
 /// in step.
 #[test]
-fn a_new_copy_counts_as_behind_until_the_leader_has_seen_it() {
+fn new_copy_counts_as_behind_until_leader_observes_it() {
     let mut world = TestCluster::web(&[2]);
     let (grain, epoch, standbys) = (WEB, Epoch(1), [NodeId(2), NodeId(3)].into());
     world.apply_ok(Command::SetStandbys { grain, epoch, standbys });

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invitation_lets_one_machine_in() {
+    fn invitation_admits_one_machine() {
         let mut world = TestCluster::nodes(1);
         invite(&mut world, "door", Invited { role: NodeRole::Data, name: None, worker: false });
         world.apply_ok(join(7, NodeRole::Data, "door"));
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_tokens_are_free_again_when_they_have_ended_and_old_ones_are_forgotten() {
+    fn ended_tokens_free_their_names_and_old_ones_are_removed() {
         let mut world = TestCluster::nodes(1);
         let make = |world: &TestCluster, called: &str| {
             let grant = grant(world, Role::Viewer, None);

@@ -49,7 +49,7 @@ fn fenced(second: &str, third: &str) -> TestCluster {
 }
 
 #[test]
-fn the_freshest_copy_is_chosen() {
+fn failover_chooses_newest_copy() {
     // The last renewal was at second 20 and the grain has stopped 13 s later. The copy is from second 9.
     assert_eq!(choice(&mut fenced("1.5", "1.9")), "n3 from 109, loses 24 s");
     assert_eq!(choice(&mut fenced("1.9", "1.5")), "n2 from 109, loses 24 s");
@@ -100,7 +100,7 @@ fn failover_waits_for_the_confirmed_rejection() {
 }
 
 #[test]
-fn among_equals_the_better_place_wins() {
+fn placement_score_decides_between_equal_copies() {
     assert_eq!(choice(&mut fenced("1.9", "1.9")), "n2 from 109, loses 24 s");
     let mut world = fenced("1.9", "1.9");
     world.grain(GrainId(2), "mail", 2, &[]);
@@ -108,7 +108,7 @@ fn among_equals_the_better_place_wins() {
 }
 
 #[test]
-fn an_owner_that_may_still_run_keeps_its_grain() {
+fn failover_is_blocked_while_owner_may_still_run() {
     let mut world = fenced("1.5", "1.9");
     let node = world.cluster.nodes.get_mut(&NodeId(1)).unwrap();
     let last_contact = world.now.wall;
@@ -341,7 +341,7 @@ fn automatic_failover_stops_if_too_many_nodes_are_unresponsive() {
 }
 
 #[test]
-fn a_new_leader_waits_for_the_reports_of_all_copies_but_not_for_ever() {
+fn new_leader_waits_for_copy_reports_for_limited_time() {
     let mut world = fenced("1.5", "1.9");
     world.observed.nodes.remove(&NodeId(2));
     assert_eq!(choice(&mut world), "the leader waits for reports about all copies");
@@ -350,7 +350,7 @@ fn a_new_leader_waits_for_the_reports_of_all_copies_but_not_for_ever() {
 }
 
 #[test]
-fn a_copy_without_room_is_refused_with_what_is_missing() {
+fn failover_rejects_copy_without_capacity_and_names_missing_resource() {
     let mut world = fenced("1.5", "1.9");
     for number in [2, 3] {
         let node = world.cluster.nodes.get_mut(&NodeId(number)).unwrap();

@@ -48,7 +48,7 @@ fn leader_forwards_unreported_confirmations() {
 }
 
 #[test]
-fn a_confirmation_is_about_one_snapshot() {
+fn confirmation_applies_to_one_snapshot() {
     let mut confirmed = Confirmed::default();
     let of = Confirmation { snapshot: Guid(105), current_to: Timestamp(7) };
     confirmed.take(&[(WEB, of)].into());
@@ -59,7 +59,7 @@ fn a_confirmation_is_about_one_snapshot() {
 }
 
 #[test]
-fn a_copy_is_behind_after_half_an_interval_more_than_its_policy_wants() {
+fn copy_is_behind_after_one_and_a_half_intervals() {
     let after = |seconds| {
         let mut policy = Policy::standard();
         policy.replicate.every = Span::from_secs(seconds);

@@ -27,7 +27,7 @@ mod world;
 use world::{Fixture, at, copy, running};
 
 #[test]
-fn healthy_grain() {
+fn healthy_grain_is_reported_as_healthy() {
     let world = Fixture::with_web();
     world.check_web(
         GrainState::Running,
@@ -45,7 +45,7 @@ fn healthy_grain() {
 }
 
 #[test]
-fn a_grain_whose_check_fails() {
+fn failing_health_check_is_reported() {
     let mut world = Fixture::with_web();
     let mut report = running();
     report.run.as_mut().unwrap().healthy = Some(false);
@@ -93,7 +93,7 @@ fn stopped_grain_that_was_killed_is_described() {
 }
 
 #[test]
-fn a_grain_whose_owner_has_a_new_disk() {
+fn owner_with_new_disk_is_reported() {
     let mut world = Fixture::with_web();
     world.report_owner(GrainReport { data: None, run: None, ..running() });
     world.check_web(
@@ -109,7 +109,7 @@ fn a_grain_whose_owner_has_a_new_disk() {
 }
 
 #[test]
-fn a_grain_whose_program_keeps_ending() {
+fn repeatedly_exiting_program_is_reported() {
     let mut world = Fixture::with_web();
     let mut report = running();
     let run = report.run.as_mut().unwrap();
@@ -129,7 +129,7 @@ fn a_grain_whose_program_keeps_ending() {
 }
 
 #[test]
-fn a_grain_with_an_old_copy() {
+fn outdated_copy_is_reported() {
     let mut world = Fixture::with_web();
     world.state.now = at(400_000);
     let mut report = running();
@@ -150,7 +150,7 @@ fn a_grain_with_an_old_copy() {
 }
 
 #[test]
-fn a_copy_that_stands_still_for_a_known_reason_is_named_before_it_is_too_old() {
+fn stalled_copy_with_known_cause_is_reported_before_lag_limit() {
     let mut world = Fixture::with_web();
     let mut report = running();
     report.copies.get_mut(&NodeId(2)).unwrap().problem = Some("connection refused".into());
@@ -201,7 +201,7 @@ fn age_of_copies_is_unknown_until_a_returned_owner_has_checked_them() {
 }
 
 #[test]
-fn a_grain_without_a_place() {
+fn unplaced_grain_is_reported() {
     let mut world = Fixture::new();
     let mut text = fixture::text("web");
     text.spec.policy = Policy::standard_name();
@@ -229,7 +229,7 @@ fn a_grain_without_a_place() {
 }
 
 #[test]
-fn a_moving_grain() {
+fn migrating_grain_is_reported() {
     let mut world = Fixture::with_web();
     let operation = world.state.begin(Work::Migrate { grain: WEB, to: Some(NodeId(2)) });
     let (epoch, to) = (Epoch(1), NodeId(2));
@@ -265,7 +265,7 @@ fn program_that_fails_during_a_migration_is_reported() {
 }
 
 #[test]
-fn a_silent_owner() {
+fn unresponsive_owner_is_reported() {
     let mut world = Fixture::with_web();
     world.suspect(1, 3);
     world.raft.leader = Some(NodeId(2));
@@ -323,7 +323,7 @@ fn follower_reports_unknown_conditions() {
 }
 
 #[test]
-fn a_new_leader_waits_for_reports() {
+fn new_leader_waits_for_reports() {
     let mut world = Fixture::with_web();
     world.state.observed = Observed::from(at(900));
     world.check_web(
@@ -466,7 +466,7 @@ fn data_that_is_not_copied_is_reported() {
 }
 
 #[test]
-fn many_names_are_cut() {
+fn long_name_lists_are_truncated() {
     let all: Vec<String> = ('a'..='h').map(String::from).collect();
     assert_eq!(names(&all), "a, b, c, d, e and 3 more");
     assert_eq!(names(&all[..2]), "a, b");

@@ -22,7 +22,7 @@ fn lease_state(granted: Option<u64>, now: u64) -> (bool, Option<u64>, Option<u64
 }
 
 #[test]
-fn a_lease_counts_from_sending_and_ends_before_it_kills() {
+fn lease_counts_from_send_time_and_expires_before_kill_deadline() {
     assert_eq!(lease_state(None, 0), (false, None, None));
     assert_eq!(lease_state(Some(1_000), 1_000), (true, Some(10_000), Some(7_000)));
     assert_eq!(lease_state(Some(1_000), 6_999), (true, Some(10_000), Some(7_000)));
@@ -70,7 +70,7 @@ fn grant_counts_after_the_leaders_index_is_applied() {
 }
 
 #[test]
-fn nothing_is_answered_without_a_majority() {
+fn leader_answers_no_renewal_without_majority() {
     let world = TestCluster::nodes(3);
     let message = |confirmed| {
         renewal_verdict(&world.cluster, &world.observed, NodeId(1), BootId(1), confirmed)
@@ -231,7 +231,7 @@ fn listening() -> TestCluster {
 }
 
 #[test]
-fn silence_is_suspected_then_counted_tick_by_tick_then_fenced() {
+fn unresponsive_node_is_suspected_then_counted_down_then_fenced() {
     let mut world = listening();
     assert_eq!(after(&mut world, 2_999), Vec::<String>::new());
     world.report(1, Default::default());
@@ -254,7 +254,7 @@ fn silence_is_suspected_then_counted_tick_by_tick_then_fenced() {
 }
 
 #[test]
-fn a_new_leader_counts_from_when_it_began_to_listen() {
+fn new_leader_measures_timeouts_from_start_of_its_observation() {
     let mut world = TestCluster::nodes(3);
     world.observed.since = world.now.boot;
     world.observed.refresh(&world.cluster, world.now);
@@ -263,7 +263,7 @@ fn a_new_leader_counts_from_when_it_began_to_listen() {
 }
 
 #[test]
-fn a_node_that_has_just_registered_is_not_silent_yet() {
+fn newly_registered_node_is_not_suspected() {
     let mut world = listening();
     world.wait(60_000);
     (1..=2).for_each(|number| world.report(number, Default::default()));

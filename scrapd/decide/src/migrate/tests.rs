@@ -91,7 +91,7 @@ fn requested_failover_works_if_the_new_owner_is_lost() {
 }
 
 #[test]
-fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
+fn migration_rolls_back_once_when_grain_fails_on_both_nodes() {
     let works = [Work::Migrate { grain: WEB, to: None }, Work::Drain { node: NodeId(1) }];
     for work in works {
         let (mut world, operation) = starting_on_target(work.clone());
@@ -138,7 +138,7 @@ fn a_grain_that_answers_neither_there_nor_here_goes_back_once() {
 
 /// No client gets an answer from the first stop until the grain runs again where it was.
 #[test]
-fn downtime_of_a_grain_that_goes_back_includes_its_time_on_the_target() {
+fn rollback_downtime_includes_time_on_target() {
     for (version, is_whole) in [(env!("CARGO_PKG_VERSION"), true), ("0.1.0", false)] {
         let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
         let node = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
@@ -204,7 +204,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
 }
 
 #[test]
-fn grain_goes_back_at_once_if_it_cannot_run_on_the_target() {
+fn migration_rolls_back_at_once_when_grain_cannot_run_on_target() {
     let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
     let back = Command::RollBackMigration { grain: WEB, epoch: Epoch(2), operation, why: None };
     for (data_epoch, goes_back) in [(1, false), (2, true)] {

@@ -161,7 +161,7 @@ fn reports_to_an_earlier_leader_are_ignored() {
 }
 
 #[test]
-fn a_node_that_registered_again_has_to_report_again() {
+fn node_must_report_again_after_new_registration() {
     let mut world = TestCluster::web(&[2]);
     world.report(2, [(WEB, copy("1.7"))].into());
     world.cluster.nodes.get_mut(&NodeId(2)).unwrap().boot = Some(BootId(5));
@@ -173,7 +173,7 @@ fn a_node_that_registered_again_has_to_report_again() {
 }
 
 #[test]
-fn silence_counts_from_renewal_term_or_registration() {
+fn unresponsive_time_counts_from_renewal_term_or_registration() {
     let mut world = TestCluster::nodes(2);
     let silence = |world: &TestCluster, node: u64| {
         let boot = world.cluster.nodes[&NodeId(node)].boot;
@@ -190,7 +190,7 @@ fn silence_counts_from_renewal_term_or_registration() {
 }
 
 #[test]
-fn lag_is_the_owners_age_of_a_copy_and_the_time_since_it_spoke() {
+fn lag_is_reported_copy_age_plus_time_since_report() {
     let mut world = TestCluster::web(&[2]);
     let mut report = data("1.5", true, scrap_schema::id::Epoch(1));
     let current_to = Timestamp(world.now.wall.0 - 4_000);

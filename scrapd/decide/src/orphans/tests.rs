@@ -65,7 +65,7 @@ fn diverged() -> TestCluster {
 /// The node may be back only after days. An operator who compares two versions must not mistake the older one for the
 /// newer one.
 #[test]
-fn an_orphan_was_written_until_its_grain_had_certainly_stopped() {
+fn orphan_write_window_ends_when_grain_has_certainly_stopped() {
     let until = Timestamp(1_000_040_000);
     for (ended, frozen, expected) in [
         (Some(until), until.0 + 60_000, until.0),

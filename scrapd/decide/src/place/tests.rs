@@ -213,7 +213,7 @@ fn existing_copy_needs_no_disk_and_ignores_a_cordon() {
 }
 
 #[test]
-fn what_others_reserve_counts() {
+fn placement_counts_reservations_of_other_grains() {
     let mut world = TestCluster::web(&[]);
     world.grain(GrainId(2), "mail", 2, &[3]);
     grain(&mut world, GrainId(2)).spec.resources.memory = Bytes(4 << 30);
@@ -235,7 +235,7 @@ fn parts(change: impl FnOnce(&mut TestCluster), purpose: PlacementPurpose) -> Ve
 }
 
 #[test]
-fn a_score_is_the_sum_of_its_parts() {
+fn score_is_sum_of_its_parts() {
     let empty = ["100 4.0 GiB memory free", "100 4 cpu free", "50 100.0 GiB disk free"];
     assert_eq!(parts(|_| (), PlacementPurpose::Run), empty);
     let busy = |world: &mut TestCluster| {
@@ -266,7 +266,7 @@ fn a_score_is_the_sum_of_its_parts() {
 }
 
 #[test]
-fn the_owner_is_worth_staying_on() {
+fn placement_prefers_current_owner() {
     let world = TestCluster::web(&[]);
     let ranking = ranking(&world, PlacementPurpose::Run);
     let owner = &ranking.fit[0];
@@ -275,7 +275,7 @@ fn the_owner_is_worth_staying_on() {
 }
 
 #[test]
-fn the_best_comes_first_and_ties_go_to_the_smaller_id() {
+fn ranking_orders_by_score_then_by_node_id() {
     let order = |world: &TestCluster| -> Vec<u64> {
         ranking(world, PlacementPurpose::Run).fit.iter().map(|it| it.node.0).collect()
     };
@@ -288,7 +288,7 @@ fn the_best_comes_first_and_ties_go_to_the_smaller_id() {
 }
 
 #[test]
-fn grains_that_keep_apart_are_kept_apart_within_one_round_too() {
+fn anti_affinity_applies_within_one_placement_round() {
     let mut world = TestCluster::web(&[]);
     world.grain(GrainId(2), "mail", 1, &[]);
     grain(&mut world, GrainId(2)).labels = labels("app=mail");

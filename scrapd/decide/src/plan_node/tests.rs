@@ -79,7 +79,7 @@ fn orders(world: &TestCluster, node: u64, host: &HostFacts) -> Vec<String> {
 }
 
 #[test]
-fn an_owner_with_its_head_and_a_lease_starts() {
+fn owner_starts_grain_when_it_has_head_and_lease() {
     let world = TestCluster::web(&[]);
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, head("1.1", 1));
@@ -94,7 +94,7 @@ fn an_owner_with_its_head_and_a_lease_starts() {
 }
 
 #[test]
-fn a_program_without_a_health_check_counts_when_it_has_stayed_up() {
+fn program_without_health_check_counts_as_started_after_staying_up() {
     let mut world = TestCluster::web(&[]);
     world.cluster.grains.get_mut(&WEB).unwrap().started = None;
     let mut host = host(&world, 1_000);
@@ -119,7 +119,7 @@ fn a_program_without_a_health_check_counts_when_it_has_stayed_up() {
 }
 
 #[test]
-fn a_node_stops_by_itself_when_its_lease_runs_out_but_not_before() {
+fn node_stops_grains_only_when_its_lease_expires() {
     let world = TestCluster::web(&[]);
     for (ago, expected) in [(5_999, 0), (6_000, 1), (60_000, 1)] {
         let mut host = host(&world, ago);
@@ -252,7 +252,7 @@ fn release_waits_for_a_start_in_progress() {
 }
 
 #[test]
-fn a_node_that_is_no_member_any_more_stops_everything_and_keeps_its_data() {
+fn removed_node_stops_all_grains_and_keeps_its_data() {
     let mut world = TestCluster::web(&[2]);
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, standby("1.1", 1));
@@ -265,7 +265,7 @@ fn a_node_that_is_no_member_any_more_stops_everything_and_keeps_its_data() {
 }
 
 #[test]
-fn what_is_under_way_or_has_just_failed_is_not_ordered_again() {
+fn planner_skips_running_and_recently_failed_actions() {
     let world = TestCluster::web(&[]);
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, head("1.1", 1));
@@ -281,7 +281,7 @@ fn what_is_under_way_or_has_just_failed_is_not_ordered_again() {
 }
 
 #[test]
-fn a_snapshot_that_always_fails_is_given_up() {
+fn snapshot_is_abandoned_after_repeated_failures() {
     let mut world = TestCluster::web(&[]);
     world.begin(Work::Snapshot { grain: WEB, name: "before".parse().unwrap() });
     let mut host = host(&world, 1_000);
@@ -319,7 +319,7 @@ fn removed_grains_lose_their_data_and_unknown_ones_only_stop() {
 }
 
 #[test]
-fn what_is_in_the_trash_does_not_run() {
+fn trashed_grain_does_not_run() {
     let mut world = TestCluster::web(&[2]);
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, head("1.1", 1));

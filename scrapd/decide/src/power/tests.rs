@@ -48,7 +48,7 @@ fn cut(world: &mut TestCluster) -> bool {
 }
 
 #[test]
-fn the_power_of_a_silent_node_is_cut_once() {
+fn power_of_unresponsive_node_is_cut_once() {
     let mut world = silent();
     assert_eq!(plan(&mut world), (vec!["n1".to_owned()], vec![]));
     world.observed.record_fencing_started(SILENT, BootId(1));
@@ -61,7 +61,7 @@ fn the_power_of_a_silent_node_is_cut_once() {
 }
 
 #[test]
-fn a_try_that_failed_is_made_again_after_a_pause_that_grows() {
+fn failed_power_cut_is_retried_with_backoff() {
     let mut world = silent();
     for (failed, pause) in [(true, 5_000), (false, 10_000), (false, 20_000)] {
         assert!(cut(&mut world));
@@ -129,7 +129,7 @@ fn power_is_not_cut_without_benefit() {
 }
 
 #[test]
-fn after_the_countdown_only_what_runs_without_a_lease_needs_a_proof() {
+fn fenced_node_needs_power_cut_only_for_grains_without_lease() {
     let mut world = silent();
     let (node, boot) = (SILENT, BootId(1));
     for tick in 1..=world.cluster.timing().ticks {

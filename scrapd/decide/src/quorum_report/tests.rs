@@ -59,7 +59,7 @@ fn check(mut world: TestCluster, voters: u64, expected: Expect) {
 }
 
 #[test]
-fn one_node() {
+fn quorum_report_describes_one_node() {
     let mut world = nodes(1, false);
     world.grain(WEB, "web", 1, &[]);
     check(
@@ -74,7 +74,7 @@ fn one_node() {
 }
 
 #[test]
-fn two_nodes() {
+fn quorum_report_describes_two_nodes() {
     check(
         with_grains(nodes(2, false)),
         1,
@@ -89,7 +89,7 @@ fn two_nodes() {
 }
 
 #[test]
-fn two_nodes_and_a_witness() {
+fn quorum_report_describes_two_nodes_with_witness() {
     check(
         with_grains(nodes(2, true)),
         3,
@@ -104,7 +104,7 @@ fn two_nodes_and_a_witness() {
 }
 
 #[test]
-fn two_nodes_and_a_failed_witness() {
+fn quorum_report_describes_two_nodes_with_failed_witness() {
     let mut world = with_grains(nodes(2, true));
     world.fence(3);
     check(
@@ -121,7 +121,7 @@ fn two_nodes_and_a_failed_witness() {
 }
 
 #[test]
-fn no_majority() {
+fn quorum_report_shows_missing_majority() {
     let mut world = with_grains(nodes(3, false));
     world.fence(2);
     world.fence(3);
@@ -138,7 +138,7 @@ fn no_majority() {
 }
 
 #[test]
-fn five_nodes_of_which_one_is_offline() {
+fn quorum_report_describes_five_nodes_with_one_offline() {
     let mut world = with_grains(nodes(5, false));
     let (node, boot) = (NodeId(5), BootId(1));
     world.apply_ok(Command::LeaveNode { node, boot });

@@ -53,12 +53,12 @@ fn nothing_to_send_before_the_first_snapshot() {
 }
 
 #[test]
-fn an_empty_copy_needs_everything() {
+fn empty_copy_needs_full_stream() {
     check("1.1 1.2 1.3", "", "full 103");
 }
 
 #[test]
-fn a_copy_is_brought_forward_state_by_state_from_the_newest_common_one() {
+fn copy_advances_incrementally_from_newest_common_snapshot() {
     check("1.1 1.2 1.3", "1.1 1.2", "102 to 103");
     check("1.1 1.2 1.3 1.4", "1.1", "101 to 102");
     check_skipping("1.2 1.3", "1.1 1.2 1.3 1.4", "1.1", "101 to 104");
@@ -130,7 +130,7 @@ fn admitted(offer: &Offer, data: Option<&DataFacts>) -> Result<Admitted, NotAdmi
 }
 
 #[test]
-fn a_stream_comes_in_only_where_it_continues_what_is_there() {
+fn stream_is_admitted_only_if_it_continues_existing_data() {
     use Admitted::{OrphanFirst, Receive};
     let orphaned = |base: Option<u64>| {
         let name = SnapshotName { epoch: Epoch(1), seq: 3, purpose: Purpose::Orphan };
@@ -157,7 +157,7 @@ fn a_stream_comes_in_only_where_it_continues_what_is_there() {
 }
 
 #[test]
-fn a_stream_comes_in_only_from_the_owner_in_its_epoch_to_a_copy_that_is_wanted() {
+fn stream_is_admitted_only_from_current_owner_to_assigned_copy() {
     let world = TestCluster::web(&[2]);
     let grain = Some(world.grain_state(WEB));
     let good = offer(None, "1.1");
@@ -181,7 +181,7 @@ fn a_stream_comes_in_only_from_the_owner_in_its_epoch_to_a_copy_that_is_wanted()
 }
 
 #[test]
-fn a_stream_continues_a_template_only_where_it_is() {
+fn clone_stream_is_admitted_only_if_template_is_present() {
     let mut world = TestCluster::web(&[2]);
     let template = scrap_schema::id::TemplateId(7);
     world.cluster.grains.get_mut(&WEB).unwrap().template = Some(template);
@@ -223,7 +223,7 @@ fn full_storage_accepts_only_final_increments() {
 }
 
 #[test]
-fn the_state_of_the_template_stays() {
+fn retention_keeps_template_snapshot() {
     let world = TestCluster::web(&[2]);
     let mut data = facts(DatasetRole::Owner, "1.1 1.2 1.3 1.4");
     data.snapshots[0].name.purpose = Purpose::Template;
@@ -266,7 +266,7 @@ fn goes(snapshots: &str, keep: (u32, u32, u32), held: Option<&str>) -> Vec<u64> 
 }
 
 #[test]
-fn the_newest_so_many_stay() {
+fn retention_keeps_last_n_snapshots() {
     assert_eq!(goes("1.1 1.2 1.3 1.4", (2, 0, 0), None), [1, 2]);
     assert_eq!(goes("1.1 1.2", (2, 0, 0), None), [0; 0]);
     assert_eq!(goes("1.1 1.2 1.3", (0, 0, 0), None), [1, 2]);
@@ -279,7 +279,7 @@ fn held_and_user_snapshots_are_kept() {
 }
 
 #[test]
-fn removed_snapshots_go_when_no_copy_needs_them() {
+fn removed_snapshots_are_pruned_when_no_copy_needs_them() {
     let mut world = TestCluster::web(&[2]);
     let removed = vec![Guid(101), Guid(102), Guid(104)];
     world.cluster.grains.get_mut(&WEB).unwrap().removed_snapshots = removed;
@@ -293,7 +293,7 @@ fn removed_snapshots_go_when_no_copy_needs_them() {
 }
 
 #[test]
-fn the_newest_of_each_hour_and_day_stays() {
+fn retention_keeps_newest_snapshot_of_each_hour_and_day() {
     // The snapshots were taken 1, 2, 3,601, 3,602 and 90,000 seconds after a full hour.
     let world = TestCluster::web(&[2]);
     let hour = 3_600_000;

@@ -108,7 +108,7 @@ fn changed_reason_is_reported_again() {
 }
 
 #[test]
-fn a_new_leader_counts_by_the_wall_clock_on() {
+fn new_leader_continues_stall_timer_by_wall_clock() {
     let mut world = nowhere();
     wait(&mut world, 14);
     world.observed.timers.clear();

@@ -124,7 +124,7 @@ fn worker_is_never_promoted_to_voter() {
 }
 
 #[test]
-fn with_few_voters_every_other_one_can_sign_that_could_be_one() {
+fn eligible_nodes_get_ca_key_when_voters_are_few() {
     let world = world("1 2 3n 4").world;
     let signs = |voters| [2, 3, 9].map(|node| needs_ca_key(&world.cluster, voters, NodeId(node)));
     assert_eq!([1, 2].map(signs), [[true, false, false]; 2]);
@@ -140,7 +140,7 @@ fn voters_stay_without_a_majority_of_the_new_ones() {
 }
 
 #[test]
-fn the_count_never_falls_by_itself() {
+fn voter_count_never_decreases_automatically() {
     check("1 2- 3-", "1 2 3", "1 2 3");
     check("1 2 3 4- 5-", "1 2 3 4 5", "1 2 3 4 5");
     // It only decreases when an operator removes members.
@@ -149,7 +149,7 @@ fn the_count_never_falls_by_itself() {
 }
 
 #[test]
-fn the_leader_stays_and_a_change_that_was_left_half_done_ends_odd() {
+fn interrupted_voter_change_keeps_leader_and_ends_with_odd_count() {
     check("1 2 3 4", "1 2 3 4", "1 2 3");
     check("1 2- 3 4", "1 2 3 4", "1 3 4");
 }

@@ -24,7 +24,7 @@ impl Drop for Sleeper {
 }
 
 #[tokio::test]
-async fn a_recorded_process_is_found_and_ended() {
+async fn recorded_process_is_found_and_terminated() {
     let dir = tempfile::tempdir().unwrap();
     let mut sleeper = Sleeper::start(dir.path(), &[]);
     let path = dir.path().join("pid");
@@ -37,7 +37,7 @@ async fn a_recorded_process_is_found_and_ended() {
 }
 
 #[test]
-fn another_process_with_the_same_number_is_never_taken_for_it() {
+fn reused_pid_is_not_mistaken_for_recorded_process() {
     let dir = tempfile::tempdir().unwrap();
     let sleeper = Sleeper::start(dir.path(), &[]);
     let path = dir.path().join("pid");
@@ -70,7 +70,7 @@ fn grains_of_a_folder_are_found_and_no_others() {
 }
 
 #[test]
-fn a_keeper_is_found_by_its_record_while_it_is_the_same_process() {
+fn keeper_is_found_by_record_unless_pid_was_reused() {
     let dir = tempfile::tempdir().unwrap();
     let run_dir = dir.path().join("run");
     std::fs::create_dir_all(run_dir.join("grain")).unwrap();

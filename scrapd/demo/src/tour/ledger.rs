@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_counts_when_it_touches_the_span() {
+    fn gap_counts_when_it_overlaps_interval() {
         let ledger = ledger("1@100/a.1 2@120/a.1 3@900/b.2 4@920/b.2 5@3000/b.2");
         assert_eq!(ledger.longest_gap(BootTime(110), BootTime(905)), 780);
         assert_eq!(ledger.longest_gap(BootTime(100), BootTime(110)), 20);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_listed_is_lost() {
+    fn unlisted_entries_count_as_lost() {
         let ledger = ledger("1@100/a.1 2@120/a.1 3@140/a.1 4@900/b.2");
         let listed: Vec<ReceivedEntry> =
             ledger.acknowledged.iter().map(|ack| ack.entry.clone()).collect();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_must_cover_the_loss() {
+    fn report_must_cover_actual_loss() {
         let lost = LostEntries {
             entries: 2,
             bytes: 20,
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn two_nodes_at_once_are_noticed() {
+    fn concurrent_writers_are_detected() {
         assert_eq!(ledger("1@100/a.1 2@120/a.1 3@900/b.2").split_brain_evidence(), None);
         assert!(ledger("1@100/a.1 2@120/b.2 3@140/a.1").split_brain_evidence().is_some());
         assert!(ledger("1@100/a.1 2@120/b.1").split_brain_evidence().is_some());

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_tour_reads_like_this() {
+    fn successful_tour_report_matches_expected_text() {
         assert!(report().violations().is_empty());
         expect![[r#"
 

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_changed_just_now_proves_nothing() {
+    fn stat_of_recently_changed_file_is_not_trusted() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let stat = rustix::fs::stat(file.path()).unwrap();
         let changed = tree::ctime(&stat);

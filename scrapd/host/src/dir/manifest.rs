@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn text_and_manifest_are_the_same() {
+    fn manifest_round_trips_as_text() {
         let link = ManifestEntryKind::Symlink { target: "../%ff".to_owned() };
         let hard = ManifestEntryKind::HardLink { to: "a/f".parse().unwrap() };
         let mut valid = manifest(&[

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pack_that_finds_no_space_leaves_nothing() {
+    fn pack_leaves_no_file_when_disk_is_full() {
         let folder = tempfile::tempdir().unwrap();
         let mut writer = PackWriter::new(folder.path()).unwrap();
         writer.floor = u64::MAX;

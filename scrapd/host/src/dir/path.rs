@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_that_leave_are_refused() {
+    fn escaping_paths_are_rejected() {
         let long = "x".repeat(256);
         let bad = [
             "", "/", "/etc", "a/", "a//b", "..", "../a", "a/../b", "a/..", "./a", "a/.", "a%00b",
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_survives_as_text() {
+    fn every_name_round_trips_as_text() {
         for name in [
             &b"a"[..],
             b"a b",
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_sorts_before_its_children() {
+    fn parent_sorts_before_its_children() {
         let texts = [".", "a", "a!b", "a/b", "a/b/c", "a0"];
         let mut paths: Vec<RelPath> =
             texts.iter().rev().map(|text| text.parse().unwrap()).collect();

@@ -137,7 +137,7 @@ async fn cut_fails_without_a_confirmation() {
 }
 
 #[tokio::test]
-async fn a_status_that_fails_after_the_cut_confirms_nothing() {
+async fn failed_status_query_does_not_confirm_power_cut() {
     let program = HONEST.replace("status) if", "status) exit 1; if");
     let lab = Lab::new("fence_test", &program);
     let spec = spec("fence_test");
@@ -175,7 +175,7 @@ async fn agent_that_does_not_switch_machines_off_is_refused() {
 }
 
 #[tokio::test]
-async fn a_slow_agent_is_killed_with_what_it_has_started() {
+async fn slow_fence_agent_is_killed_with_its_children() {
     let lab = Lab::new("fence_test", "#!/bin/sh\nsleep 300 &\necho $! > \"$0.child\"\nwait\n");
     let slow = FenceSpec { timeout: Span::from_secs(1), ..spec("fence_test") };
     assert_eq!(lab.power_off(&slow).await, "`fence_test off` did not end within 1 s");

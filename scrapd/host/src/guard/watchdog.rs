@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_cannot_be_set_must_be_short_enough() {
+    fn fixed_timeout_is_accepted_only_if_short_enough() {
         let fixed = |is: i32| set_longest_timeout(4, |_| Err(Errno::OPNOTSUPP), || Ok(is)).ok();
         assert_eq!((fixed(3), fixed(4), fixed(5)), (Some(3), Some(4), None));
     }

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_reads_as_it_was_written() {
+    fn frame_round_trips() {
         let frame = arp(true, THEIRS, WANTED).broadcast();
         assert_eq!(frame.len(), 42);
         assert_eq!(Arp::parse(&frame), Some(arp(true, THEIRS, WANTED)));
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_claimed_by_others_only() {
+    fn address_conflict_is_detected_only_for_other_hosts() {
         let none = Ipv4Addr::UNSPECIFIED;
         let other = Ipv4Addr::new(192, 168, 60, 41);
         assert!(
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_advertisement_is_of_its_address() {
+    fn neighbour_advertisement_matches_only_its_address() {
         let address: Ipv6Addr = "fd00::5".parse().unwrap();
         let message = neighbour_advertisement(address, OURS);
         assert_eq!(message.len(), 32);

@@ -327,7 +327,7 @@ mod tests {
     ];
 
     #[test]
-    fn settings_come_back_as_they_were_also_after_a_restart() {
+    fn settings_are_restored_even_after_restart() {
         let bench = bench(&HOST);
         let wanted = uplink_settings(&["eth0"], true);
         bench.kernel.apply(&wanted).unwrap();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_stays_one() {
+    fn restore_keeps_forwarding_enabled_on_router() {
         let mut settings = HOST;
         (settings[2].1, settings[3].1) = ("1", "1");
         let bench = bench(&settings);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_missing_program_is_named_with_its_package() {
+    async fn missing_program_is_reported_with_its_package() {
         let program = NetProgram { name: "nft-that-is-not-there", package: "nftables" };
         let error = program.run(&[], "").await.unwrap_err();
         assert_eq!(

@@ -257,7 +257,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     #[expect(clippy::disallowed_methods, reason = "starts processes for the test to find")]
-    fn a_tag_is_found_behind_any_number_of_other_variables() {
+    fn tag_is_found_behind_any_number_of_other_variables() {
         let mut search = Search::new().unwrap();
         let tag = format!("long.{}.", std::process::id());
         let keeper = Process { pid: i32::MAX, started: 0 };

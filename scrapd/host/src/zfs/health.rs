@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_is_read() {
+    fn parser_reads_pool_status() {
         let good = "  pool: tank\n state: ONLINE\n  scan: scrub repaired 0B in 00:00:01 with 0 errors on Sun Nov 22 10:00:00 2026\nconfig:\n\n\tNAME  STATE\n\nerrors: No known data errors\n";
         let scrubbed = Some(Timestamp(1_795_341_600_000));
         let scanned = scrubbed;

@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
+    fn names_round_trip() {
         let names = DatasetNames::new("tank/scrap", Path::new("/srv/scrap")).unwrap();
         let grain = GrainId(u128::MAX);
         for id in [
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_is_a_plain_name() {
+    fn invalid_root_dataset_names_are_rejected() {
         let new = |root: &str, mounts: &str| DatasetNames::new(root, Path::new(mounts)).is_ok();
         assert!(new("tank/scrap", "/srv"));
         for bad in [
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_tags_read_back() {
+    fn texts_and_tags_round_trip() {
         let long = "ä%\n".repeat(2000);
         for value in ["", "-", "web", "a: ü\nb: \"x\"\t%25", "=", " ", &long] {
             let pieces: BTreeMap<_, _> =

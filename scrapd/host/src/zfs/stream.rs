@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_come_out_as_they_went_in() {
+    async fn stream_chunks_round_trip() {
         let large = vec![7; PIECE];
         let bytes = write_stream(&[b"one", &large, b"three"]).await;
         let inside = 8 + PIECE as u64;

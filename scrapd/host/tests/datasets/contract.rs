@@ -46,48 +46,48 @@ macro_rules! suite {
     };
     ($bench:ty) => {
         crate::contract::suite! { $bench:
-            nothing_is_there_at_first
+            new_backend_has_no_datasets
             create_makes_an_empty_owner
-            quota_and_properties_stay
-            a_quota_counts_files_and_no_snapshots
-            a_copy_takes_more_than_its_quota_as_an_owner
+            quota_and_properties_persist
+            quota_counts_files_but_not_snapshots
+            copy_receives_data_beyond_its_earlier_owner_quota
             new_owner_accepts_a_quota_that_its_files_exceed
             written_is_zero_exactly_if_nothing_changed
             written_bounds_the_stream
             snapshot_is_idempotent_by_name
-            snapshot_is_for_owners
+            snapshot_requires_owner_role
             newest_and_held_snapshots_are_not_pruned
-            a_tag_holds_one_snapshot
+            hold_tag_applies_to_one_snapshot
             full_and_incremental_streams_carry_everything
-            receive_says_why_not
-            a_broken_stream_leaves_the_last_good_state
+            receive_reports_rejection_reason
+            broken_stream_keeps_last_complete_snapshot
             promotion_makes_the_newest_snapshot_the_head
             preparation_changes_no_data
             demotion_is_refused_while_there_are_writes
-            set_aside_keeps_what_diverged
-            set_aside_without_a_base_leaves_nothing_behind
-            set_aside_of_a_standby_keeps_its_snapshots
+            orphan_head_keeps_diverged_data
+            orphan_head_without_base_leaves_no_dataset
+            orphan_head_of_standby_keeps_its_snapshots
             orphan_can_be_restored
             restore_orphan_never_overwrites_newer_data
-            a_discarded_orphan_gives_its_space_back_and_its_fork_stays
-            restore_is_a_new_state_on_top
+            discarding_orphan_frees_space_and_keeps_its_fork
+            restore_changes_head_and_keeps_newer_snapshots
             clone_begins_with_the_snapshot
             destroy_removes_everything
             estimate_is_near_the_length
-            space_says_what_is_left
-            several_grains_are_frozen_by_one_call
+            space_reports_available_bytes
+            one_call_snapshots_several_grains
             resume_needs_valid_token
-            a_template_never_changes_once_it_is_sealed
+            sealed_template_is_immutable
             clones_begin_with_their_template
             templates_travel
             clone_increment_needs_template_on_receiver
-            a_clone_that_never_changed_travels_as_a_whole
+            unmodified_clone_is_sent_as_full_stream
             clone_is_orphaned_down_to_its_template
-            a_clone_goes_back_to_its_template
+            clone_can_be_restored_to_template_snapshot
             clone_of_clone_is_independent
             views_show_snapshots_until_they_end
-            a_difference_names_every_path
-            health_is_known
+            diff_lists_every_changed_path
+            health_reports_online_pool
         }
     };
 }
@@ -191,7 +191,7 @@ macro_rules! assert_cause {
 
 pub(crate) use assert_cause;
 
-pub(crate) async fn nothing_is_there_at_first<B: Bench>() {
+pub(crate) async fn new_backend_has_no_datasets<B: Bench>() {
     let bench = B::new(1);
     let d = bench.datasets();
     assert_eq!(d.list().await.unwrap(), []);
@@ -235,7 +235,7 @@ pub(crate) async fn create_makes_an_empty_owner<B: Bench>() {
     assert!(!B::EXACT_SIZES || written.head == Bytes(0));
 }
 
-pub(crate) async fn quota_and_properties_stay<B: Bench>() {
+pub(crate) async fn quota_and_properties_persist<B: Bench>() {
     let mut bench = owner::<B>(1).await;
     let d = bench.datasets();
     let one = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
@@ -251,7 +251,7 @@ pub(crate) async fn quota_and_properties_stay<B: Bench>() {
     assert_eq!(dataset.properties, expected);
 }
 
-pub(crate) async fn a_quota_counts_files_and_no_snapshots<B: Bench>() {
+pub(crate) async fn quota_counts_files_but_not_snapshots<B: Bench>() {
     let bench = B::new(1);
     let d = bench.datasets();
     let quota = Bytes(8 << 20);
@@ -273,7 +273,7 @@ pub(crate) async fn a_quota_counts_files_and_no_snapshots<B: Bench>() {
     bench.write(WEB, "small", b"x");
 }
 
-pub(crate) async fn a_copy_takes_more_than_its_quota_as_an_owner<B: Bench>() {
+pub(crate) async fn copy_receives_data_beyond_its_earlier_owner_quota<B: Bench>() {
     let (a, b) = (owner::<B>(1).await, B::new(2));
     a.write(WEB, "small", b"x");
     let one = snap(a.datasets(), 1).await.guid;

@@ -62,7 +62,7 @@ fn packs_size(bench: &DirBench) -> u64 {
 }
 
 #[tokio::test]
-async fn a_tree_of_ten_megabytes_travels_byte_for_byte() {
+async fn ten_megabyte_tree_is_replicated_exactly() {
     let (a, head) = owner().await;
     let b = DirBench::new(1);
     fs::create_dir_all(head.join("data/empty")).unwrap();
@@ -134,7 +134,7 @@ pub(crate) fn attribute(path: &Path, name: &str) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn special_files_and_extended_attributes_travel() {
+async fn special_files_and_extended_attributes_are_replicated() {
     let (a, head) = owner().await;
     let b = DirBench::new(1);
     for (name, kind) in [("pipe", FileType::Fifo), ("socket", FileType::Socket)] {
@@ -180,7 +180,7 @@ async fn special_files_and_extended_attributes_travel() {
 }
 
 #[tokio::test]
-async fn a_small_change_sends_only_a_little() {
+async fn small_change_produces_small_increment() {
     let (bench, head) = owner().await;
     let mut log = random_bytes(8_300_000, 1);
     fs::write(head.join("log"), &log).unwrap();
@@ -202,7 +202,7 @@ async fn a_small_change_sends_only_a_little() {
 }
 
 #[tokio::test]
-async fn a_change_in_the_same_tick_of_the_clock_is_seen() {
+async fn change_within_same_clock_tick_is_detected() {
     let (bench, head) = owner().await;
     let d = &bench.datasets;
     for round in 0..20_u64 {
@@ -238,7 +238,7 @@ async fn idle_head_causes_no_writes() {
 }
 
 #[tokio::test]
-async fn unfinished_work_of_a_crash_is_swept() {
+async fn temporary_files_of_crash_are_removed() {
     let (mut bench, head) = owner().await;
     fs::write(head.join("a"), b"good").unwrap();
     let one = snap(&bench.datasets, 1).await;
@@ -268,7 +268,7 @@ async fn unfinished_work_of_a_crash_is_swept() {
 }
 
 #[tokio::test]
-async fn pruning_gives_the_space_back() {
+async fn pruning_frees_space() {
     let (bench, head) = owner().await;
     let d = &bench.datasets;
     fs::write(head.join("stays"), random_bytes(100_000, 0)).unwrap();
@@ -305,7 +305,7 @@ async fn many_snapshots_do_not_make_many_packs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hanging_sender_does_not_stop_a_promotion() {
+async fn hanging_sender_does_not_block_promotion() {
     let (_a, b, one, bytes) = pools_with_increment::<DirBench>(&random_bytes(100_000, 1)).await;
     let (mut sender, mut receiver) = tokio::io::duplex(1 << 20);
     let pool = b.datasets.clone();
@@ -330,7 +330,7 @@ async fn a_hanging_sender_does_not_stop_a_promotion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_receive_leaves_nothing() {
+async fn dropped_receive_leaves_nothing() {
     let (a, head) = owner().await;
     let b = DirBench::new(1);
     fs::write(head.join("a"), random_bytes(3_000_000, 1)).unwrap();
@@ -350,7 +350,7 @@ async fn a_dropped_receive_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_damaged_pack_is_never_sent_on() {
+async fn damaged_pack_is_never_sent() {
     let (bench, head) = owner().await;
     fs::write(head.join("a"), random_bytes(100_000, 1)).unwrap();
     let one = snap(&bench.datasets, 1).await.guid;
@@ -367,7 +367,7 @@ async fn a_damaged_pack_is_never_sent_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_head_that_changes_during_the_snapshot_is_tolerated() {
+async fn snapshot_tolerates_concurrent_changes_to_head() {
     let (bench, head) = owner().await;
     let stop = std::sync::atomic::AtomicBool::new(false);
     let relaxed = std::sync::atomic::Ordering::Relaxed;

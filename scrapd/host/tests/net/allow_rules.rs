@@ -73,7 +73,7 @@ fn delivered_packets(lab: &Lab, receivers: &Receivers) -> Vec<String> {
 }
 
 #[test]
-fn an_opening_is_for_its_protocol_port_and_peers() {
+fn allow_rule_matches_only_its_protocol_port_and_peers() {
     if !may_run() {
         return;
     }
@@ -178,7 +178,7 @@ fn connections_work_in_both_families_and_the_node_reaches_its_own() {
 }
 
 #[test]
-fn an_error_that_belongs_to_another_connection_does_not_pass() {
+fn icmp_error_of_another_connection_is_dropped() {
     if !may_run() {
         return;
     }
@@ -218,7 +218,7 @@ fn an_error_that_belongs_to_another_connection_does_not_pass() {
 }
 
 #[test]
-fn grain_with_all_openings_cannot_forge_packets() {
+fn grain_that_allows_all_traffic_cannot_forge_packets() {
     if !may_run() {
         return;
     }

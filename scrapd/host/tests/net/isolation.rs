@@ -137,7 +137,7 @@ fn restarted_container_is_isolated_before_rules_are_applied() {
 }
 
 #[test]
-fn a_grain_that_is_not_wanted_any_more_has_no_path() {
+fn removed_grain_has_no_connectivity() {
     if !may_run() {
         return;
     }

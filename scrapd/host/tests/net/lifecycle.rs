@@ -126,7 +126,7 @@ fn problem_messages(node: &Node) -> Vec<String> {
 }
 
 #[test]
-fn arranging_again_changes_nothing_and_damage_is_named_and_healed() {
+fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
     if !may_run() {
         return;
     }
@@ -227,7 +227,7 @@ fn new_interface_is_not_reported() {
 }
 
 #[test]
-fn the_node_is_reached_while_its_rules_are_moved() {
+fn node_stays_reachable_while_its_rules_are_moved() {
     if !may_run() {
         return;
     }
@@ -304,7 +304,7 @@ fn address_in_use_is_detected() {
 }
 
 #[test]
-fn hundreds_of_grains_are_arranged_at_once() {
+fn network_is_configured_for_hundreds_of_grains_at_once() {
     if !may_run() {
         return;
     }

@@ -123,7 +123,7 @@ fn check(container: &Container<'_>, expected: bool, when: &str) {
 }
 
 #[test]
-fn a_container_has_its_network_after_every_start() {
+fn container_has_its_network_after_every_start() {
     if !may_run() {
         return;
     }

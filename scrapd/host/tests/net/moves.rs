@@ -48,7 +48,7 @@ fn serve(listener: &TcpListener) {
 }
 
 #[test]
-fn an_address_follows_its_grain() {
+fn address_moves_with_its_grain() {
     if !may_run() {
         return;
     }

@@ -30,25 +30,25 @@ macro_rules! suite {
     };
     ($bench:ty) => {
         crate::contract::suite! { $bench:
-            nothing_runs_at_first
-            start_says_what_runs
-            the_same_epoch_is_a_success_without_effect
-            an_older_epoch_is_refused
-            a_newer_epoch_replaces
-            stop_ends_it_and_is_idempotent
-            a_stopped_grain_starts_again
-            a_program_that_ends_is_started_again
-            a_deadline_moves_forward_only
-            a_passed_deadline_ends_it_for_good
-            a_start_after_its_deadline_is_refused
-            without_a_deadline_none_is_given
-            arming_gives_a_deadline
-            disarming_takes_it_away
-            an_empty_command_is_refused
-            the_log_can_be_followed
+            new_runtime_has_no_instances
+            started_instance_is_listed_with_epoch_and_deadline
+            start_with_same_epoch_is_idempotent
+            start_rejects_older_epoch
+            start_with_newer_epoch_replaces_instance
+            stop_terminates_grain_and_is_idempotent
+            stopped_grain_can_start_again
+            exited_program_is_restarted
+            deadline_only_moves_forward
+            expired_deadline_stops_grain_permanently
+            start_is_rejected_after_its_deadline
+            extension_gives_no_deadline_to_grain_without_one
+            arming_sets_deadline
+            disarming_clears_deadline
+            start_rejects_empty_command
+            log_can_be_followed
             exec_runs_beside_the_program
-            a_terminal_is_one
-            what_does_not_run_has_nothing_to_offer
+            exec_with_tty_provides_terminal
+            operations_on_stopped_grain_return_not_running
             new_limits_need_no_restart
             usage_is_measured
             listening_port_is_found
@@ -78,7 +78,7 @@ fn exec(command: &[&str]) -> Exec {
     Exec { grain: WEB, command, env, tty: None, user: None }
 }
 
-pub(crate) async fn nothing_runs_at_first<B: Bench>() {
+pub(crate) async fn new_runtime_has_no_instances<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     assert_eq!(r.list().await.unwrap().instances, []);
@@ -90,7 +90,7 @@ pub(crate) async fn nothing_runs_at_first<B: Bench>() {
     assert_cause!(r.exec(exec(&["true"])).await, RuntimeCause::NotRunning);
 }
 
-pub(crate) async fn start_says_what_runs<B: Bench>() {
+pub(crate) async fn started_instance_is_listed_with_epoch_and_deadline<B: Bench>() {
     let mut bench = B::new().await;
     let deadline = soon(600_000);
     let order = scrap_host::runtime::Start { deadline: Some(deadline), ..bench.order(7) };
@@ -103,7 +103,7 @@ pub(crate) async fn start_says_what_runs<B: Bench>() {
     bench.runtime().stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn the_same_epoch_is_a_success_without_effect<B: Bench>() {
+pub(crate) async fn start_with_same_epoch_is_idempotent<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(2)).await.unwrap();
@@ -116,7 +116,7 @@ pub(crate) async fn the_same_epoch_is_a_success_without_effect<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn an_older_epoch_is_refused<B: Bench>() {
+pub(crate) async fn start_rejects_older_epoch<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(5)).await.unwrap();
@@ -126,7 +126,7 @@ pub(crate) async fn an_older_epoch_is_refused<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn a_newer_epoch_replaces<B: Bench>() {
+pub(crate) async fn start_with_newer_epoch_replaces_instance<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(5)).await.unwrap();
@@ -137,7 +137,7 @@ pub(crate) async fn a_newer_epoch_replaces<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn stop_ends_it_and_is_idempotent<B: Bench>() {
+pub(crate) async fn stop_terminates_grain_and_is_idempotent<B: Bench>() {
     let mut bench = B::new().await;
     bench.runtime().start(bench.order(1)).await.unwrap();
     bench.print_from_grain("here\n");
@@ -155,7 +155,7 @@ pub(crate) async fn stop_ends_it_and_is_idempotent<B: Bench>() {
     assert_cause!(bench.runtime().exec(exec(&["true"])).await, RuntimeCause::NotRunning);
 }
 
-pub(crate) async fn a_stopped_grain_starts_again<B: Bench>() {
+pub(crate) async fn stopped_grain_can_start_again<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(3)).await.unwrap();
@@ -166,7 +166,7 @@ pub(crate) async fn a_stopped_grain_starts_again<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn a_program_that_ends_is_started_again<B: Bench>() {
+pub(crate) async fn exited_program_is_restarted<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(1)).await.unwrap();
@@ -180,7 +180,7 @@ pub(crate) async fn a_program_that_ends_is_started_again<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn a_deadline_moves_forward_only<B: Bench>() {
+pub(crate) async fn deadline_only_moves_forward<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     let (first, later) = (soon(600_000), soon(700_000));
@@ -195,7 +195,7 @@ pub(crate) async fn a_deadline_moves_forward_only<B: Bench>() {
     assert_eq!(instance(r).await.unwrap().state, InstanceState::Stopped);
 }
 
-pub(crate) async fn a_passed_deadline_ends_it_for_good<B: Bench>() {
+pub(crate) async fn expired_deadline_stops_grain_permanently<B: Bench>() {
     let mut bench = B::new().await;
     let order = scrap_host::runtime::Start { deadline: Some(soon(400)), ..bench.order(1) };
     bench.runtime().start(order).await.unwrap();
@@ -218,7 +218,7 @@ pub(crate) async fn a_passed_deadline_ends_it_for_good<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn a_start_after_its_deadline_is_refused<B: Bench>() {
+pub(crate) async fn start_is_rejected_after_its_deadline<B: Bench>() {
     let bench = B::new().await;
     let order = scrap_host::runtime::Start { deadline: Some(soon(0)), ..bench.order(1) };
     let refused = bench.runtime().start(order).await;
@@ -227,7 +227,7 @@ pub(crate) async fn a_start_after_its_deadline_is_refused<B: Bench>() {
     assert!(found.is_none_or(|instance| instance.state == InstanceState::Stopped));
 }
 
-pub(crate) async fn without_a_deadline_none_is_given<B: Bench>() {
+pub(crate) async fn extension_gives_no_deadline_to_grain_without_one<B: Bench>() {
     let bench = B::new().await;
     bench.runtime().start(bench.order(1)).await.unwrap();
     bench.runtime().extend(soon(1000)).await.unwrap();
@@ -235,7 +235,7 @@ pub(crate) async fn without_a_deadline_none_is_given<B: Bench>() {
     bench.runtime().stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn arming_gives_a_deadline<B: Bench>() {
+pub(crate) async fn arming_sets_deadline<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     assert_cause!(r.arm(WEB, soon(1000)).await, RuntimeCause::NotRunning);
@@ -249,7 +249,7 @@ pub(crate) async fn arming_gives_a_deadline<B: Bench>() {
     assert_cause!(r.arm(WEB, soon(1000)).await, RuntimeCause::NotRunning);
 }
 
-pub(crate) async fn disarming_takes_it_away<B: Bench>() {
+pub(crate) async fn disarming_clears_deadline<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     assert_cause!(r.disarm(WEB).await, RuntimeCause::NotRunning);
@@ -281,7 +281,7 @@ pub(crate) async fn new_limits_need_no_restart<B: Bench>() {
     assert_eq!(instance(r).await.unwrap().state, InstanceState::Stopped);
 }
 
-pub(crate) async fn an_empty_command_is_refused<B: Bench>() {
+pub(crate) async fn start_rejects_empty_command<B: Bench>() {
     let bench = B::new().await;
     if B::NEEDS_COMMAND {
         let order = scrap_host::runtime::Start { command: Vec::new(), ..bench.order(1) };
@@ -295,7 +295,7 @@ pub(crate) async fn an_empty_command_is_refused<B: Bench>() {
     bench.runtime().stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn the_log_can_be_followed<B: Bench>() {
+pub(crate) async fn log_can_be_followed<B: Bench>() {
     let (bench, began) = (B::new().await, clock::wall());
     let r = bench.runtime();
     r.start(bench.order(1)).await.unwrap();
@@ -345,7 +345,7 @@ pub(crate) async fn exec_runs_beside_the_program<B: Bench>() {
     assert!(!ended.success(), "the program must be killed with the grain");
 }
 
-pub(crate) async fn a_terminal_is_one<B: Bench>() {
+pub(crate) async fn exec_with_tty_provides_terminal<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     r.start(bench.order(1)).await.unwrap();
@@ -379,7 +379,7 @@ pub(crate) async fn a_terminal_is_one<B: Bench>() {
     r.stop(WEB, GRACE).await.unwrap();
 }
 
-pub(crate) async fn what_does_not_run_has_nothing_to_offer<B: Bench>() {
+pub(crate) async fn operations_on_stopped_grain_return_not_running<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     let window = Window { rows: 24, columns: 80 };

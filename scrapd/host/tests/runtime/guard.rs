@@ -178,7 +178,7 @@ async fn ensure_starts_guard_when_board_is_locked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_guard_watches_until_a_program_is_installed_that_can() {
+async fn old_guard_runs_until_working_replacement_is_installed() {
     let bench = ProcessBench::new().await;
     let good = std::fs::read(env!("CARGO_BIN_EXE_scrap-guard")).unwrap();
     let settings = Settings { program: install(&bench, &good), ..settings(&bench) };

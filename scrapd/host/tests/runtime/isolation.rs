@@ -14,18 +14,18 @@ const GRACE: Span = Span::from_secs(20);
 
 mod contained_tests {
     super::contained! {
-        memory_has_an_end
-        processes_have_an_end
+        memory_is_limited
+        process_count_is_limited
         cpu_time_is_limited
-        a_fork_bomb_ends_with_its_grain
-        the_machine_cannot_be_changed_from_inside
-        links_in_a_system_change_nothing_outside
+        fork_bomb_ends_with_its_grain
+        container_cannot_modify_host
+        links_in_container_change_nothing_outside
         two_grains_share_no_users
         host_users_cannot_access_grain_files
     }
 }
 
-async fn memory_has_an_end() {
+async fn memory_is_limited() {
     let bench = LxcBench::new().await;
     let order = Start { memory: Bytes(48 << 20), ..bench.order(1) };
     bench.runtime.start(order).await.unwrap();
@@ -48,7 +48,7 @@ async fn memory_has_an_end() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn processes_have_an_end() {
+async fn process_count_is_limited() {
     let bench = LxcBench::new().await;
     let system = scrap_host::runtime::System { pids: 20, ..bench.system() };
     bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
@@ -76,7 +76,7 @@ async fn cpu_time_is_limited() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn a_fork_bomb_ends_with_its_grain() {
+async fn fork_bomb_ends_with_its_grain() {
     let bench = LxcBench::new().await;
     let system = scrap_host::runtime::System { pids: 200, ..bench.system() };
     let bomb = "trap : TERM; b() { b | b & }; b 2>/dev/null; echo $$ > /main; while :; do b 2>/dev/null; done";
@@ -90,7 +90,7 @@ async fn a_fork_bomb_ends_with_its_grain() {
     bench.assert_gone();
 }
 
-async fn the_machine_cannot_be_changed_from_inside() {
+async fn container_cannot_modify_host() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     // Each of these commands must fail with a message.
@@ -149,7 +149,7 @@ fn list_files(folder: &Path) -> Vec<(PathBuf, u32, u32, u64)> {
     found
 }
 
-async fn links_in_a_system_change_nothing_outside() {
+async fn links_in_container_change_nothing_outside() {
     let bench = LxcBench::new().await;
     let outside = bench.root.path().join("outside");
     for folder in ["sys", "pts", "firmware", "fs"] {

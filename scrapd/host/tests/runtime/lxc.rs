@@ -30,24 +30,24 @@ mod contained_tests {
         stop_repeats_request_until_init_handles_it
         stop_kills_init_without_handler_immediately
         stop_kills_init_that_ignores_request
-        a_deadline_needs_no_daemon
-        a_deadline_holds_when_the_maker_hangs
-        what_a_killed_keeper_leaves_is_found_and_ended
-        a_keeper_that_hangs_is_killed_with_its_grain
+        deadline_is_enforced_without_daemon
+        deadline_is_enforced_when_launcher_hangs
+        processes_of_killed_keeper_are_found_and_terminated
+        hanging_keeper_is_killed_with_its_grain
         container_restarts_when_launcher_is_killed
-        a_lost_record_still_names_the_group
+        stop_finds_cgroup_when_record_is_damaged
         start_reports_missing_init_without_retry
         start_needs_prepared_root_fs
         data_of_another_grain_starts_with_the_ids_of_the_new_one
-        a_terminal_is_one
-        the_console_is_a_terminal_too
+        exec_with_tty_provides_terminal
+        console_provides_terminal
         users_are_those_of_the_grain
-        a_grain_can_have_a_million_ids
-        without_a_network_there_is_a_loopback
-        a_dropped_exec_ends_inside_too
-        a_frozen_grain_does_nothing_and_can_be_stopped
-        the_environment_is_what_was_ordered
-        an_init_without_a_tool_has_no_services
+        grain_can_have_one_million_ids
+        container_without_network_has_loopback
+        dropped_exec_terminates_process_in_container
+        frozen_container_is_suspended_and_can_be_stopped
+        environment_matches_start_request
+        services_are_empty_without_service_manager
     }
 }
 
@@ -106,7 +106,7 @@ async fn stop_kills_init_that_ignores_request() {
     bench.assert_gone();
 }
 
-async fn a_deadline_needs_no_daemon() {
+async fn deadline_is_enforced_without_daemon() {
     let mut bench = LxcBench::new().await;
     let order = Start { deadline: Some(soon(3000)), ..bench.shell_order(TREE, 1) };
     open(bench.root.path()).await.start(order).await.unwrap();
@@ -117,7 +117,7 @@ async fn a_deadline_needs_no_daemon() {
     assert_eq!(instance(&bench.runtime).await.unwrap().state, InstanceState::Stopped);
 }
 
-async fn a_deadline_holds_when_the_maker_hangs() {
+async fn deadline_is_enforced_when_launcher_hangs() {
     let bench = LxcBench::new().await;
     let order = Start { deadline: Some(soon(3000)), ..bench.shell_order(TREE, 1) };
     bench.runtime.start(order).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_deadline_holds_when_the_maker_hangs() {
     bench.assert_gone();
 }
 
-async fn what_a_killed_keeper_leaves_is_found_and_ended() {
+async fn processes_of_killed_keeper_are_found_and_terminated() {
     let mut bench = LxcBench::new().await;
     bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     bench.wait_for_line("main").await;
@@ -144,7 +144,7 @@ async fn what_a_killed_keeper_leaves_is_found_and_ended() {
     bench.assert_gone();
 }
 
-async fn a_keeper_that_hangs_is_killed_with_its_grain() {
+async fn hanging_keeper_is_killed_with_its_grain() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     bench.wait_for_line("main").await;
@@ -169,7 +169,7 @@ async fn container_restarts_when_launcher_is_killed() {
     bench.assert_gone();
 }
 
-async fn a_lost_record_still_names_the_group() {
+async fn stop_finds_cgroup_when_record_is_damaged() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     bench.wait_for_line("main").await;
@@ -268,7 +268,7 @@ async fn printed_in_a_second(terminal: &mut (impl AsyncReadExt + Unpin)) -> Stri
     String::from_utf8_lossy(&printed).into_owned()
 }
 
-async fn a_terminal_is_one() {
+async fn exec_with_tty_provides_terminal() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let order =
@@ -303,7 +303,7 @@ async fn a_terminal_is_one() {
     bench.assert_gone();
 }
 
-async fn the_console_is_a_terminal_too() {
+async fn console_provides_terminal() {
     let bench = LxcBench::new().await;
     let inittab = "::respawn:-/bin/sh\n";
     fs::write(bench.rootfs().join("etc/inittab"), inittab).unwrap();
@@ -346,7 +346,7 @@ async fn users_are_those_of_the_grain() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn a_grain_can_have_a_million_ids() {
+async fn grain_can_have_one_million_ids() {
     let mut bench = LxcBench::new().await;
     bench.ids = last_ids(1_000_000);
     bench.runtime.prepare(WEB, &bench.data(), bench.ids).await.unwrap();
@@ -362,7 +362,7 @@ async fn a_grain_can_have_a_million_ids() {
     bench.assert_gone();
 }
 
-async fn without_a_network_there_is_a_loopback() {
+async fn container_without_network_has_loopback() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let order = exec(&["sh", "-c", "cd /sys/class/net && echo * && cat lo/flags"]);
@@ -375,7 +375,7 @@ async fn without_a_network_there_is_a_loopback() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn a_dropped_exec_ends_inside_too() {
+async fn dropped_exec_terminates_process_in_container() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let child = bench
@@ -396,7 +396,7 @@ async fn a_dropped_exec_ends_inside_too() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn a_frozen_grain_does_nothing_and_can_be_stopped() {
+async fn frozen_container_is_suspended_and_can_be_stopped() {
     let bench = LxcBench::new().await;
     let script = "i=0; while :; do i=$((i+1)); echo $i > /tick.new; mv /tick.new /tick; done";
     let script = script.replace("mv /tick.new /tick", "cat /tick.new > /tick");
@@ -419,7 +419,7 @@ async fn a_frozen_grain_does_nothing_and_can_be_stopped() {
     bench.assert_gone();
 }
 
-async fn the_environment_is_what_was_ordered() {
+async fn environment_matches_start_request() {
     let bench = LxcBench::new().await;
     let mut order = bench.shell_order(
         "env > /env.new; echo >> /env.new; cat /env.new > /env; while :; do sleep 1; done",
@@ -454,7 +454,7 @@ async fn the_environment_is_what_was_ordered() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-async fn an_init_without_a_tool_has_no_services() {
+async fn services_are_empty_without_service_manager() {
     let bench = LxcBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     assert_eq!(bench.runtime.services(WEB).await.unwrap(), []);

@@ -44,7 +44,7 @@ fn assert_dead(pids: &[i32]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stop_leaves_no_descendant() {
+async fn stop_leaves_no_descendants() {
     let bench = ProcessBench::new().await;
     bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     let mut pids = tree(&bench).await;
@@ -57,7 +57,7 @@ async fn a_stop_leaves_no_descendant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_program_may_use_its_grace() {
+async fn stop_waits_for_grace_period() {
     let bench = ProcessBench::new().await;
     let script = "trap 'echo bye; exit 0' TERM; echo $$ > main; while :; do sleep 0.02; done";
     bench.runtime.start(bench.shell_order(script, 1)).await.unwrap();
@@ -71,7 +71,7 @@ async fn a_program_may_use_its_grace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deadline_needs_no_daemon() {
+async fn deadline_is_enforced_without_daemon() {
     let mut bench = ProcessBench::new().await;
     let order = Start { deadline: Some(soon(1500)), ..bench.shell_order(TREE, 1) };
     let starter = bench.runtime.clone();
@@ -115,7 +115,7 @@ async fn exec_and_what_it_starts_end_with_the_grain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_started_is_named() {
+async fn start_reports_program_that_cannot_run() {
     let bench = ProcessBench::new().await;
     let data = bench.root.path().join("data");
     fs::write(data.join("plain"), "text").unwrap();
@@ -143,7 +143,7 @@ async fn what_cannot_be_started_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_given_environment_is_there() {
+async fn program_gets_only_given_environment() {
     let bench = ProcessBench::new().await;
     let script = "env; echo end; exec sleep 1000";
     bench.runtime.start(bench.shell_order(script, 1)).await.unwrap();
@@ -174,7 +174,7 @@ async fn usage_counts_everything_that_runs_or_ran() {
 }
 
 #[tokio::test]
-async fn an_impossible_folder_or_keeper_is_named() {
+async fn invalid_folder_or_keeper_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let long = root.path().join("x".repeat(80));
     let keeper = env!("CARGO_BIN_EXE_scrap-keeper").into();

@@ -20,7 +20,7 @@ fn check(refusal: Refusal, status: u16, code: Code, hint: &str) {
 }
 
 #[test]
-fn refusals_are_problems() {
+fn rejections_map_to_problems() {
     let web = || name("web");
     let grain = || "grain".to_owned();
     check(
@@ -95,7 +95,7 @@ fn other_refusals_are_errors_with_each_hint_once() {
 }
 
 #[test]
-fn a_busy_grain_names_its_operation() {
+fn busy_error_names_running_operation() {
     let operation = "01k2x4f7m8n9p0q1r2s3t4v5w6 (it is drained; undrain it first)".to_owned();
     let busy = Refusal::Busy { what: "node".into(), name: name("n1"), operation };
     let problem = ApiError::from(busy).problem;
@@ -118,7 +118,7 @@ fn unanswered_change_reports_whether_it_can_have_happened() {
 }
 
 #[test]
-fn statuses_are_errors() {
+fn every_problem_code_has_error_status() {
     for code in Code::ALL {
         assert!(status(*code).as_u16() >= 400, "{code}");
     }

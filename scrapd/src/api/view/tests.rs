@@ -16,7 +16,7 @@ mod world;
 use world::*;
 
 #[test]
-fn the_whole_view_of_a_grain() {
+fn grain_view_contains_all_fields() {
     let input = Fixture::with_web();
     let view = input.with_view_input(|sight| grain(sight, input.web()));
     expect![[r#"
@@ -180,7 +180,7 @@ fn phases_contain_their_duration() {
 }
 
 #[test]
-fn a_node() {
+fn node_view_contains_state_role_and_grains() {
     let mut input = Fixture::with_web();
     let view = input.with_view_input(|sight| node(sight, &sight.cluster.nodes[&NodeId(1)]));
     assert_eq!((view.status.state, view.status.raft.as_str()), (NodeState::Online, "leader"));

@@ -10,7 +10,7 @@ use crate::raft::Compaction;
 use crate::raft::types::Vote;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_vote_cannot_make_itself_the_leader() {
+async fn non_voter_cannot_claim_leadership() {
     let mut lab = Lab::three(Compaction::default()).await;
     let leader = lab.leader().await;
     lab.start(4).await;

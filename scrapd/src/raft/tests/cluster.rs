@@ -78,7 +78,7 @@ async fn follower_forwards_requests_to_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_goes_on_and_the_old_one_follows() {
+async fn new_leader_takes_over_and_old_leader_follows() {
     let mut lab = Lab::three(Compaction::default()).await;
     let old = lab.leader().await;
     change(&lab.nodes[&old].consensus, put_policy("gold", 1)).await;
@@ -108,7 +108,7 @@ async fn leadership_is_handed_over_on_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_request_has_one_effect() {
+async fn repeated_request_is_applied_once() {
     let lab = Lab::three(Compaction::default()).await;
     let leader = lab.leader().await;
     let follower = *lab.nodes.keys().find(|node| **node != leader).unwrap();
@@ -159,7 +159,7 @@ async fn leader_without_majority_refuses_proposals() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_far_behind_catches_up_by_snapshot() {
+async fn lagging_node_catches_up_by_snapshot() {
     let mut lab = Lab::three(Compaction { snapshot_every: 40, keep: 5 }).await;
     let leader = lab.leader().await;
     let behind = *lab.nodes.keys().find(|node| **node != leader).unwrap();
@@ -200,7 +200,7 @@ async fn a_node_far_behind_catches_up_by_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused() {
+async fn requests_for_other_cluster_or_node_are_rejected() {
     let lab = Lab::one().await;
     let address = lab.nodes[&NodeId(1)].acceptor();
     let client = lab.nodes[&NodeId(1)].consensus.trust().client().unwrap().build().unwrap();
@@ -265,7 +265,7 @@ async fn damaged_snapshot_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_with_an_altered_row_is_refused() {
+async fn snapshot_with_altered_row_is_rejected() {
     let mut lab = Lab::one().await;
     lab.start(2).await;
     let mut other = Lab::one().await;
@@ -373,7 +373,7 @@ async fn events_and_changes_are_sent_once_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_formed_once() {
+async fn cluster_is_initialized_only_once() {
     let lab = Lab::one().await;
     let node = &lab.nodes[&NodeId(1)];
     let again = node.consensus.form(node.address.to_string()).await;

@@ -268,7 +268,7 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_stops_the_node_and_loses_nothing() {
+async fn full_disk_stops_node_without_data_loss() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let disk_dir = disk(dir);

@@ -61,7 +61,7 @@ async fn stopped_with_entries(compaction: Compaction) -> (Lab, u64, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_node_has_everything() {
+async fn restarted_node_keeps_its_state() {
     let (mut lab, index, hash) = stopped_with_entries(Compaction::default()).await;
     let node = lab.start(1).await;
     let consensus = &lab.nodes[&node].consensus;
@@ -75,7 +75,7 @@ async fn a_restarted_node_has_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_state_comes_back_from_the_log() {
+async fn lost_state_is_rebuilt_from_log() {
     let (mut lab, index, hash) = stopped_with_entries(Compaction::default()).await;
     let path = lab.path(NodeId(1)).join("state.db");
     std::fs::remove_file(path).unwrap();
@@ -85,7 +85,7 @@ async fn a_lost_state_comes_back_from_the_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_state_that_the_log_does_not_reach_is_damage() {
+async fn lost_state_is_reported_as_damage_when_log_is_incomplete() {
     let (lab, ..) = stopped_with_entries(Compaction { snapshot_every: 10, keep: 2 }).await;
     let dir = lab.path(NodeId(1));
     std::fs::remove_file(dir.join("state.db")).unwrap();
@@ -94,7 +94,7 @@ async fn a_lost_state_that_the_log_does_not_reach_is_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_of_another_node_or_cluster_is_refused() {
+async fn file_of_another_node_or_cluster_is_rejected() {
     let (lab, ..) = stopped_with_entries(Compaction::default()).await;
     let dir = lab.path(NodeId(1));
     for (node, cluster) in [(2, CLUSTER), (1, ClusterId(1))] {
@@ -142,7 +142,7 @@ async fn damaged_database_is_rejected_with_instructions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_page_is_found() {
+async fn damaged_page_is_detected() {
     let (lab, ..) = stopped_with_entries(Compaction::default()).await;
     let dir = lab.path(NodeId(1));
     for file in ["raft.db", "state.db"] {
@@ -177,7 +177,7 @@ fn footprint(dir: &Path) -> BTreeMap<String, (u64, std::time::SystemTime)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_cluster_writes_nothing() {
+async fn idle_cluster_writes_nothing() {
     let lab = Lab::three(Compaction::default()).await;
     let leader = lab.leader().await;
     let done = change(&lab.nodes[&leader].consensus, put_policy("gold", 1)).await;

@@ -135,7 +135,7 @@ mod tests {
     use super::{AsciiChart, Histogram};
 
     #[test]
-    fn shares_are_the_largest_value_of_their_power_of_two() {
+    fn percentiles_are_upper_bounds_of_their_buckets() {
         let mut histogram = Histogram::<()>::new();
         assert_eq!(histogram.percentile_stats().p99, 0);
         histogram.record_n(0, 10);

@@ -39,7 +39,7 @@ fn listening() -> TestCluster {
 const UNARM: &str = "disable the lease of grain";
 
 #[test]
-fn a_grain_is_unarmed_by_the_leader_after_it_was_disarmed() {
+fn leader_disables_lease_after_disarm() {
     for node in [None, Some(1)] {
         let mut world = listening();
         assert!(world.grain_state(WEB).armed && plan(&mut world).0.is_empty());

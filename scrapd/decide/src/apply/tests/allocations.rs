@@ -58,7 +58,7 @@ fn wishes(pools: Value, requested: Value, expected: &str) {
 }
 
 #[test]
-fn the_lowest_free_address_is_given() {
+fn lowest_free_address_is_allocated() {
     let grains = json!({"name": "grains"});
     wishes(json!({"v4": "10.0.0.0/24"}), grains.clone(), "10.0.0.1");
     wishes(json!({"v4": "10.0.0.5-10.0.0.9"}), grains.clone(), "10.0.0.5");
@@ -239,7 +239,7 @@ fn update(id: u128, requested: Value) -> Command {
 }
 
 #[test]
-fn a_running_grain_gives_no_address_up() {
+fn address_changes_only_while_grain_is_stopped() {
     let mut world = world(json!({"v4": "10.0.0.0/24"}));
     world.apply_ok(create(1, json!({"name": "grains"})));
     let (grain, to, cause) = (GrainId(1), NodeId(1), AssignCause::Place);
@@ -272,7 +272,7 @@ fn a_running_grain_gives_no_address_up() {
 }
 
 #[test]
-fn the_template_of_a_grain_with_data_stays() {
+fn template_of_grain_with_data_cannot_change() {
     let mut world = world(json!({"v4": "10.0.0.0/24"}));
     world.apply_ok(add_template(TemplateId(8), "alpine"));
     let mut new = create(1, Value::Null);
@@ -378,7 +378,7 @@ fn second_network_assigns_its_own_addresses() {
 }
 
 #[test]
-fn an_apply_makes_its_networks_first() {
+fn apply_creates_networks_first() {
     let mut world = TestCluster::nodes(1);
     world.apply_ok(add_template(DEBIAN, "debian-13"));
     let (name, network) = ("grains".parse().unwrap(), network(json!({"v4": "10.0.0.0/24"})));

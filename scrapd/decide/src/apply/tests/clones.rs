@@ -8,7 +8,7 @@ use super::{AT, ended};
 use crate::fixture::{TestCluster, WEB, text};
 
 #[test]
-fn a_clone_begins_in_the_epoch_of_its_source() {
+fn clone_starts_in_epoch_of_its_source() {
     for epoch in [1, 5] {
         let mut world = TestCluster::web(&[2]);
         let source = world.cluster.grains.get_mut(&WEB).unwrap();
@@ -25,7 +25,7 @@ fn a_clone_begins_in_the_epoch_of_its_source() {
 }
 
 #[test]
-fn a_clone_without_data_leaves_nothing_behind() {
+fn clone_without_data_leaves_nothing_behind() {
     let clone = |world: &mut TestCluster| {
         let (operation, grain) = (OperationId(7), GrainId(2));
         let work = Work::Clone { from: WEB, snapshot: None, grain };

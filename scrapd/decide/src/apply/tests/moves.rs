@@ -87,7 +87,7 @@ fn each_step_of_a_move_needs_the_one_before() {
 }
 
 #[test]
-fn an_operation_does_not_end_from_outside_while_a_grain_is_in_the_middle_of_it() {
+fn operation_cannot_be_ended_externally_while_grain_is_in_transition() {
     for reach in [migration, released, landed] {
         let mut world = TestCluster::web(&[2]);
         let operation = reach(&mut world);
@@ -112,7 +112,7 @@ fn abort_restores_the_state_before_the_migration() {
 }
 
 #[test]
-fn a_failover_in_the_middle_of_a_move_or_a_restore_ends_it() {
+fn failover_ends_running_migration_or_restore() {
     let message = "node n2 did not finish it; grain web continues from a copy";
     let mut world = TestCluster::web(&[2]);
     let operation = landed(&mut world);

@@ -20,7 +20,7 @@ fn keyed(
 }
 
 #[test]
-fn a_repeated_request_gets_the_first_answer() {
+fn repeated_request_returns_first_response() {
     let mut world = TestCluster::nodes(2);
     let create = |number| {
         let (grain, operation) = (GrainId(number), OperationId(number));
@@ -42,7 +42,7 @@ fn a_repeated_request_gets_the_first_answer() {
 }
 
 #[test]
-fn answers_are_forgotten_after_a_day() {
+fn stored_responses_expire_after_one_day() {
     let mut world = TestCluster::nodes(2);
     let day = 24 * 3_600_000;
     let cordon = || Command::SetCordon { node: NodeId(2), cordoned: true };

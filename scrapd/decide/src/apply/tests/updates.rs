@@ -13,7 +13,7 @@ use crate::preview::restart_causes;
 use crate::refusal::Refusal;
 
 #[test]
-fn a_set_is_refused_if_something_in_it_changed_meanwhile() {
+fn manifest_set_is_rejected_after_concurrent_change() {
     let mut world = TestCluster::web(&[]);
     let prompt = world.cluster.policies[&"prompt".parse().unwrap()].clone();
     let index = prompt.modified;

@@ -12,7 +12,7 @@ use crate::fixture::{TestCluster, WEB, copy, data, line, snapshot};
 use crate::host::OrphanFacts;
 
 #[test]
-fn a_diverged_head_and_a_writable_one_are_no_copies() {
+fn diverged_and_writable_heads_do_not_count_as_copies() {
     let mut world = fenced("1.9", "1.5");
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
     let base = Some(snapshot("1.7"));

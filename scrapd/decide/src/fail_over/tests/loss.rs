@@ -48,7 +48,7 @@ fn confirmation_survives_the_loss_of_the_leader() {
 }
 
 #[test]
-fn loss_of_a_copy_in_step_excludes_time_without_power() {
+fn loss_of_synced_copy_excludes_time_without_power() {
     let mut world = TestCluster::web(&[2, 3]);
     // All nodes were off for ten minutes. The owner does not return, and no leader has a record of its last renewal.
     world.now.wall = Timestamp(1_000_600_000);
@@ -74,7 +74,7 @@ fn loss_of_a_copy_in_step_excludes_time_without_power() {
 
 /// The disk with the data of the grain was replaced.
 #[test]
-fn a_grain_whose_owner_has_lost_its_data_goes_on_from_a_copy_within_the_limit() {
+fn grain_fails_over_within_loss_limit_when_owner_lost_its_data() {
     let mut world = TestCluster::web(&[2, 3]);
     world.now.wall = Timestamp(1_000_200_000);
     let (grain, epoch, at) = (WEB, Epoch(1), world.now.wall);
@@ -115,7 +115,7 @@ fn clean_shutdown_limits_the_loss() {
 }
 
 #[test]
-fn a_last_state_that_is_on_a_copy_is_waited_for_and_loses_nothing() {
+fn failover_waits_for_replicated_final_snapshot_and_loses_nothing() {
     let mut world = TestCluster::web(&[2, 3]);
     world.now.wall = Timestamp(1_000_020_000);
     let mut last = data("1.9", true, Epoch(1));

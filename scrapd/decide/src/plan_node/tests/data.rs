@@ -41,7 +41,7 @@ fn copy_that_is_newer_than_the_decision_keeps_the_rest_as_an_orphan() {
 }
 
 #[test]
-fn a_copy_is_promoted_only_from_the_state_that_was_decided() {
+fn copy_is_promoted_only_from_decided_snapshot() {
     let world = second_epoch("1.5");
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, standby("1.4 1.5", 1));

@@ -23,7 +23,7 @@ fn hold_actions(world: &TestCluster, node: u64, host: &HostFacts) -> Vec<String>
 }
 
 #[test]
-fn what_two_nodes_have_is_held_by_both_of_them() {
+fn both_nodes_hold_their_common_snapshot() {
     let world = TestCluster::web(&[2]);
     let states: Vec<Guid> = line("1.4 1.5").iter().map(|snapshot| snapshot.guid).collect();
     let mut owner = host(&world, 1_000);
@@ -82,7 +82,7 @@ fn what_two_nodes_have_is_held_by_both_of_them() {
 }
 
 #[test]
-fn owner_prunes_nothing_until_it_knows_all_copies() {
+fn owner_prunes_nothing_until_all_copies_have_reported() {
     let mut world = TestCluster::web(&[2]);
     let mut owner = host(&world, 1_000);
     owner.runs.insert(WEB, running(1, true));
@@ -148,7 +148,7 @@ fn owner_prunes_nothing_until_it_knows_all_copies() {
 }
 
 #[test]
-fn a_copy_does_not_wait_for_a_hold_that_fails() {
+fn failed_hold_does_not_block_replication() {
     let world = TestCluster::web(&[2]);
     let mut owner = host(&world, 1_000);
     owner.runs.insert(WEB, running(1, true));
@@ -285,7 +285,7 @@ fn possible_bases_of_an_offline_copy_are_kept() {
 }
 
 #[test]
-fn a_copy_that_is_about_to_become_the_head_prunes_nothing() {
+fn copy_prunes_nothing_before_promotion() {
     let mut world = TestCluster::web(&[2, 3]);
     let policy = world.grain_state(WEB).spec.policy.clone();
     let keep = &mut world.cluster.policies.get_mut(&policy).unwrap().policy.snapshots;

@@ -152,7 +152,7 @@ fn copy_in_place_of_a_promoted_orphan_becomes_one_orphan() {
 }
 
 #[test]
-fn a_fork_has_a_state_of_its_own_before_it_has_copies() {
+fn fork_takes_own_snapshot_before_replication() {
     let world = TestCluster::web(&[2]);
     let mut host = host(&world, 1_000);
     let mut fork = head("1.5 1.6", 1);

@@ -62,7 +62,7 @@ fn template_fetch_tries_the_next_node() {
 }
 
 #[test]
-fn a_template_is_there_before_its_clone() {
+fn template_is_fetched_before_cloning() {
     let mut world = world(&[]);
     (grain(&mut world).has_dataset, grain(&mut world).started) = (false, None);
     let mut host = host(&world, 1_000);
@@ -146,7 +146,7 @@ fn first_stream(holders: &[u64], known: &[u64], begins_with_template: bool) -> V
 }
 
 #[test]
-fn the_first_stream_builds_on_the_template_or_waits_for_it() {
+fn first_stream_uses_template_as_base_or_waits_for_it() {
     let increment = ["send increment of web to node 2"];
     let all = ["send all of web to node 2"];
     // n2 has the template, according to the cluster or to its own answer.
@@ -163,7 +163,7 @@ fn the_first_stream_builds_on_the_template_or_waits_for_it() {
 }
 
 #[test]
-fn a_grain_that_is_like_its_template_gets_a_state_of_its_own_to_copy() {
+fn unmodified_clone_takes_own_snapshot_for_replication() {
     let mut world = world(&[2]);
     world.apply_ok(Command::TemplateReplicaAdded { template: DEBIAN, node: NodeId(2) });
     let mut facts = host(&world, 1_000);
@@ -181,7 +181,7 @@ fn a_grain_that_is_like_its_template_gets_a_state_of_its_own_to_copy() {
 }
 
 #[test]
-fn a_template_on_a_node_is_no_copy_of_its_grains() {
+fn template_does_not_count_as_copy_of_its_grains() {
     let world = world(&[2]);
     let copy = |known: Option<&[u64]>| {
         let mut facts = HostFacts::default();
@@ -341,7 +341,7 @@ fn on_a_network() -> TestCluster {
 }
 
 #[test]
-fn a_grain_has_its_address_where_it_runs_or_is_being_started_and_nowhere_else() {
+fn address_is_configured_only_where_grain_runs_or_starts() {
     let world = on_a_network();
     let context = |node: u64, facts: &HostFacts| {
         grain_interfaces(NodeId(node), &world.cluster, facts, world.now.boot).contains_key(&WEB)

@@ -62,7 +62,7 @@ async fn pages_are_uploaded_and_shown() {
 }
 
 #[tokio::test]
-async fn no_path_leads_out_of_the_site() {
+async fn paths_cannot_escape_site_directory() {
     let dir = tempfile::tempdir().unwrap();
     let router = service(dir.path());
     send(&router, "POST", "/entries", "secret").await;
@@ -75,7 +75,7 @@ async fn no_path_leads_out_of_the_site() {
 }
 
 #[test]
-fn a_torn_last_line_is_cut_off_and_damage_is_not() {
+fn torn_last_line_is_truncated_but_corruption_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("entries.jsonl");
     let book = Book::open(&path).unwrap();

@@ -59,7 +59,7 @@ fn values<'a>(text: &'a str, key: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn limits_go_to_the_kind_of_groups_that_the_machine_has() {
+fn limits_use_cgroup_version_of_host() {
     let env = BTreeMap::new();
     let first = text(&system("web", "sg1"), "/d/rootfs", &env, false).unwrap();
     assert_eq!(values(&first, "lxc.cgroup.memory.limit_in_bytes"), ["67108864"]);
@@ -77,7 +77,7 @@ fn limits_go_to_the_kind_of_groups_that_the_machine_has() {
 }
 
 #[test]
-fn a_limit_that_cannot_be_kept_is_refused() {
+fn unenforceable_limit_is_rejected() {
     let env = BTreeMap::new();
     let description = Description {
         rootfs: Path::new("/d/rootfs"),
@@ -162,7 +162,7 @@ fn secrets_are_mounted_and_not_in_the_configuration() {
 }
 
 #[test]
-fn the_interface_is_one_to_a_router() {
+fn interface_is_veth_in_router_mode() {
     let text = text(&system("web", "sg1"), "/d/rootfs", &BTreeMap::new(), true).unwrap();
     for (key, value) in [
         ("type", "veth"),
@@ -258,7 +258,7 @@ fn words() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn no_input_makes_a_line_that_was_not_meant(
+    fn input_cannot_inject_configuration_lines(
         hostname in words(), host in words(), folder in words(),
         env in proptest::collection::btree_map(words(), words(), 0..4),
     ) {

@@ -406,7 +406,7 @@ fn clones_restore_rights_recorded_by_the_template() {
 }
 
 #[test]
-fn links_lead_nowhere() {
+fn id_mapping_does_not_follow_links() {
     if !is_root() {
         return;
     }

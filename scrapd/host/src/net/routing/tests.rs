@@ -106,7 +106,7 @@ fn removal_drops_no_foreign_packets() {
 }
 
 #[test]
-fn a_router_passes_on_what_is_not_for_grains() {
+fn router_forwards_traffic_that_is_not_for_grains() {
     let router = RoutingRequirements { router: true, ..requirements() };
     let changes = change_commands(&required_entries(&router), &parse_entries(ARRANGED).unwrap());
     assert_eq!(changes, ["rule del pref 9 blackhole"]);

@@ -42,7 +42,7 @@ fn test_host_network() -> HostNetwork {
 }
 
 #[test]
-fn a_node_with_three_grains() {
+fn ruleset_for_three_grains_matches_expected_text() {
     let net = |text: &str, length| FirewallPeers::Net(text.parse().unwrap(), length);
     let wanted = [
         grain(40, vec![], vec![]),
@@ -105,7 +105,7 @@ fn only_grains_of_a_second_network_reach_it() {
 }
 
 #[test]
-fn a_node_without_grains_has_closed_tables() {
+fn node_without_grains_has_closed_tables() {
     let text = transaction(
         "scrap",
         &HostNetwork { uplink: "eth0".to_owned(), ..HostNetwork::default() },
@@ -138,7 +138,7 @@ fn matches_never_mix_ipv4_and_ipv6() {
 }
 
 #[test]
-fn the_group_of_an_address_has_its_last_bytes() {
+fn solicited_node_address_uses_last_address_bytes() {
     let address: Ipv6Addr = "fd00::12:3456".parse().unwrap();
     assert_eq!(solicited_node_address(address).to_string(), "ff02::1:ff12:3456");
 }

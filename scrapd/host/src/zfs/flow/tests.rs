@@ -87,7 +87,7 @@ async fn slow_stream_is_not_stalled() {
 }
 
 #[tokio::test]
-async fn a_receive_may_be_silent_for_longer_at_its_end_and_not_for_ever() {
+async fn receive_has_longer_but_finite_timeout_at_end_of_stream() {
     let fake = Fake::new(Duration::from_secs(1), "cat > /dev/null; sleep 1.5");
     let mut stream = fake.start_input_stream();
     assert!(stream.write(b"everything").await.unwrap());
@@ -118,7 +118,7 @@ async fn relay_reports_the_stalled_stream() {
 }
 
 #[tokio::test]
-async fn a_receive_stays_registered_until_its_program_is_gone() {
+async fn receive_stays_registered_until_its_process_exits() {
     let fake = Fake::new(FOR_EVER, "exec sleep 60");
     let (orders, registration) = watch::channel(ReceiveControl::GoOn);
     let mut stream = fake.start_input_stream();

@@ -159,7 +159,7 @@ async fn wait_for_stream_count(lzc: &Lzc, wanted: usize) {
 }
 
 #[test]
-fn numbers_have_names() {
+fn error_numbers_map_to_error_codes() {
     for (number, code) in [
         (2, LzcErrorCode::Missing),
         (5, LzcErrorCode::PoolFails),
@@ -182,7 +182,7 @@ fn numbers_have_names() {
 }
 
 #[test]
-fn a_list_gives_back_what_it_was_given() {
+fn nvlist_round_trips() {
     let inner = NvlistValue::List(vec![("tag".to_owned(), NvlistValue::Flag)]);
     let values = [
         ("flag", NvlistValue::Flag),
@@ -271,7 +271,7 @@ async fn held_snapshots_stay() {
 }
 
 #[tokio::test]
-async fn streams_carry_everything_and_what_changed() {
+async fn full_and_incremental_streams_transfer_data() {
     let Some(pools) = Pools::new() else { return };
     pools.write("one", "a", 3 << 20).await;
     pools.write("two", "b", 1 << 20).await;
@@ -293,7 +293,7 @@ async fn streams_carry_everything_and_what_changed() {
 }
 
 #[tokio::test]
-async fn a_bookmark_is_enough_to_go_on_from() {
+async fn incremental_stream_can_start_at_bookmark() {
     let Some(pools) = Pools::new() else { return };
     let lzc = &pools.lzc;
     pools.write("one", "a", 1 << 20).await;
@@ -313,7 +313,7 @@ async fn a_bookmark_is_enough_to_go_on_from() {
 }
 
 #[tokio::test]
-async fn a_cut_stream_goes_on_where_it_was_cut() {
+async fn interrupted_stream_resumes_at_its_offset() {
     let Some(pools) = Pools::new() else { return };
     pools.write("one", "a", 8 << 20).await;
     let stream = pools.stream(None, "one").await;
@@ -362,7 +362,7 @@ async fn damaged_streams_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_target_is_never_overwritten() {
+async fn receive_never_overwrites_target() {
     let Some(pools) = Pools::new() else { return };
     pools.write("one", "a", 1000).await;
     pools.write("two", "b", 1000).await;

@@ -85,7 +85,7 @@ pub(crate) async fn demotion_is_refused_while_there_are_writes<B: Bench>() {
     assert_eq!(bench.read(WEB, "a").unwrap(), b"two");
 }
 
-pub(crate) async fn set_aside_keeps_what_diverged<B: Bench>() {
+pub(crate) async fn orphan_head_keeps_diverged_data<B: Bench>() {
     let (mut a, b) = (owner::<B>(1).await, B::new(2));
     let d = a.datasets();
     a.write(WEB, "a", b"common");
@@ -126,7 +126,7 @@ pub(crate) async fn set_aside_keeps_what_diverged<B: Bench>() {
     assert_eq!(a.read(WEB, "a").unwrap(), b"theirs", "the standby does not need the orphan");
 }
 
-pub(crate) async fn set_aside_without_a_base_leaves_nothing_behind<B: Bench>() {
+pub(crate) async fn orphan_head_without_base_leaves_no_dataset<B: Bench>() {
     let bench = owner::<B>(1).await;
     let d = bench.datasets();
     bench.write(WEB, "a", b"mine");
@@ -141,7 +141,7 @@ pub(crate) async fn set_aside_without_a_base_leaves_nothing_behind<B: Bench>() {
     assert_eq!(d.list().await.unwrap().len(), 2, "an orphan is never overwritten");
 }
 
-pub(crate) async fn set_aside_of_a_standby_keeps_its_snapshots<B: Bench>() {
+pub(crate) async fn orphan_head_of_standby_keeps_its_snapshots<B: Bench>() {
     let (a, b) = (owner::<B>(1).await, B::new(2));
     a.write(WEB, "a", b"1");
     let one = snap(a.datasets(), 1).await.guid;
@@ -249,7 +249,7 @@ pub(crate) async fn restore_orphan_never_overwrites_newer_data<B: Bench>() {
     assert_eq!(snapshot_guids(d, other.id).await, [guids[0], theirs, last]);
 }
 
-pub(crate) async fn a_discarded_orphan_gives_its_space_back_and_its_fork_stays<B: Bench>() {
+pub(crate) async fn discarding_orphan_frees_space_and_keeps_its_fork<B: Bench>() {
     let mut bench = owner::<B>(1).await;
     bench.write(WEB, "a", b"common");
     let d = bench.datasets();
@@ -272,7 +272,7 @@ pub(crate) async fn a_discarded_orphan_gives_its_space_back_and_its_fork_stays<B
     assert_eq!(snapshot_guids(d, ID).await, [common]);
 }
 
-pub(crate) async fn restore_is_a_new_state_on_top<B: Bench>() {
+pub(crate) async fn restore_changes_head_and_keeps_newer_snapshots<B: Bench>() {
     let mut bench = owner::<B>(1).await;
     let d = bench.datasets();
     bench.write(WEB, "a", b"old");
@@ -359,7 +359,7 @@ pub(crate) async fn estimate_is_near_the_length<B: Bench>() {
     }
 }
 
-pub(crate) async fn space_says_what_is_left<B: Bench>() {
+pub(crate) async fn space_reports_available_bytes<B: Bench>() {
     let bench = owner::<B>(1).await;
     let space = bench.datasets().space().await.unwrap();
     assert!(space.free.0 > 0 && space.free <= space.total, "{space:?}");

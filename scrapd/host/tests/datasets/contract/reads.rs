@@ -97,7 +97,7 @@ pub(crate) async fn sizes_of_snapshots_are_those_of_the_writes<B: Bench>() {
     assert!(sizes[&small].0 < 1 << 20 && sizes[&large].0 >= 4 << 20, "{sizes:?}");
 }
 
-pub(crate) async fn a_difference_names_every_path<B: Bench>() {
+pub(crate) async fn diff_lists_every_changed_path<B: Bench>() {
     let bench = owner::<B>(1).await;
     let d = bench.datasets();
     for path in ["kept", "changed", "removed", "dir/same", "dir/other"] {
@@ -136,7 +136,7 @@ pub(crate) async fn a_difference_names_every_path<B: Bench>() {
     assert_eq!(orphan_diff, diff, "the orphan has the same changes");
 }
 
-pub(crate) async fn health_is_known<B: Bench>() {
+pub(crate) async fn health_reports_online_pool<B: Bench>() {
     let bench = B::new(1);
     let health = bench.datasets().health().await.unwrap();
     assert_eq!((health.state, health.errors, health.what), (PoolState::Online, 0, None));

@@ -31,7 +31,7 @@ pub(crate) async fn snapshot_is_idempotent_by_name<B: Bench>() {
     assert_eq!(other.read(WEB, "a").unwrap(), b"one", "the second call created no snapshot");
 }
 
-pub(crate) async fn snapshot_is_for_owners<B: Bench>() {
+pub(crate) async fn snapshot_requires_owner_role<B: Bench>() {
     let bench = owner::<B>(1).await;
     let d = bench.datasets();
     d.set_role(WEB, DatasetRole::Standby, Epoch(2)).await.unwrap();
@@ -69,7 +69,7 @@ pub(crate) async fn newest_and_held_snapshots_are_not_pruned<B: Bench>() {
     assert_cause!(refused, Cause::NoSnapshot(guid) if guid == guids[0]);
 }
 
-pub(crate) async fn a_tag_holds_one_snapshot<B: Bench>() {
+pub(crate) async fn hold_tag_applies_to_one_snapshot<B: Bench>() {
     let mut bench = owner::<B>(1).await;
     let d = bench.datasets();
     let (one, two) = (snap(d, 1).await.guid, snap(d, 2).await.guid);
@@ -86,7 +86,7 @@ pub(crate) async fn a_tag_holds_one_snapshot<B: Bench>() {
     assert_eq!(d.holds(WEB).await.unwrap(), BTreeMap::from([("t".to_owned(), two)]));
 }
 
-pub(crate) async fn several_grains_are_frozen_by_one_call<B: Bench>() {
+pub(crate) async fn one_call_snapshots_several_grains<B: Bench>() {
     let bench = owner::<B>(1).await;
     let d = bench.datasets();
     d.create(COPY, E1, DatasetOptions::default()).await.unwrap();

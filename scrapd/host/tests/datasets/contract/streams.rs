@@ -41,7 +41,7 @@ pub(crate) async fn full_and_incremental_streams_carry_everything<B: Bench>() {
     assert_eq!(snapshot_guids(copy_of_standby.datasets(), ID).await, [second.guid]);
 }
 
-pub(crate) async fn receive_says_why_not<B: Bench>() {
+pub(crate) async fn receive_reports_rejection_reason<B: Bench>() {
     let (a, b) = (owner::<B>(1).await, B::new(2));
     let (da, db) = (a.datasets(), b.datasets());
     a.write(WEB, "a", b"1");
@@ -72,7 +72,7 @@ pub(crate) async fn receive_says_why_not<B: Bench>() {
     assert_eq!(snapshot_guids(db, ID).await, [one, two]);
 }
 
-pub(crate) async fn a_broken_stream_leaves_the_last_good_state<B: Bench>() {
+pub(crate) async fn broken_stream_keeps_last_complete_snapshot<B: Bench>() {
     let (a, mut b) = (owner::<B>(1).await, B::new(2));
     a.write(WEB, "a", &[b'a'; 100_000]);
     let first = snap(a.datasets(), 1).await.guid;

@@ -50,7 +50,7 @@ async fn send_template<B: Bench>(from: &B, to: &B, guid: Guid) -> Result<Snapsho
     to.datasets().receive_template(BASE, &mut bytes.as_slice()).await
 }
 
-pub(crate) async fn a_template_never_changes_once_it_is_sealed<B: Bench>() {
+pub(crate) async fn sealed_template_is_immutable<B: Bench>() {
     let mut bench = B::new(1);
     let d = bench.datasets();
     assert_cause!(d.seal_template(BASE, Timestamp(1)).await, Cause::Missing);
@@ -194,7 +194,7 @@ pub(crate) async fn clone_increment_needs_template_on_receiver<B: Bench>() {
     assert_eq!(alone.read(WEB, "rootfs/etc/os").unwrap(), b"busybox", "also without a template");
 }
 
-pub(crate) async fn a_clone_that_never_changed_travels_as_a_whole<B: Bench>() {
+pub(crate) async fn unmodified_clone_is_sent_as_full_stream<B: Bench>() {
     let (a, base) = pool_with_clone::<B>(1).await;
     let d = a.datasets();
     let full_stream = stream(d, ID, None, base).await;
@@ -250,7 +250,7 @@ pub(crate) async fn clone_is_orphaned_down_to_its_template<B: Bench>() {
     assert_eq!(b.read(WEB, "rootfs/etc/os").unwrap(), b"busybox");
 }
 
-pub(crate) async fn a_clone_goes_back_to_its_template<B: Bench>() {
+pub(crate) async fn clone_can_be_restored_to_template_snapshot<B: Bench>() {
     let (bench, base) = pool_with_clone::<B>(1).await;
     let d = bench.datasets();
     bench.write(WEB, "own", b"own");

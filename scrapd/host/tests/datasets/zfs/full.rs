@@ -41,7 +41,7 @@ async fn clones_take_the_space_of_what_they_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_increment_that_does_not_fit_is_refused_and_changes_nothing() {
+async fn oversized_increment_is_rejected_and_changes_nothing() {
     if !available() {
         return;
     }
@@ -61,7 +61,7 @@ async fn an_increment_that_does_not_fit_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_meets_its_quota_and_can_remove_files() {
+async fn owner_can_remove_files_when_quota_is_reached() {
     if !available() {
         return;
     }
@@ -78,7 +78,7 @@ async fn an_owner_meets_its_quota_and_can_remove_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clone_may_write_all_of_its_quota_beside_its_template() {
+async fn clone_quota_excludes_template_data() {
     if !available() {
         return;
     }
@@ -122,7 +122,7 @@ async fn quota_of_a_new_owner_is_enforced_when_its_files_fit() {
 
 /// Earlier versions limited files and snapshots together, and have left such datasets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quota_for_snapshots_becomes_one_for_files() {
+async fn legacy_quota_is_converted_to_refquota() {
     if !available() {
         return;
     }
@@ -144,7 +144,7 @@ async fn a_quota_for_snapshots_becomes_one_for_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_pool_refuses_and_recovers() {
+async fn full_pool_rejects_writes_and_recovers() {
     if !available() {
         return;
     }

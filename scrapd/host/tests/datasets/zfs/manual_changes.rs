@@ -27,7 +27,7 @@ fn zfs(arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_by_hand_stay_and_stop_no_copies() {
+async fn manual_snapshots_are_kept_and_do_not_block_replication() {
     let Some((_a, b, one, bytes)) = two_pools().await else { return };
     let by_me = b.name(&format!("grains/{WEB}@by-me"));
     zfs(&["snapshot", &by_me]);
@@ -153,7 +153,7 @@ async fn destroyed_base_is_reported() {
 
 /// Tests the loss of a held snapshot, with libzfs_core or with the `zfs` program. Where the pool has bookmarks, its
 /// bookmark replaces it.
-async fn a_held_base_is_destroyed(by_programs: bool) {
+async fn check_destroyed_held_base(by_programs: bool) {
     let Some((mut a, b, one, _)) = two_pools().await else { return };
     if by_programs {
         // A path to the program disables libzfs_core.
@@ -207,12 +207,12 @@ async fn a_held_base_is_destroyed(by_programs: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bookmark_replaces_destroyed_base() {
-    a_held_base_is_destroyed(false).await;
+    check_destroyed_held_base(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bookmark_replaces_destroyed_base_without_libzfs() {
-    a_held_base_is_destroyed(true).await;
+    check_destroyed_held_base(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -253,7 +253,7 @@ async fn missing_root_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hold_by_hand_is_named() {
+async fn manual_hold_is_reported() {
     let Some((a, ..)) = two_pools().await else { return };
     let one = a.datasets.get(ID).await.unwrap().unwrap().snapshots[0].clone();
     let full = a.name(&format!("grains/{WEB}@{}", one.name));
@@ -303,7 +303,7 @@ fn fake_tools(folder: &Path, line: &str) -> ZfsSettings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tools_that_are_missing_hang_or_fail_are_named() {
+async fn missing_hanging_or_failing_tools_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let open =
         async |line: &str| ZfsDatasets::open(fake_tools(folder.path(), line)).await.unwrap_err();
@@ -343,7 +343,7 @@ async fn tools_that_are_missing_hang_or_fail_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_below_a_root_that_is_shared_is_shared_with_it() {
+async fn datasets_do_not_inherit_sharing_from_root() {
     let Some((_a, mut b, one, bytes)) = two_pools().await else { return };
     let root = b.settings.root.clone();
     let shared = || {

@@ -28,7 +28,7 @@ async fn receive_half(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hanging_sender_does_not_stop_a_promotion() {
+async fn hanging_sender_does_not_block_promotion() {
     if !available() {
         return;
     }
@@ -46,7 +46,7 @@ async fn a_hanging_sender_does_not_stop_a_promotion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshot_by_hand_during_a_receive_is_named_and_the_next_receive_succeeds() {
+async fn manual_snapshot_during_receive_is_reported_and_next_receive_succeeds() {
     if !available() {
         return;
     }
@@ -63,7 +63,7 @@ async fn snapshot_by_hand_during_a_receive_is_named_and_the_next_receive_succeed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_receive_leaves_no_dataset() {
+async fn dropped_receive_leaves_no_dataset() {
     if !available() {
         return;
     }
@@ -81,7 +81,7 @@ async fn a_dropped_receive_leaves_no_dataset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_that_was_cut_off_goes_on_where_the_pool_can() {
+async fn interrupted_stream_resumes_if_pool_supports_it() {
     if !available() {
         return;
     }

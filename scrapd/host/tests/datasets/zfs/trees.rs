@@ -36,7 +36,7 @@ fn list_files(root: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tree_comes_back_as_it_was() {
+async fn file_tree_round_trips() {
     if !available() {
         return;
     }
@@ -87,7 +87,7 @@ async fn a_tree_comes_back_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_view_cannot_be_written() {
+async fn view_is_read_only() {
     if !available() {
         return;
     }

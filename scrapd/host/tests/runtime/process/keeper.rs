@@ -17,7 +17,7 @@ use crate::bench::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_killed_keeper_leaves_is_found_and_ended() {
+async fn processes_of_killed_keeper_are_found_and_terminated() {
     let mut bench = ProcessBench::new().await;
     let script = TREE.replace("env -i /bin/sh", "sh");
     bench.runtime.start(bench.shell_order(&script, 1)).await.unwrap();
@@ -37,7 +37,7 @@ async fn what_a_killed_keeper_leaves_is_found_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_keeper_that_hangs_is_killed_with_its_grain() {
+async fn hanging_keeper_is_killed_with_its_grain() {
     let bench = ProcessBench::new().await;
     bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     // This includes the process without tag and session, because its keeper ends last.
@@ -138,7 +138,7 @@ async fn keeper_extends_deadline_while_disk_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_keeper_without_its_folder_keeps_its_deadline() {
+async fn keeper_enforces_deadline_without_its_folder() {
     let bench = ProcessBench::new().await;
     let order = Start { deadline: Some(soon(1500)), ..bench.shell_order(TREE, 1) };
     bench.runtime.start(order).await.unwrap();
@@ -149,7 +149,7 @@ async fn a_keeper_without_its_folder_keeps_its_deadline() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_daemon_finds_it_again() {
+async fn restarted_daemon_finds_running_keeper() {
     let mut bench = ProcessBench::new().await;
     bench.runtime.start(bench.order(4)).await.unwrap();
     let keeper = bench.keeper_pid();
@@ -203,7 +203,7 @@ fn slow_keeper(bench: &ProcessBench) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_keeper_is_small_and_leaves_the_disk_alone() {
+async fn idle_keeper_uses_little_memory_and_no_disk_io() {
     let bench = ProcessBench::new().await;
     let order = Start { deadline: Some(soon(600_000)), ..bench.shell_order("exec sleep 1000", 1) };
     bench.runtime.start(order).await.unwrap();

@@ -85,7 +85,7 @@ async fn program_of_an_earlier_version_gets_no_limits_until_its_next_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn program_with_too_much_memory_is_named() {
+async fn program_over_memory_limit_is_reported() {
     let Some(bench) = limited_bench().await else { return };
     let script = "head -c 100000000 /dev/zero | tail -c 100000000 > /dev/null";
     let order = Start { memory: Bytes(32 << 20), ..bench.shell_order(script, 1) };

@@ -19,7 +19,7 @@ fn record_path(bench: &ProcessBench) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_record_is_written_again_by_its_keeper() {
+async fn keeper_rewrites_lost_record() {
     let mut bench = ProcessBench::new().await;
     bench.runtime.start(bench.order(3)).await.unwrap();
     let before = (bench.keeper_pid(), instance(&bench.runtime).await.unwrap());
@@ -57,7 +57,7 @@ async fn processes_of_a_failed_keeper_are_found_without_its_record() {
 /// The record is lost and the keeper hangs. The grain is reported as unclear and cannot be stopped. Other grains are
 /// not affected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_record_of_a_keeper_that_hangs_hides_no_other_grain() {
+async fn lost_record_of_hanging_keeper_hides_no_other_grain() {
     let bench = ProcessBench::new().await;
     let other = GrainId(2);
     bench.runtime.start(bench.order(1)).await.unwrap();
