@@ -6,9 +6,10 @@ CARGO_FLAGS ?=
 BIN_DIR ?= target/debug
 DEMO_DIR ?= .demo
 # Programs that `make demo` starts. With `--workspace`, cargo selects the same features of dependencies as for
-# `make test`, and does not build them again.
+# `make test`, and does not build them again. The settings save the work that only repeated builds and simulations need.
 DEMO_PROGRAMS = --workspace --bin scrapd --bin scrap-keeper --bin scrap-guard --bin scrapctl \
-	--bin scrap-demo --bin scrap-guestbook
+	--bin scrap-demo --bin scrap-guestbook \
+	--config profile.dev.incremental=false --config profile.dev.package.scrap-decide.opt-level=0
 # Program and options of the lab, such as `make lab LAB_UP="--nodes 2 --size 20G"`.
 LAB ?= tests/lab/lab
 LAB_UP ?=
