@@ -1,6 +1,8 @@
 # Targets for developers and CI. `make` without a target lists them. Works with GNU make and BSD make.
 
 CARGO ?= cargo
+# Under this name, `make -n` does not run the line that contains it.
+SUBMAKE = $(MAKE)
 # `make demo CARGO_FLAGS=--release BIN_DIR=target/release` uses optimised programs.
 CARGO_FLAGS ?=
 BIN_DIR ?= target/debug
@@ -59,19 +61,24 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the tests that every change needs (with cargo-nextest if it is installed)
-	@$(CARGO) build --workspace --bins
-	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
+	@$(CARGO) build --workspace --bins --tests
+	@# The tests of clusters wait most of the time, so the work that does not depend on timers runs beside them.
+	@nice -n 19 $(SUBMAKE) test-background >target/test-background.log 2>&1 & background=$$!; \
+	if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		$(CARGO) nextest run --workspace --profile ci; \
 	else \
 		echo "cargo-nextest is not installed, using cargo test"; \
 		$(CARGO) test --workspace --no-fail-fast; \
-	fi
-	@# The lab waits most of the time, so the other tests run beside it. Their packages are installed before, because two
-	@# installations at the same time fail.
-	@./.ci/tools playbooks
-	@nice $(MAKE) histories test-playbooks SEEDS=$(TEST_SEEDS) & others=$$!; \
-	$(MAKE) platform PLATFORM=story; platform=$$?; \
-	wait $$others && exit $$platform
+	fi; tests=$$?; \
+	wait $$background; background=$$?; cat target/test-background.log; \
+	[ $$tests = 0 ] && [ $$background = 0 ]
+	@$(MAKE) platform PLATFORM=story
+
+# One step after the other, because two installations of packages at the same time fail.
+test-background:
+	@tests/lab/platform --prepare
+	@$(MAKE) test-playbooks
+	@target/debug/scrap-sim --seeds $(TEST_SEEDS) --from $(SEED)
 
 test-all: tools test-playbooks ## Run all tests, before a release: over an hour on two cores
 	@$(CARGO) build --workspace --bins
@@ -104,7 +111,7 @@ soak: build ## Kill daemons a hundred times under load, and measure an idle clus
 	@SCRAP_KILL_ROUNDS=100 SCRAP_IDLE_SECS=60 $(CARGO) test $(CARGO_FLAGS) -p scrap-tests --test cluster -- \
 		--nocapture --test-threads 1 soak idle
 
-histories: tools ## Play random histories of a simulated cluster (part of `make test`)
+histories: tools ## Play random histories of a simulated cluster
 	@$(CARGO) build --workspace --bin scrap-sim
 	@target/debug/scrap-sim --seeds $(SEEDS) --from $(SEED)
 
@@ -175,4 +182,4 @@ man: build ## Write the manual pages of scrapctl into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build demo demo-stop lab lab-stop test test-all test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build demo demo-stop lab lab-stop test test-background test-all test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
