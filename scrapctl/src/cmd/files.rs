@@ -157,15 +157,15 @@ impl PulledFile {
         let temporary = temporary_path(&target);
         let mut options = std::fs::OpenOptions::new();
         let opened = options.write(true).create_new(true).mode(0o600).open(&temporary);
-        let file = opened.map_err(|source| write_error(&temporary, source))?;
+        let file = opened.map_err(|source| write_error(&target, source))?;
         Ok(Self::File { temporary, target, file, mode })
     }
 
     fn write(&mut self, ctx: &Ctx, bytes: &[u8]) -> Result<(), CommandFailure> {
         match self {
             Self::Stdout => ctx.print.out_bytes(bytes),
-            Self::File { temporary, file, .. } => {
-                file.write_all(bytes).map_err(|source| write_error(temporary, source))
+            Self::File { target, file, .. } => {
+                file.write_all(bytes).map_err(|source| write_error(target, source))
             }
         }
     }

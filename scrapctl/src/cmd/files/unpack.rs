@@ -28,7 +28,7 @@ pub(super) async fn unpack(mut answer: reqwest::Response, target: &Path) -> Resu
     let copy = partial.0.join("copy");
     let created = std::fs::DirBuilder::new().mode(0o700).create(&partial.0);
     let created = created.and_then(|()| std::fs::create_dir(&copy));
-    created.map_err(|source| write_error(&partial.0, source))?;
+    created.map_err(|source| write_error(target, source))?;
     let folder = copy.clone();
     let (pieces, queue) = mpsc::channel(QUEUE);
     let unpacking = tokio::task::spawn_blocking(move || unpack_pieces(queue, &folder));
@@ -72,12 +72,15 @@ async fn send_pieces(
 fn unpack_pieces(queue: mpsc::Receiver<Vec<u8>>, folder: &Path) -> io::Result<Option<OsString>> {
     let mut archive = tar::Archive::new(Pieces { queue, piece: Cursor::default() });
     let (mut top, mut folders) = (None, Vec::new());
-    for entry in archive.entries()? {
+    let mut root_mode = None;
+    for (number, entry) in archive.entries()?.enumerate() {
         let mut entry = entry?;
-        if top.is_none()
-            && let Some(Component::Normal(first)) = entry.path()?.components().next()
-        {
-            top = Some(first.to_owned());
+        let first = first_name(&entry.path()?);
+        if number == 0 {
+            root_mode = entry.header().mode().ok().filter(|_| first.is_none());
+            top = first;
+        } else if top.is_some() && first != top {
+            return Err(io::Error::other("the archive contains more than one folder"));
         }
         match entry.header().entry_type() {
             // Last, because a folder can forbid to create files in it.
@@ -94,9 +97,19 @@ fn unpack_pieces(queue: mpsc::Receiver<Vec<u8>>, folder: &Path) -> io::Result<Op
     for mut entry in folders {
         entry.unpack_in(folder)?;
     }
+    // `unpack_in` ignores the entry of the root.
+    if let Some(mode) = root_mode {
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode & 0o777))?;
+    }
     // The node reports after the end of the archive that files are missing in it, so the response is read to its end.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     Ok(top)
+}
+
+/// Returns the first name in a path. The root of a grain, `.`, has none.
+fn first_name(path: &Path) -> Option<OsString> {
+    let mut names = path.components().filter(|part| matches!(part, Component::Normal(_)));
+    names.next().map(|name| name.as_os_str().to_owned())
 }
 
 /// Reads the pieces of a response.
@@ -149,5 +162,22 @@ mod tests {
         let top = unpack_pieces(queue, folder.path()).unwrap();
         assert_eq!(top, Some("site".into()));
         assert!(sending.join().unwrap(), "an error at the end would be ignored");
+    }
+
+    #[test]
+    fn no_folder_of_an_archive_is_left_out() {
+        for (names, expected) in [
+            ([".", "./data", "./etc"], Some(None)),
+            (["site", "site/data", "site/etc"], Some(Some("site".into()))),
+            (["site", "site/data", "etc"], None),
+        ] {
+            let (source, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let mut archive = tar::Builder::new(Vec::new());
+            names.iter().for_each(|name| archive.append_dir(name, source.path()).unwrap());
+            let (pieces, queue) = mpsc::channel(1);
+            pieces.blocking_send(archive.into_inner().unwrap()).unwrap();
+            drop(pieces);
+            assert_eq!(unpack_pieces(queue, target.path()).ok(), expected, "{names:?}");
+        }
     }
 }
