@@ -172,6 +172,9 @@ pub struct DryRun {
     /// Why the action is not possible now.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub refused: Option<String>,
+    /// Whether the request would be accepted nevertheless. Its operation then waits until the reason is gone.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub waits: bool,
     /// Advice, if the action is not possible.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub hint: Option<String>,

@@ -452,7 +452,7 @@ pub(crate) async fn start_or_plan(
     operation::finish(ctx, vec![reply.json()?], wait).await
 }
 
-/// Prints the plan of a dry run. Returns an error if the cluster would reject the request.
+/// Prints the plan of a dry run. Returns an error if the request would be rejected, or its operation would wait.
 pub(crate) fn show_plan(ctx: &Ctx, dry: &DryRun) -> Result<(), CommandFailure> {
     show_plan_as(ctx, dry, plan::text)
 }

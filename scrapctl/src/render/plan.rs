@@ -19,12 +19,16 @@ fn text_with_loss_of(loser: &str, plan: &DryRun, clock: &LocalClock, theme: Them
     let mut text = String::new();
     if let Some(refused) = &plan.refused {
         let refused = clock.localize(refused);
-        text.push_str(&format!("{}: {refused}\n", theme.paint(Tone::Bad, "refused")));
+        let result = if plan.waits { "would wait" } else { "refused" };
+        text.push_str(&format!("{}: {refused}\n", theme.paint(Tone::Bad, result)));
         if let Some(words) = &plan.hint {
             text.push_str(&hint(&clock.localize(words), theme));
         }
         if !plan.steps.is_empty() {
-            text.push_str("without the refusal, the steps would be:\n");
+            text.push_str(match plan.waits {
+                true => "the steps would be:\n",
+                false => "without the refusal, the steps would be:\n",
+            });
         }
     }
     for step in &plan.steps {

@@ -323,6 +323,7 @@ fn dry_run_shows_downtime_and_loss() {
         loss: Some(loss()),
         expected_downtime_ms: Some(4_000),
         refused: Some("the copy is 3 min old, the policy allows 1 min".to_owned()),
+        waits: false,
         hint: Some("allow it with --accept-loss 3m".to_owned()),
     };
     expect![[r#"

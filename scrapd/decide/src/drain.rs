@@ -128,6 +128,7 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
         let under_way = grains.filter(|grain| grain.operation == Some(operation.id)).count();
         let name = view.cluster.node_name(*node);
         let (cancelled, message) = match (operation.cancel_requested, left, under_way) {
+            (true, 1, 0) => (true, format!("1 grain is still on node {name}")),
             (true, left, 0) => (true, format!("{left} grains are still on node {name}")),
             (false, 0, 0) => (false, drain_summary(view, *node)),
             (_, left, _) => {

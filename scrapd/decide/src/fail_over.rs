@@ -76,7 +76,7 @@ pub(crate) fn decide(
     clippy::wildcard_enum_match_arm,
     reason = "all other reasons can pass without a new request"
 )]
-fn fail_refused_operation(
+pub(crate) fn fail_refused_operation(
     view: PlannerInput<'_>,
     grain: &Grain,
     waiting: &Blocked,

@@ -437,7 +437,8 @@ fn score(
     add(share(disk, node.facts.disk.0) / 2, &|| format!("{} disk free", rounded(disk)));
     if load.grains > 0 {
         let grains = i64::try_from(load.grains).unwrap_or(i64::MAX);
-        add(grains.saturating_mul(-GRAIN_PENALTY), &|| format!("{grains} grains there"));
+        let noun = if grains == 1 { "grain" } else { "grains" };
+        add(grains.saturating_mul(-GRAIN_PENALTY), &|| format!("{grains} {noun} there"));
     }
     if let Some(grain) = wanted.grain {
         if grain.owner == Some(node.id) {

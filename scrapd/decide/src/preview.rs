@@ -17,7 +17,7 @@ use crate::migrate;
 use crate::observed::Observed;
 use crate::place::Loads;
 use crate::refusal::Refusal;
-use crate::rules::{changes_needing_restart, data_left_behind};
+use crate::rules::{changes_needing_restart, data_left_behind, no_place_hint};
 
 mod downtime;
 mod orphans;
@@ -36,6 +36,8 @@ pub struct Preview {
     pub expected_downtime_ms: Option<u64>,
     /// Why it is not possible now.
     pub refused: Option<String>,
+    /// Whether the request would be accepted nevertheless, and its operation would wait.
+    pub waits: bool,
     /// A remedy for the operator.
     pub hint: Option<String>,
 }
@@ -77,7 +79,10 @@ pub fn migrate(
                 true => format!("there is no other node that could take grain {}", grain.name),
                 false => format!("no node can take grain {}: {refusals}", grain.name),
             };
-            return Preview::refused(refused);
+            return Preview {
+                hint: Some(no_place_hint(cluster, grain)),
+                ..Preview::refused(refused)
+            };
         }
     };
     let copy = observed.copy(grain, to);
@@ -113,6 +118,7 @@ pub fn migrate(
         loss: None,
         expected_downtime_ms: grain.started.map(|_| forecast.total.ms()),
         refused: None,
+        waits: false,
         hint: None,
     }
 }
@@ -141,13 +147,13 @@ pub fn failover(
         Ok(cluster_with_request) => cluster_with_request,
         Err(refusal) => return Preview::refused(refusal),
     };
-    let waits = end_countdown(&mut cluster_with_request, grain.owner);
+    let has_countdown = end_countdown(&mut cluster_with_request, grain.owner);
     let (Some(owner), Some(grain)) = (grain.owner, cluster_with_request.grains.get(&grain.id))
     else {
         return Preview::refused(format!("grain {} is not placed yet", grain.name));
     };
     let mut steps = Vec::new();
-    if waits {
+    if has_countdown {
         let end = if grain.armed { "its lease has expired" } else { "its countdown is over" };
         let owner = cluster_with_request.node_name(owner);
         steps.push(format!("wait until node {owner} is fenced and {end}"));
@@ -162,7 +168,8 @@ pub fn failover(
                 Ok(copy) => (copy, Some(held)),
                 Err(_) => {
                     let hint = held.hint(&cluster_with_request);
-                    return Preview { hint, ..Preview::refused(held.reason) };
+                    let waits = failover_waits(view, grain, &held);
+                    return Preview { hint, waits, ..Preview::refused(held.reason) };
                 }
             }
         }
@@ -181,8 +188,14 @@ pub fn failover(
         steps.push(format!("leave {data}: it was never copied"));
     }
     let hint = held.as_ref().and_then(|held| held.hint(&cluster_with_request));
+    let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
     let refused = held.map(|held| held.reason.to_string());
-    Preview { steps, loss: Some(copy.loss), expected_downtime_ms: None, refused, hint }
+    Preview { steps, loss: Some(copy.loss), expected_downtime_ms: None, refused, waits, hint }
+}
+
+/// Returns whether a requested failover waits while it is blocked. Otherwise it fails.
+fn failover_waits(view: PlannerInput<'_>, grain: &Grain, blocked: &Blocked) -> bool {
+    fail_over::fail_refused_operation(view, grain, blocked).is_none()
 }
 
 /// Ends the countdown of an unresponsive owner in this copy of the state. The real failover waits for the end of the
@@ -370,6 +383,7 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
             .push(format!("replace {copies} on this node with copies on other nodes, if possible"));
     }
     preview.steps.push(format!("place no grains on node {name} until it is undrained"));
+    preview.waits = preview.refused.is_some();
     preview
 }
 

@@ -3,16 +3,19 @@
 //!
 //! It makes no decisions.
 
+mod hints;
+
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use scrap_decide::refusal::{IS_DRAINED, IS_OUTDATED, ORPHANS, Refusal, UNCOPIED_DATA};
+use scrap_decide::refusal::{IS_DRAINED, IS_OUTDATED, ORPHANS, Refusal};
 use scrap_host::runtime::{RuntimeCause, RuntimeError};
 use scrap_schema::id::InvalidId;
 use scrap_schema::manifest::ManifestErrors;
 use scrap_schema::problem::{Code, FieldError, Problem};
 use scrap_schema::strict::InvalidBody;
 
+use self::hints::{busy_hint, in_use_hint};
 use self::wrong_state::wrong_state;
 use crate::raft::ProposeError;
 
@@ -252,11 +255,9 @@ impl From<Refusal> for ApiError {
             Refusal::KeyReused => {
                 with(Code::IdempotencyMismatch, "use a new key for every request")
             }
-            Refusal::Busy { operation, .. } => {
-                let id = operation.split_whitespace().next().unwrap_or_default().to_owned();
-                // Most operations cannot be cancelled.
-                let hint = format!("wait until it ends: `scrapctl op attach {id}`");
-                of_operation(with(Code::Busy, &hint), &id)
+            Refusal::Busy { what, operation, .. } => {
+                let id = operation.split_whitespace().next().unwrap_or_default();
+                of_operation(with(Code::Busy, &busy_hint(&what, id)), id)
             }
             Refusal::WrongState { name, is } => wrong_state(detail, name.as_str(), &is),
             Refusal::InUse { what, name, by } => with(Code::InUse, &in_use_hint(&what, &name, &by)),
@@ -346,29 +347,6 @@ fn allocation_failure(refusal: &Refusal) -> (Code, String) {
         ),
     };
     (code, hint.to_owned())
-}
-
-/// Returns a hint for an object that is still in use.
-fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
-    if user.ends_with(", which is in the trash") {
-        // Another grain can have its name by now.
-        return "delete it permanently with `scrapctl rm ID --purge`, or restore it with `scrapctl undelete ID`; `scrapctl ls --trashed` shows its id".to_owned();
-    }
-    if user.starts_with(ORPHANS) {
-        return format!(
-            "`scrapctl orphan ls` shows them; `scrapctl node rm {name} --leave-orphans` leaves them on its disks"
-        );
-    }
-    if user.starts_with(UNCOPIED_DATA) {
-        return format!(
-            "move it to another machine (docs/storage.md#datasets-of-your-own); `scrapctl node rm {name} --leave-orphans` leaves it on its disks"
-        );
-    }
-    match kind {
-        "node" => format!("empty it first: `scrapctl node drain {name}`"),
-        "name" => "choose another name".to_owned(),
-        _ => "change or remove the objects that use it first".to_owned(),
-    }
 }
 
 /// Returns a hint for a node that cannot be removed because it still owns a grain.

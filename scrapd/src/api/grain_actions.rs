@@ -176,8 +176,8 @@ fn check_migration_target(
     let Some(refused) = preview.refused else { return Ok(()) };
     let ranking =
         place(input.cluster, input.observed, PlacementRequest::of(grain, PlacementPurpose::Run));
-    let mut failure = ApiError::new(Code::NoPlacement, refused)
-        .hint("lower `spec.resources`, undrain a node, or add one");
+    let mut failure = ApiError::new(Code::NoPlacement, refused);
+    failure.problem.hint = preview.hint;
     failure.problem.candidates = view::candidates(input, &ranking);
     Err(failure)
 }
@@ -261,13 +261,14 @@ pub(super) fn add_refusal(input: &ViewInput<'_>, work: &Work, dry: &mut DryRun) 
     if let Err(refusal) = preview::state_with_request(input.cluster, input.now, work) {
         let problem = ApiError::from(refusal).problem;
         dry.refused = Some(problem.detail);
+        dry.waits = false;
         dry.hint = problem.hint;
     }
 }
 
 pub(super) fn as_dry_run(preview: Preview) -> DryRun {
-    let Preview { steps, loss, expected_downtime_ms, refused, hint } = preview;
-    DryRun { steps, loss, expected_downtime_ms, refused, hint }
+    let Preview { steps, loss, expected_downtime_ms, refused, waits, hint } = preview;
+    DryRun { steps, loss, expected_downtime_ms, refused, waits, hint }
 }
 
 /// Creates a snapshot with a name.

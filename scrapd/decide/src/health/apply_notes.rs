@@ -1,4 +1,5 @@
-//! Warnings about a set of applied manifests: too few nodes for copies, too little memory, and data in the trash.
+//! Warnings about a set of applied manifests: too few nodes for copies, too little memory, unknown nodes, and data in
+//! the trash.
 
 use std::collections::BTreeSet;
 
@@ -33,6 +34,7 @@ pub fn apply_notes(
         match item {
             ApplyItem::Grain { text, .. } => {
                 policies.insert(&text.spec.policy);
+                notes.extend(unknown_preferred_node(before, text));
                 notes.extend(match action == ApplyAction::Created {
                     true => removed_data(before, &text.name, exist),
                     false => lowered_memory(input, before, text),
@@ -46,6 +48,15 @@ pub fn apply_notes(
     }
     notes.extend(policies.into_iter().filter_map(|policy| missing_nodes(before, items, policy)));
     notes
+}
+
+/// Describes a preferred node that is no member. This is allowed, because the node can join later.
+fn unknown_preferred_node(before: &Cluster, text: &GrainDefinition) -> Option<String> {
+    let node = text.spec.placement.prefer.as_ref().filter(|it| before.node_named(it).is_none())?;
+    Some(format!(
+        "grain {} prefers node {node}, which does not exist; to list the nodes: scrapctl node ls",
+        text.name
+    ))
 }
 
 /// Describes a policy that requires more copies than the present nodes can keep.

@@ -10,7 +10,7 @@ use super::input::ViewInput;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
 use crate::leader_plan::BlockedReason;
-use crate::rules::data_left_behind;
+use crate::rules::{data_left_behind, missing_label};
 
 /// The copies are up to date, but an administrator has created datasets that SCRAP does not copy.
 const NOT_COPIED: &str = "NotCopied";
@@ -369,6 +369,10 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
         return (Some(false), NOT_COPIED, format!("{data} would be lost with the node"));
     }
     let message = format!("at most the last {} of writes would be lost", lag.rounded_up());
+    if let Some(missing) = missing_label(input.cluster, grain) {
+        let message = format!("{message}; it cannot fail over, because {missing}");
+        return (Some(true), "NeedsAPerson", message);
+    }
     match failover.mode {
         FailoverMode::Auto if input.cluster.disarmed(grain.owner).is_some() => {
             (Some(true), "Disarmed", format!("{message}; automatic failover is disarmed"))

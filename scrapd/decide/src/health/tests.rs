@@ -18,6 +18,7 @@ use crate::observed::Observed;
 
 mod copies;
 mod hosts;
+mod labels;
 mod limits;
 mod maintenance;
 mod memory;

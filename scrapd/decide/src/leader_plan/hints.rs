@@ -5,20 +5,13 @@ use scrap_schema::operation::Work;
 use scrap_schema::unit::Span;
 
 use super::blocked::{Blocked, BlockedReason, Subject};
-use crate::cluster::Cluster;
-use crate::rules::{failover_of, missing_label_hint, uncopied_data_hint};
+use crate::cluster::{Cluster, Grain};
+use crate::rules::{failover_of, missing_label_hint, no_place_hint, uncopied_data_hint};
 
 /// Margins for a loss that grows until the operator has typed the command: for losses below one hour, and for longer
 /// ones.
 const FIVE_MINUTES: Span = Span::from_secs(5 * 60);
 const HOUR: Span = Span::from_secs(60 * 60);
-
-/// Returns how to find a node for a grain that no node can take.
-fn make_room(grain: &str) -> String {
-    format!(
-        "`scrapctl place {grain} --explain` shows why each node is unsuitable; start or undrain a node, free resources on one, or lower `spec.resources`"
-    )
-}
 
 impl Blocked {
     /// Returns the options of the failover that an operator has requested for this grain.
@@ -49,14 +42,13 @@ impl Blocked {
         }
     }
 
-    /// Returns how to add a label that the grain requires and no node has.
-    fn missing_label(&self, cluster: &Cluster) -> Option<String> {
-        let grain = match self.subject {
+    /// Returns the grain that waits, or on which the operation works.
+    fn grain<'a>(&self, cluster: &'a Cluster) -> Option<&'a Grain> {
+        match self.subject {
             Subject::Grain(grain) => cluster.grains.get(&grain),
             Subject::Operation(operation) => cluster.grain_of_operation(operation),
             Subject::Cluster | Subject::Node(_) => None,
-        };
-        missing_label_hint(cluster, grain?)
+        }
     }
 
     /// Returns the command with which an operator confirms that a grain without a lease does not run on its owner.
@@ -74,15 +66,26 @@ impl Blocked {
         )
     }
 
+    /// Returns how to start a grain elsewhere before the wait for its owner is over.
+    fn early_start(&self, cluster: &Cluster, owner: &str) -> String {
+        match self.grain(cluster).and_then(|grain| missing_label_hint(cluster, grain)) {
+            Some(hint) => format!("it cannot start elsewhere, because {hint}"),
+            None => format!(
+                "to start it elsewhere now, make sure that node {owner} is off, then: scrapctl node confirm-off {owner}"
+            ),
+        }
+    }
+
     /// Returns a remedy for the operator, if there is one.
     #[must_use]
     pub fn hint(&self, cluster: &Cluster) -> Option<String> {
         let name = self.command_argument(cluster);
         match &self.reason {
-            BlockedReason::NoPlace { .. } => {
-                Some(self.missing_label(cluster).unwrap_or_else(|| make_room(&name)))
+            BlockedReason::NoPlace { .. } => Some(no_place_hint(cluster, self.grain(cluster)?)),
+            BlockedReason::NoPlaceFor { grain, .. } => {
+                let grain = cluster.grains.values().find(|it| it.name.as_str() == grain);
+                Some(no_place_hint(cluster, grain?))
             }
-            BlockedReason::NoPlaceFor { grain, .. } => Some(make_room(grain)),
             BlockedReason::NeedsOperatorConfirmation { owner } => {
                 Some(self.confirmation(cluster, owner))
             }
@@ -93,9 +96,7 @@ impl Blocked {
                 Some(format!("scrapctl failover {name} --dry-run").replace("  ", " GRAIN "))
             }
             BlockedReason::OwnerAwaited { owner, .. }
-            | BlockedReason::FailoverDelay { owner, .. } => Some(format!(
-                "to start it elsewhere now, make sure that node {owner} is off, then: scrapctl node confirm-off {owner}"
-            )),
+            | BlockedReason::FailoverDelay { owner, .. } => Some(self.early_start(cluster, owner)),
             BlockedReason::LossTooLarge { loss, .. } => {
                 Some(self.failover_options(cluster).accepting(*loss).command(cluster, &name))
             }

@@ -1,0 +1,37 @@
+//! Hints for objects that an operation or another object is using.
+
+use scrap_decide::refusal::{ORPHANS, UNCOPIED_DATA};
+
+/// Returns a hint for an object that is still in use.
+pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
+    if user.ends_with(", which is in the trash") {
+        // Another grain can have its name by now.
+        return "delete it permanently with `scrapctl rm ID --purge`, or restore it with `scrapctl undelete ID`; `scrapctl ls --trashed` shows its id".to_owned();
+    }
+    if user.starts_with(ORPHANS) {
+        return format!(
+            "`scrapctl orphan ls` shows them; `scrapctl node rm {name} --leave-orphans` leaves them on its disks"
+        );
+    }
+    if user.starts_with(UNCOPIED_DATA) {
+        return format!(
+            "move it to another machine (docs/storage.md#datasets-of-your-own); `scrapctl node rm {name} --leave-orphans` leaves it on its disks"
+        );
+    }
+    match kind {
+        "node" => format!("empty it first: `scrapctl node drain {name}`"),
+        "name" => "choose another name".to_owned(),
+        _ => "change or remove the objects that use it first".to_owned(),
+    }
+}
+
+/// Returns how to get an object free from an operation. Only a drain works on a node. Most operations on grains cannot
+/// be cancelled.
+pub(super) fn busy_hint(kind: &str, operation: &str) -> String {
+    match kind == "node" {
+        true => format!(
+            "wait until its drain ends: `scrapctl op attach {operation}`, or cancel it: `scrapctl op cancel {operation}`"
+        ),
+        false => format!("wait until it ends: `scrapctl op attach {operation}`"),
+    }
+}
