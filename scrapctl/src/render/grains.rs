@@ -331,7 +331,11 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             }
             field("disk", &format!("{} of {}", used.disk.rounded(), resources.disk.rounded()));
             field("snapshots", &used.snapshots.rounded().to_string());
-            field("restarts", &used.restarts.to_string());
+            let others = status
+                .last_health_restart
+                .as_ref()
+                .map(|_| ", not counting those by health checks");
+            field("restarts", &format!("{}{}", used.restarts, others.unwrap_or_default()));
         }
         None => {
             let (memory, disk) = (resources.memory.rounded(), resources.disk.rounded());

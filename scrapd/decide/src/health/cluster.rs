@@ -238,8 +238,7 @@ fn not_running(
             Some((health, format!("grain {name} on {node}: {problem}")))
         }
         GrainState::Pending | GrainState::Starting => {
-            let failure = conditions::failed_start(input, grain);
-            match failure.or_else(|| waits.map(|held| held.reason.to_string())) {
+            match waits.map(|held| held.reason.to_string()) {
                 Some(why) => {
                     Some((ClusterHealth::Critical, format!("grain {name} does not run: {why}")))
                 }

@@ -6,6 +6,7 @@ use scrap_schema::spec::FailoverMode;
 use scrap_schema::unit::Span;
 
 use super::copies;
+use super::grain::fails_to_start;
 use super::input::ViewInput;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
@@ -68,12 +69,17 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
     }
     match state {
         GrainState::Pending => (Some(false), "Pending", "it has no node yet".to_owned()),
-        GrainState::Starting => match (failed_start(input, grain), waiting_reason(input, grain)) {
-            (Some(why), _) => (Some(false), "ProgramEnded", why),
-            (None, Some(reason)) => (Some(false), "Waiting", reason),
-            (None, None) => (Some(false), "Starting", starting(input, grain)),
+        GrainState::Starting => match waiting_reason(input, grain) {
+            Some(reason) => (Some(false), "Waiting", reason),
+            None => (Some(false), "Starting", starting(input, grain)),
         },
         GrainState::Running => (Some(true), "Running", format!("it is running on {owner}")),
+        GrainState::Unhealthy
+            if grain.started.is_none()
+                && input.run_report(grain).is_some_and(|run| run.unstable) =>
+        {
+            (Some(false), "ProgramEnded", unhealthy_reason(input, grain))
+        }
         GrainState::Unhealthy => (Some(false), "Unhealthy", unhealthy_reason(input, grain)),
         GrainState::Stopping => (Some(false), "Stopping", format!("{owner} is stopping it")),
         GrainState::Stopped => {
@@ -96,12 +102,6 @@ pub(super) fn starting(input: &ViewInput<'_>, grain: &Grain) -> String {
     }
 }
 
-/// Describes a program that ends again and again before the grain has responded.
-pub(super) fn failed_start(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
-    let run = input.run_report(grain)?;
-    run.unstable.then(|| unhealthy_reason(input, grain))
-}
-
 fn trash_reason(grain: &Grain) -> String {
     match grain.trashed_until {
         Some(until) => format!("it is in the trash until {until}"),
@@ -109,7 +109,7 @@ fn trash_reason(grain: &Grain) -> String {
     }
 }
 
-/// Describes why a grain that has responded is unhealthy now.
+/// Describes why a grain is unhealthy.
 pub(super) fn unhealthy_reason(input: &ViewInput<'_>, grain: &Grain) -> String {
     let Some(run) = input.run_report(grain) else {
         if let Some(health_error) = &grain.health_error {
@@ -212,7 +212,7 @@ fn unknown_age(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionResult> 
 }
 
 fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
-    if grain.started.is_none() {
+    if grain.started.is_none() && !(grain.should_run() && fails_to_start(input, grain)) {
         return (None, "NotRunning", "it is not running".to_owned());
     }
     if grain.owner.is_some_and(|owner| !input.is_online(owner)) {

@@ -42,10 +42,17 @@ pub fn grain_state(input: &ViewInput<'_>, grain: &Grain) -> GrainState {
     }
     match (wanted, grain.started.is_some()) {
         (true, true) => answering_state(input, grain, owner),
+        (true, false) if fails_to_start(input, grain) => GrainState::Unhealthy,
         (true, false) => GrainState::Starting,
         (false, true) => GrainState::Stopping,
         (false, false) => GrainState::Stopped,
     }
+}
+
+/// Returns whether a grain that has not responded yet ends again and again, or was restarted because of its health
+/// check.
+pub(super) fn fails_to_start(input: &ViewInput<'_>, grain: &Grain) -> bool {
+    grain.health_error.is_some() || input.run_report(grain).is_some_and(|run| run.unstable)
 }
 
 /// Returns whether the program of a grain that has responded does not run, or ends again and again. Only a restart shows
@@ -54,7 +61,10 @@ pub fn grain_state(input: &ViewInput<'_>, grain: &Grain) -> GrainState {
 pub fn has_program_failed(input: &ViewInput<'_>, grain: &Grain) -> bool {
     let is_up = input.run_report(grain).is_some_and(|run| run.up && !run.unstable);
     let is_restartable = grain.is_free() && !input.observed.has_lost_data(grain);
-    is_restartable && !is_up && grain_state(input, grain) == GrainState::Unhealthy
+    grain.started.is_some()
+        && is_restartable
+        && !is_up
+        && grain_state(input, grain) == GrainState::Unhealthy
 }
 
 /// Returns whether a running grain is unhealthy. After a restart because of failed health checks, it is unhealthy until

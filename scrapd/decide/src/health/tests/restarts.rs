@@ -1,13 +1,14 @@
 //! Tests of grains that are restarted again and again, and run for a moment each time.
 
 use expect_test::expect;
+use scrap_schema::api::GrainState;
 use scrap_schema::node::GrainReport;
 use scrap_schema::operation::Work;
 
 use super::world::{Fixture, at, running};
 use crate::cluster::HealthFailure;
 use crate::fixture::WEB;
-use crate::health::has_program_failed;
+use crate::health::{grain_state, has_program_failed};
 
 #[test]
 fn program_that_ends_again_and_again_is_critical_while_it_runs() {
@@ -22,9 +23,11 @@ fn program_that_ends_again_and_again_is_critical_while_it_runs() {
     "#]]);
     // The grain has never responded.
     world.state.cluster.grains.get_mut(&WEB).unwrap().started = None;
+    let state = world.with_view_input(|input| grain_state(input, &input.cluster.grains[&WEB]));
+    assert_eq!(state, GrainState::Unhealthy);
     world.check_cluster(expect![[r#"
         Critical, 0/1 running, 3/3 online
-        grain web does not run: its program ends again and again (exit status 1, restarted 3 times)
+        grain web on n1: its program ends again and again (exit status 1, restarted 3 times)
     "#]]);
 }
 
