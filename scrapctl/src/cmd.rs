@@ -134,9 +134,12 @@ impl Ctx {
         let value = reply.json()?;
         if !self.old.get() {
             let server = without_scheme(&reply.server);
-            let age = reply.age_ms.map_or("an unknown time".to_owned(), span);
+            let state = match reply.age_ms {
+                Some(age) => format!("the state that {server} had {} ago", span(age)),
+                None => format!("the last state that {server} has, which can be outdated"),
+            };
             let why = if self.settings.stale { "" } else { "the cluster does not answer: " };
-            self.print.note(&format!("{why}showing the state that {server} had {age} ago"));
+            self.print.note(&format!("{why}showing {state}"));
         }
         Ok(value)
     }

@@ -164,7 +164,7 @@ fn stale_flag_is_sent_and_reported() {
     let ran = run(&[&node.address], &["status", "--stale"]);
     assert_eq!(ran.status, 0, "{ran:?}");
     assert_eq!(node.lines(), ["GET /v1/cluster?stale=true"]);
-    assert!(ran.stderr.contains("showing the state that"), "{ran:?}");
+    assert!(ran.stderr.contains("showing the last state that"), "{ran:?}");
 }
 
 #[test]

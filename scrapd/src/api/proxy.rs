@@ -195,8 +195,9 @@ fn to_response(name: &str, answer: reqwest::Response) -> Response {
 
 /// Converts an error of a forwarded request. If the node may have received it, the result of a change is unknown.
 fn classify_error(name: &str, error: &reqwest::Error, reads: bool) -> ForwardError {
-    // The log contains the causes, because they are internal details.
-    tracing::warn!(node = name, error = %chain(error), "cannot forward a request");
+    // The log contains the causes, because they are internal details. The error itself only adds the URL.
+    let cause = std::error::Error::source(error).map(chain).unwrap_or_default();
+    tracing::warn!(node = name, error = cause, "cannot forward a request");
     if error.is_connect() {
         return ForwardError::Unreachable(name.to_owned());
     }

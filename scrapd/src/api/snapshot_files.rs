@@ -10,7 +10,7 @@ use scrap_host::file_tree::FolderEntry;
 use scrap_schema::api::{FileView, FolderView};
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
-use scrap_schema::snapshot::Guid;
+use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use tokio::sync::mpsc;
 
 use super::error::{ApiError, ApiResult};
@@ -33,6 +33,8 @@ struct Wanted {
     grain: GrainId,
     name: String,
     guid: Guid,
+    /// The snapshot as messages name it.
+    snapshot: String,
     path: String,
 }
 
@@ -151,15 +153,23 @@ async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Located> {
     let mut known = api.daemon.agent.with(|state| {
         state.facts.data.get(&grain).map(|data| data.snapshots.clone()).unwrap_or_default()
     });
-    let guid = api.read(|cluster| {
+    let (guid, snapshot) = api.read(|cluster| {
         let grain = find_grain(cluster, &name)?;
         known.retain(|snapshot| !grain.removed_snapshots.contains(&snapshot.guid));
-        let chosen = choose(&known, &text).map(|chosen| chosen.guid);
+        let chosen = choose(&known, &text).map(|chosen| (chosen.guid, describe(chosen)));
         chosen.map_err(|why| not_chosen(grain, &text, why))
     })?;
     let what = format!("read files in snapshot {guid} of grain {name}");
     api.daemon.audit_buffer.record(&who, &what, None);
-    Ok(Located::Here(Wanted { grain, name, guid, path }))
+    Ok(Located::Here(Wanted { grain, name, guid, snapshot, path }))
+}
+
+/// Returns the name of a snapshot, or its time if it has none.
+fn describe(snapshot: &Snapshot) -> String {
+    match &snapshot.name.purpose {
+        Purpose::User(name) => format!("snapshot {name}"),
+        _ => format!("the snapshot of {}", snapshot.created),
+    }
 }
 
 fn short(text: &str) -> String {
@@ -167,20 +177,18 @@ fn short(text: &str) -> String {
 }
 
 fn read_error(error: ReadError, wanted: &Wanted) -> ApiError {
-    let Wanted { name, guid, path, .. } = wanted;
+    let Wanted { name, guid, snapshot, path, .. } = wanted;
     match error {
-        ReadError::Gone => {
-            ApiError::new(Code::NotFound, format!("snapshot {guid} was just removed"))
-                .hint(format!("`scrapctl snapshots {name}` lists the others"))
-        }
+        ReadError::Gone => ApiError::new(Code::NotFound, format!("{snapshot} was just removed"))
+            .hint(format!("`scrapctl snapshots {name}` lists the others")),
         ReadError::Storage(source) => ApiError::unavailable(chain(&source)),
         ReadError::File(source) if source.kind() == std::io::ErrorKind::NotFound => {
-            let detail = format!("there is no `{}` in snapshot {guid}", short(path));
+            let detail = format!("there is no `{}` in {snapshot}", short(path));
             ApiError::new(Code::NotFound, detail)
                 .hint(format!("to list the files: `scrapctl files {name}@{guid}:/`"))
         }
         ReadError::File(source) => {
-            let detail = format!("cannot read `{}` in snapshot {guid}: {source}", short(path));
+            let detail = format!("cannot read `{}` in {snapshot}: {source}", short(path));
             ApiError::new(Code::BadRequest, detail)
         }
     }

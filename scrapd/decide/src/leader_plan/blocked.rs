@@ -22,7 +22,10 @@ impl Blocked {
             Subject::Cluster => "the cluster".to_owned(),
             Subject::Node(node) => format!("node {}", cluster.node_name(node)),
             Subject::Grain(grain) => format!("grain {}", cluster.grain_name(grain)),
-            Subject::Operation(operation) => format!("operation {operation}"),
+            Subject::Operation(id) => match cluster.operations.get(&id) {
+                Some(it) => format!("operation {id} ({} {})", it.work.word(), it.target),
+                None => format!("operation {id}"),
+            },
         }
     }
 }
