@@ -42,6 +42,7 @@ pub(crate) struct DocumentStream {
 /// Parses all documents of a text.
 pub(crate) fn stream(text: &str) -> DocumentStream {
     let mut reader = YamlReader {
+        text,
         parser: Parser::new_from_str(text),
         anchors: BTreeMap::new(),
         values_left: VALUES_MAX,
@@ -87,6 +88,7 @@ impl ParseError {
 }
 
 struct YamlReader<'t> {
+    text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
     /// The values that aliases can repeat, each with its number of values.
     anchors: BTreeMap<usize, (SourceTree, usize)>,
@@ -111,7 +113,7 @@ impl<'t> YamlReader<'t> {
         loop {
             match self.parser.next_event() {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(syntax(&error)),
+                Some(Err(error)) => return Err(syntax(&error, self.text)),
                 Some(Ok((Event::Comment(..), _))) => {}
                 Some(Ok(event)) => return Ok(Some(event)),
             }
@@ -328,13 +330,15 @@ fn is_number(text: &str) -> bool {
 }
 
 /// Describes common errors of the YAML parser in plain words. Rare ones keep the text of the parser.
-fn syntax(error: &ScanError) -> ParseError {
+fn syntax(error: &ScanError, text: &str) -> ParseError {
     let marker = error.marker();
     let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let at = TextPosition {
         line: number(marker.line()),
         column: number(marker.col()).saturating_add(1),
     };
+    let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
+    let has_earlier_colon = line.chars().take(marker.col()).any(|character| character == ':');
     match error.kind() {
         ErrorKind::TabInBlockIndentation | ErrorKind::TabNotAllowed => {
             ParseError::at(at, "tabs are not allowed here", Some("indent with spaces"))
@@ -349,6 +353,11 @@ fn syntax(error: &ScanError) -> ParseError {
         ErrorKind::InvalidColonPlacement => {
             let hint = Some("look for an unclosed bracket or quote above");
             ParseError::at(at, "a key is not allowed here", hint)
+        }
+        // The parser has read the key of this line as the rest of the value in the line above.
+        ErrorKind::MappingValueNotAllowed if !has_earlier_colon => {
+            let hint = Some("align the keys of a block in one column; also check the line above");
+            ParseError::at(at, "this line is indented more than the key above it", hint)
         }
         ErrorKind::MappingValueNotAllowed => {
             let hint = Some("put a text that contains a colon in quotes");

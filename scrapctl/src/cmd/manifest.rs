@@ -162,7 +162,7 @@ fn read_texts(paths: &[PathBuf], recursive: bool) -> Result<Vec<(String, String)
             let before = texts.len();
             read_folder(path, recursive, &mut texts)?;
             if texts.len() == before {
-                let hint = (!recursive).then(|| "use -R to read subdirectories".to_owned());
+                let hint = empty_folder_hint(path, recursive);
                 let message =
                     format!("there is no .yaml, .yml or .json file in `{}`", path.display());
                 return Err(CommandFailure::Usage { message, hint });
@@ -172,6 +172,24 @@ fn read_texts(paths: &[PathBuf], recursive: bool) -> Result<Vec<(String, String)
         }
     }
     Ok(texts)
+}
+
+/// Returns why no manifest was found in a folder: a file has a similar extension, or it is in a subdirectory.
+fn empty_folder_hint(folder: &Path, recursive: bool) -> Option<String> {
+    let entries = std::fs::read_dir(folder).ok()?.flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    let mut paths: Vec<PathBuf> = visible.map(|entry| entry.path()).collect();
+    paths.sort();
+    let is_similar = |path: &&PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        path.is_file() && [".yaml", ".yml", ".json"].iter().any(|it| name.contains(it))
+    };
+    if let Some(similar) = paths.iter().find(is_similar) {
+        let file = similar.display();
+        return Some(format!("rename `{file}` so that its name ends with .yaml, in small letters"));
+    }
+    let has_folders = !recursive && paths.iter().any(|path| path.is_dir());
+    has_folders.then(|| "use -R to read subdirectories".to_owned())
 }
 
 fn read_file(path: &Path) -> Result<(String, String), CommandFailure> {

@@ -234,8 +234,30 @@ impl CopyProgram {
         };
         match self.child.wait().await {
             Ok(status) if status.success() => Ok(()),
-            ended => Err(self.failure(&ended, &messages)),
+            ended => {
+                let failure = self.failure(&ended, &messages);
+                Err(match failure.problem.code == Code::NotFound {
+                    true => failure.hint(self.missing_folder_hint()),
+                    false => failure,
+                })
+            }
         }
+    }
+
+    /// Returns how to create the folder into which files should be copied.
+    fn missing_folder_hint(&self) -> String {
+        let Self { name, path, on_host, .. } = self;
+        let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
+        let is_plain = folder.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
+        let folder = if is_plain { folder } else { "/FOLDER" };
+        // `exec` begins in the data directory of an ordinary program.
+        let (root, note) = match on_host {
+            true => (".", "`/` is the data directory of the grain; "),
+            false => ("", ""),
+        };
+        format!(
+            "{note}push a whole folder, or create the missing one while the grain runs: `scrapctl exec {name} -- mkdir -p {root}{folder}`"
+        )
     }
 
     /// Waits for the first output. Returns what it is, and its content.
