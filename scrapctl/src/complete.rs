@@ -100,7 +100,32 @@ pub(crate) fn conditions() -> Vec<CompletionCandidate> {
 /// Returns the snapshots of the grain that is typed already, newest first: by name, or by id. Their times are the help.
 pub(crate) fn snapshots() -> Vec<CompletionCandidate> {
     let words = typed_words();
-    let Some(grain) = first_argument(&words, &["restore", "clone"]) else { return Vec::new() };
+    let grain = first_argument(&words, &["restore", "clone"]);
+    grain.map_or_else(Vec::new, |grain| snapshots_of(grain, ""))
+}
+
+/// Returns the grains, or after `GRAIN@` the snapshots of this grain.
+pub(crate) fn grains_or_snapshots() -> Vec<CompletionCandidate> {
+    let words = typed_words();
+    // Some shells also pass the words after the cursor.
+    let cursor = std::env::var("_CLAP_COMPLETE_INDEX").ok().and_then(|index| index.parse().ok());
+    let word = cursor.map_or(words.last(), |index: usize| words.get(index));
+    match word.and_then(|word| word.split_once('@')) {
+        Some((grain, _)) => snapshots_of(grain, &format!("{grain}@")),
+        None => grains(),
+    }
+}
+
+/// Returns the same, each with the beginning of a path.
+pub(crate) fn paths() -> Vec<CompletionCandidate> {
+    let with_root = |candidate: CompletionCandidate| {
+        let text = format!("{}:/", candidate.get_value().to_string_lossy());
+        CompletionCandidate::new(text).help(candidate.get_help().cloned())
+    };
+    grains_or_snapshots().into_iter().map(with_root).collect()
+}
+
+fn snapshots_of(grain: &str, prefix: &str) -> Vec<CompletionCandidate> {
     let Some(view) = request::<SnapshotsView>(&["grains", grain, "snapshots"]) else {
         return Vec::new();
     };
@@ -109,7 +134,8 @@ pub(crate) fn snapshots() -> Vec<CompletionCandidate> {
     let candidate = |snapshot: SnapshotView| {
         let name = snapshot.name.map(|name| name.to_string());
         let text = name.unwrap_or_else(|| snapshot.guid.to_string());
-        CompletionCandidate::new(text).help(Some(clock.format_time(snapshot.created).into()))
+        CompletionCandidate::new(format!("{prefix}{text}"))
+            .help(Some(clock.format_time(snapshot.created).into()))
     };
     view.snapshots.into_iter().rev().map(candidate).collect()
 }

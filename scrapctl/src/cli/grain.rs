@@ -162,7 +162,7 @@ pub(crate) struct RenameArgs {
 pub(crate) struct RmArgs {
     /// Names or ids of the grains; `NAME@SNAPSHOT` deletes only this snapshot, permanently
     #[arg(required = true, value_name = "GRAIN", value_parser = parse_removed,
-          add = ArgValueCandidates::new(complete::grains))]
+          add = ArgValueCandidates::new(complete::grains_or_snapshots))]
     pub(crate) targets: Vec<Removed>,
     /// Delete the data, copies, snapshots and orphans immediately and permanently
     #[arg(long)]

@@ -137,7 +137,8 @@ pub(crate) struct PushArgs {
 )]
 pub(crate) struct PullArgs {
     /// Source, as `NAME:/path`, or `NAME@SNAPSHOT:/path` for a file or folder of a snapshot
-    #[arg(value_name = "GRAIN[@SNAPSHOT]:PATH", value_parser = parse_pull_source)]
+    #[arg(value_name = "GRAIN[@SNAPSHOT]:PATH", value_parser = parse_pull_source,
+          add = ArgValueCandidates::new(complete::paths))]
     pub(crate) from: PullSource,
     /// Local file or folder; `-` is stdout
     pub(crate) file: PathBuf,
@@ -150,7 +151,8 @@ pub(crate) struct PullArgs {
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotFilesArgs {
     /// Folder, as `NAME@SNAPSHOT:/path`; the snapshot is a name, an id or a time such as `14:00`
-    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_snapshot_file)]
+    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_snapshot_file,
+          add = ArgValueCandidates::new(complete::paths))]
     pub(crate) folder: SnapshotFile,
     #[command(flatten)]
     pub(crate) list: ListArgs,
