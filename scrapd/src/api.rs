@@ -81,7 +81,6 @@ use state::Api;
 pub use daemon::Daemon;
 pub use limits::ClientLimits;
 pub(crate) use limits::client_prefix;
-pub use metrics::failovers::FailoverCounter;
 pub use serve::{ApiListener, serve};
 
 /// Returns the API of a node whose host backends are not open yet. It rejects every request, and states the reason if

@@ -44,6 +44,7 @@ pub mod raft;
 pub mod secrets;
 pub mod setup;
 pub mod snapshots;
+mod statistics;
 mod stdout;
 pub mod store;
 pub mod stream_limiter;
@@ -73,7 +74,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use api::{ClientLimits, ConnectionLimits, Daemon, FailoverCounter};
+use api::{ClientLimits, ConnectionLimits, Daemon};
 use audit_buffer::AuditBuffer;
 use backends::Listeners;
 use certificates::CertificateManager;
@@ -383,7 +384,6 @@ async fn assemble(
         state.disk = facts.disk;
         (state.previous_run_end, state.confirmed) = (last_run.ended, last_run.confirmed);
     });
-    let failovers = FailoverCounter::after(consensus.read(|cluster| cluster.index));
     let daemon = Arc::new(Daemon {
         me: identity.node,
         name: identity.name.clone(),
@@ -398,7 +398,6 @@ async fn assemble(
         fence: config.fence.clone(),
         audit_buffer: listeners.audit_buffer.clone(),
         limits: ClientLimits::new(config.limits.allowance),
-        failovers,
         login: config.login.clone().map(login::Login::new),
         log_dir: config.log_dir(),
         started: clock::boot_time(),

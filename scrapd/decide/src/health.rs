@@ -22,7 +22,7 @@ pub use arm::{arming, disarmed, disarming};
 pub use cluster::{ClusterStatus, cluster_status};
 pub use conditions::conditions;
 pub use copies::lacks_only_nodes;
-pub use grain::{grain_state, has_program_failed};
+pub use grain::{blocked_failover, grain_state, has_program_failed};
 pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;

@@ -11,7 +11,6 @@ use scrap_schema::time::BootTime;
 use tokio_util::sync::CancellationToken;
 
 use super::limits::ClientLimits;
-use super::metrics::failovers::FailoverCounter;
 use crate::agent::Renewer;
 use crate::agent_state::handle::Handle;
 use crate::audit_buffer::AuditBuffer;
@@ -51,8 +50,6 @@ pub struct Daemon {
     pub audit_buffer: AuditBuffer,
     /// The rate limits for API clients.
     pub limits: ClientLimits,
-    /// The number of failovers, for the metrics.
-    pub failovers: FailoverCounter,
     /// The identity provider, if one is configured.
     pub login: Option<Login>,
     /// The folder with the log of the daemon.

@@ -1,9 +1,8 @@
 //! `/metrics`: the state of this node in the text format of Prometheus. The leader adds the state of the cluster.
-//! Everything is calculated for each request, so metrics cost nothing while no client reads them.
+//! Except for a few counters, everything is calculated for each request.
 
 mod cluster;
 mod exposition;
-pub(crate) mod failovers;
 mod node;
 
 use axum::extract::State;

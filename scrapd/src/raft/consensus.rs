@@ -16,6 +16,7 @@ use super::network::RaftPeers;
 use super::settings::RaftSettings;
 use super::types::Metrics;
 use super::{confirm, members};
+use crate::statistics::Statistics;
 use crate::store::StateDb;
 use crate::trust::{Caller, Trust};
 
@@ -60,6 +61,11 @@ pub struct Leadership {
 }
 
 impl Consensus {
+    /// Returns the counters for the metrics.
+    pub(crate) fn statistics(&self) -> Statistics {
+        self.inner.published.with_statistics(|counted| counted.clone())
+    }
+
     /// Reads the state on this node without any communication. Keep `f` short, because changes wait meanwhile.
     pub fn read<R>(&self, f: impl FnOnce(&Cluster) -> R) -> R {
         self.inner.published.read(f)

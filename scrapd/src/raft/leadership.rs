@@ -3,6 +3,7 @@
 //! A node counts its leader as lost if it has received no message for longer than an election takes. A leader counts
 //! itself as lost if no majority has answered for this time.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::consensus::{Consensus, ConsensusInner, Leadership};
 use super::error::NotLeader;
-use super::machine::Raft;
+use super::machine::{Published, Raft};
 use super::types::Metrics;
 
 /// A node that avoids leadership becomes a candidate after this multiple of `Timers::silence` without a leader.
@@ -179,7 +180,11 @@ impl Consensus {
 }
 
 /// Publishes every change of the leader until the consensus has stopped.
-pub(super) async fn publish_leadership(raft: Raft, leadership: watch::Sender<Leadership>) {
+pub(super) async fn publish_leadership(
+    raft: Raft,
+    leadership: watch::Sender<Leadership>,
+    state: Arc<Published>,
+) {
     let mut metrics = raft.metrics();
     drop(raft);
     loop {
@@ -194,6 +199,9 @@ pub(super) async fn publish_leadership(raft: Raft, leadership: watch::Sender<Lea
         };
         leadership.send_if_modified(|published| {
             let has_changed = *published != present;
+            if has_changed && present.leader.is_some() {
+                state.with_statistics(|counted| counted.leader_changes += 1);
+            }
             *published = present;
             has_changed
         });

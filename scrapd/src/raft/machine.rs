@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt};
@@ -25,6 +25,7 @@ use super::types::{
     ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, RaftSnapshotFile,
     SnapshotMeta, Types,
 };
+use crate::statistics::{self, Statistics};
 use crate::store::crash::{self, Point};
 use crate::store::{
     RowChange, RowHash, RowHashSum, StateDb, StateMeta, StoreError, StoredState, body_of, name_of,
@@ -50,6 +51,7 @@ pub(crate) struct Published {
     /// The events, as they are applied.
     pub(crate) events: broadcast::Sender<Arc<Vec<Event>>>,
     hashes: RwLock<Hashes>,
+    statistics: Mutex<Statistics>,
 }
 
 /// The hashes of the state after the last log indexes. There is no gap after `first`.
@@ -81,6 +83,11 @@ impl Hashes {
 }
 
 impl Published {
+    /// Calls `f` with the counters for the metrics.
+    pub(crate) fn with_statistics<R>(&self, f: impl FnOnce(&mut Statistics) -> R) -> R {
+        f(&mut self.statistics.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     pub(crate) fn read<R>(&self, f: impl FnOnce(&Cluster) -> R) -> R {
         f(&self.cluster.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -152,6 +159,7 @@ impl StateMachine {
             applied: watch::Sender::new(0),
             events: broadcast::Sender::new(EVENTS_WAITING),
             hashes: RwLock::default(),
+            statistics: Mutex::default(),
         });
         let mut machine = Self {
             dir: dir.to_owned(),
@@ -257,6 +265,11 @@ impl StateMachine {
                 let mut cluster = published.cluster.write().unwrap_or_else(PoisonError::into_inner);
                 let applied = apply(&mut cluster, index, &logged.0);
                 self.record_changes(&cluster, &applied, batch)?;
+                if !applied.changed_rows.is_empty() && applied.outcome.is_ok() && !applied.repeated
+                {
+                    let down_since = |grain| statistics::down_since(&cluster, grain);
+                    published.with_statistics(|it| it.record_entry(&logged.0.command, down_since));
+                }
                 drop(cluster);
                 if !applied.events.is_empty() {
                     batch.events.push(Arc::new(applied.events));

@@ -17,6 +17,7 @@ use super::machine::{Raft, StateMachine};
 use super::network::RaftPeers;
 use super::settings::RaftSettings;
 use super::{confirm, leadership, members, stale_generation, succession};
+use crate::statistics::Statistics;
 use crate::store::Owner;
 
 /// Number of callers that can wait for a confirmation of leadership. Further callers wait for a place in the queue.
@@ -47,8 +48,14 @@ impl Consensus {
         if !is_newest_generation {
             raft.runtime_config().elect(false);
         }
+        // The entries that were applied again during this start are not new.
+        published.with_statistics(|counted| *counted = Statistics::default());
         let leadership = watch::Sender::default();
-        tokio::spawn(leadership::publish_leadership(raft.clone(), leadership.clone()));
+        tokio::spawn(leadership::publish_leadership(
+            raft.clone(),
+            leadership.clone(),
+            published.clone(),
+        ));
         let (confirmations, requests) = mpsc::channel(CONFIRMATIONS_WAITING);
         tokio::spawn(confirm::confirm_rounds(raft.clone(), settings.timers.confirm, requests));
         let (membership_requests, requests) = mpsc::channel(MEMBERS_WAITING);

@@ -131,9 +131,12 @@ impl ConsensusInner {
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id).map(NodeId);
             return ProposalAttempt::NotNow { leader };
         }
+        let began = Instant::now();
         let written = self.raft.client_write(LoggedProposal(proposal.clone()));
         match tokio::time::timeout(limit, written).await {
             Ok(Ok(response)) => {
+                let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                self.published.with_statistics(|counted| counted.commits.record(ms));
                 response.data.map_or(ProposalAttempt::Unknown, ProposalAttempt::Done)
             }
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {

@@ -308,7 +308,6 @@ impl Node {
                 body_within: Span::from_secs(9),
                 ..RateLimits::default()
             }),
-            failovers: Default::default(),
             login: None,
             log_dir: root.join(format!("{number}/log")),
             started: clock::boot_time(),

@@ -18,7 +18,8 @@ fn check_format(text: &str) {
             continue;
         }
         let (sample, value) = line.rsplit_once(' ').unwrap();
-        assert_eq!(sample.split('{').next(), Some(present), "{line}");
+        let suffix = sample.split('{').next().and_then(|name| name.strip_prefix(present));
+        assert!(matches!(suffix, Some("" | "_bucket" | "_sum" | "_count")), "{line}");
         assert!(value.parse::<f64>().is_ok() && samples.insert(sample), "{line}");
     }
     assert!(metrics.len() > 5, "{text}");
@@ -41,6 +42,9 @@ async fn leader_adds_the_metrics_of_the_cluster() {
         assert_eq!(value("scrap_raft_quorum_ok"), Some("1"), "{}", metrics.text);
         assert_eq!(value("scrap_failovers_total"), Some("0"), "{}", metrics.text);
         let leads = value("scrap_raft_is_leader") == Some("1");
+        assert!(value("scrap_raft_leader_changes_total").is_some_and(|count| count != "0"));
+        let has_commits = value("scrap_raft_commit_duration_seconds_count") != Some("0");
+        assert!(has_commits || !leads, "{}", metrics.text);
         let of_cluster = value("scrap_policy_alert_after_seconds{grain=\"web\"}");
         assert_eq!(of_cluster.is_some(), leads, "{}", metrics.text);
         has_leader |= leads;

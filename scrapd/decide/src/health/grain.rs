@@ -5,7 +5,8 @@ use scrap_schema::id::NodeId;
 use scrap_schema::node::RunReport;
 
 use super::input::ViewInput;
-use crate::cluster::{Grain, Stage};
+use crate::cluster::{EpochRejection, Grain, Stage};
+use crate::leader_plan::BlockedReason;
 
 /// Returns the state of a grain.
 #[must_use]
@@ -65,6 +66,28 @@ pub fn has_program_failed(input: &ViewInput<'_>, grain: &Grain) -> bool {
         && is_restartable
         && !is_up
         && grain_state(input, grain) == GrainState::Unhealthy
+}
+
+/// Returns in a fixed word why the failover of a grain needs an operator. `None`: there is no failover, or it only
+/// takes time.
+#[must_use]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other reasons pass, or concern no failover"
+)]
+pub fn blocked_failover(input: &ViewInput<'_>, grain: &Grain) -> Option<&'static str> {
+    let is_down = grain.owner.is_some_and(|owner| !input.is_online(owner))
+        || grain.epoch_rejection == EpochRejection::Confirmed;
+    Some(match input.blocked_run(grain).filter(|_| is_down)?.reason {
+        BlockedReason::LossTooLarge { .. } => "loss-too-large",
+        BlockedReason::NoCopy { .. } => "no-copy",
+        BlockedReason::NoPlace { .. } => "no-node",
+        BlockedReason::ManualPolicy { .. } => "manual-policy",
+        BlockedReason::NeedsOperatorConfirmation { .. } => "not-confirmed-off",
+        BlockedReason::Disarmed { .. } => "disarmed",
+        BlockedReason::TooManyNodesSilent { .. } => "too-many-nodes-down",
+        _ => return None,
+    })
 }
 
 /// Returns whether a running grain is unhealthy. After a restart because of failed health checks, it is unhealthy until

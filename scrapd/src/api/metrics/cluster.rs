@@ -1,6 +1,6 @@
 //! The metrics of the whole cluster, which only the leader has: nodes, grains and their copies. Pure.
 
-use scrap_decide::health::{ViewInput, cluster_status};
+use scrap_decide::health::{ViewInput, blocked_failover, cluster_status};
 use scrap_schema::api::{ClusterHealth, CopyView, FailoverView, GrainState, GrainView};
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
@@ -28,6 +28,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     add_states(metrics, &grains);
     add_copies(metrics, input, &grains);
     add_failovers(metrics, &grains);
+    add_blocked_failovers(metrics, input);
 }
 
 fn health_word(health: ClusterHealth) -> &'static str {
@@ -119,6 +120,15 @@ fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainVi
     let help = "Maximum loss of an automatic failover";
     let max_loss = limits(|policy| policy.failover.max_data_loss);
     metrics.add("scrap_policy_max_data_loss_seconds", Gauge, help, max_loss);
+}
+
+fn add_blocked_failovers(metrics: &mut Exposition, input: &ViewInput<'_>) {
+    let blocked = input.cluster.grains.values().filter_map(|grain| {
+        let reason = blocked_failover(input, grain)?;
+        Some(sample([("grain", grain.name.as_str()), ("reason", reason)], 1))
+    });
+    let help = "1 if the grain is down and its failover needs an operator";
+    metrics.add("scrap_failovers_blocked", Gauge, help, blocked);
 }
 
 fn add_failovers(metrics: &mut Exposition, grains: &[GrainView]) {

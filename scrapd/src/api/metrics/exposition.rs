@@ -4,6 +4,8 @@ use std::fmt::Display;
 
 use scrap_schema::time::Timestamp;
 
+use crate::statistics::Histogram;
+
 /// The type of a metric.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MetricType {
@@ -66,6 +68,17 @@ impl Exposition {
         }
     }
 
+    /// Adds a distribution of durations.
+    pub(super) fn add_histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
+        let Histogram { buckets, count, sum_ms } = histogram;
+        self.text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} histogram\n"));
+        let buckets = buckets.iter().map(|(limit, within)| (seconds(*limit), within));
+        for (limit, within) in buckets.chain([("+Inf".to_owned(), count)]) {
+            self.text.push_str(&format!("{name}_bucket{{le=\"{limit}\"}} {within}\n"));
+        }
+        self.text.push_str(&format!("{name}_sum {}\n{name}_count {count}\n", seconds(*sum_ms)));
+    }
+
     /// Returns the text.
     pub(super) fn into_text(self) -> String {
         self.text
@@ -91,5 +104,18 @@ mod tests {
              c_seconds{grain=\"web\",node=\"x\"} 1.500\nc_seconds{grain=\"web\",node=\"y\"} 0.020\n"
         );
         assert_eq!(unix_time(Timestamp(1_795_219_200_250)), "1795219200.250");
+    }
+
+    #[test]
+    fn buckets_of_a_histogram_contain_all_shorter_durations() {
+        let mut histogram = Histogram::new(&[10, 1_000]);
+        [10, 11, 2_000].into_iter().for_each(|ms| histogram.record(ms));
+        let mut metrics = Exposition::default();
+        metrics.add_histogram("a", "Time", &histogram);
+        assert_eq!(
+            metrics.into_text(),
+            "# HELP a Time\n# TYPE a histogram\na_bucket{le=\"0.010\"} 1\na_bucket{le=\"1.000\"} 2\n\
+             a_bucket{le=\"+Inf\"} 3\na_sum 2.021\na_count 3\n"
+        );
     }
 }

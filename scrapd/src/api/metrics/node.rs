@@ -1,5 +1,6 @@
 //! The metrics of this node: its part in the consensus, its storage, and the grains that run here.
 
+use scrap_host::clock;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::Bytes;
@@ -24,6 +25,8 @@ pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
     let version = [("version", env!("CARGO_PKG_VERSION"))];
     metrics.add("scrap_build_info", Gauge, "Version of the daemon", [sample(version, 1)]);
     add_raft(metrics, daemon);
+    add_statistics(metrics, daemon);
+    add_copies(metrics, daemon);
     if let Some(pool) = daemon.agent.with(|state| state.facts.pool.clone()) {
         add_pool(metrics, name, &pool);
     }
@@ -33,8 +36,7 @@ pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
 fn add_raft(metrics: &mut Exposition, daemon: &Daemon) {
     let consensus = &daemon.consensus;
     let leadership = *consensus.leadership().borrow();
-    let (index, failovers) =
-        consensus.read(|cluster| (cluster.index, daemon.failovers.update(cluster)));
+    let index = consensus.read(|cluster| cluster.index);
     let mut add = |name, of, help, value: u64| metrics.add(name, of, help, [sample([], value)]);
     add("scrap_raft_is_leader", Gauge, "Whether this node leads", leadership.is_leader.into());
     add("scrap_raft_term", Gauge, "Number of the last election", leadership.term);
@@ -44,9 +46,47 @@ fn add_raft(metrics: &mut Exposition, daemon: &Daemon) {
     let has_leader = consensus.live_leader().is_some();
     let help = "Whether this node has contact with a leader that a majority follows";
     add("scrap_raft_quorum_ok", Gauge, help, has_leader.into());
-    let failovers = u64::try_from(failovers).unwrap_or(u64::MAX);
+}
+
+/// Adds what has happened since the start of the daemon.
+fn add_statistics(metrics: &mut Exposition, daemon: &Daemon) {
+    let counted = daemon.consensus.statistics();
+    let help = "New leaders that this node has seen";
+    metrics.add(
+        "scrap_raft_leader_changes_total",
+        Counter,
+        help,
+        [sample([], counted.leader_changes)],
+    );
+    let help = "Time that this node took as the leader to commit an entry";
+    metrics.add_histogram("scrap_raft_commit_duration_seconds", help, &counted.commits);
     let help = "Failovers in the whole cluster since the start of this daemon";
-    add("scrap_failovers_total", Counter, help, failovers);
+    metrics.add("scrap_failovers_total", Counter, help, [sample([], counted.failovers)]);
+    let help = "Time from the last contact with the failed node until the grain answered again";
+    metrics.add_histogram("scrap_failover_duration_seconds", help, &counted.failover_durations);
+    let fences = counted.fences.iter().map(|((node, method), count)| {
+        let node = daemon.consensus.read(|cluster| cluster.node_name(*node));
+        sample([("node", &node), ("method", method)], count)
+    });
+    metrics.add("scrap_fence_total", Counter, "Proofs that a node is stopped", fences);
+}
+
+/// Adds when this node last reached the copies of its grains.
+fn add_copies(metrics: &mut Exposition, daemon: &Daemon) {
+    let now = clock::now();
+    let contacts: Vec<_> = daemon.consensus.read(|cluster| {
+        daemon.agent.with(|state| {
+            let contacts = state.facts.copies.iter().filter_map(|((grain, node), copy)| {
+                let grain = cluster.grains.get(grain).filter(|it| it.trashed_until.is_none())?;
+                let at = now.wall - now.boot.since(copy.last_contact?);
+                let node = cluster.node_name(*node);
+                Some(sample([("grain", grain.name.as_str()), ("node", &node)], unix_time(at)))
+            });
+            contacts.collect()
+        })
+    });
+    let help = "When the owner last updated or checked the copy";
+    metrics.add("scrap_replica_last_success_timestamp_seconds", Gauge, help, contacts);
 }
 
 fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
