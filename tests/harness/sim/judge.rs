@@ -32,7 +32,7 @@ pub struct Judge {
     pub boots: BTreeMap<NodeId, BootId>,
     /// For each registration: wall clock of the node in its newest granted renewal.
     pub granted: BTreeMap<(NodeId, BootId), Timestamp>,
-    /// When a leader last received a renewal of each node.
+    /// When each node sent the newest renewal that a leader has received.
     pub last_renewal: BTreeMap<NodeId, u64>,
     /// Highest epoch of each grain.
     epochs: BTreeMap<GrainId, Epoch>,

@@ -53,6 +53,7 @@ impl NetworkConditions {
 /// A message in transit.
 #[derive(Debug, Clone)]
 pub struct InTransit {
+    sent: u64,
     due: u64,
     from: usize,
     to: usize,
@@ -232,9 +233,15 @@ impl Sim {
         let due = self.now + lag + stall;
         if conditions.duplicates > 0 && self.random_below(1000) < conditions.duplicates {
             let due = due + self.random_below(conditions.duplicate_ms);
-            self.in_transit.push(InTransit { due, from, to, message: message.clone() });
+            self.in_transit.push(InTransit {
+                sent: self.now,
+                due,
+                from,
+                to,
+                message: message.clone(),
+            });
         }
-        self.in_transit.push(InTransit { due, from, to, message });
+        self.in_transit.push(InTransit { sent: self.now, due, from, to, message });
     }
 
     /// Delivers the messages that are due.
@@ -259,7 +266,7 @@ impl Sim {
             }
             match transit.message {
                 SimMessage::Renewal(renewal) => {
-                    self.receive_renewal(transit.from, transit.to, &renewal)
+                    self.receive_renewal(transit.from, transit.to, transit.sent, &renewal)
                 }
                 SimMessage::Answer { boot, answer } => {
                     self.receive_renewal_answer(transit.to, boot, answer)
@@ -309,7 +316,13 @@ impl Sim {
         };
         if let Some(delay) = delay {
             let message = SimMessage::Report(Box::new(command.clone()));
-            self.in_transit.push(InTransit { due: self.now + delay, from: at, to, message });
+            self.in_transit.push(InTransit {
+                sent: self.now,
+                due: self.now + delay,
+                from: at,
+                to,
+                message,
+            });
         }
         match delivery {
             Delivery::Arrives => self.propose(Some(at), command),
@@ -378,7 +391,7 @@ impl Sim {
     }
 
     /// Handles a renewal as the leader, and answers it.
-    fn receive_renewal(&mut self, from: usize, to: usize, renewal: &Renewal) {
+    fn receive_renewal(&mut self, from: usize, to: usize, sent: u64, renewal: &Renewal) {
         let now = self.machines[to].now(self.now);
         let confirmed = self.leader() == Some(to);
         if self.leader == Some(to) {
@@ -389,7 +402,9 @@ impl Sim {
                 let known = self.committed.nodes.get(&renewal.node).and_then(|node| node.boot);
                 // The next leader has no record of what a leader without a majority has received.
                 if known == Some(renewal.boot) && confirmed {
-                    self.judge.last_renewal.insert(renewal.node, self.now);
+                    // A duplicate can arrive minutes after its sender has failed.
+                    let last = self.judge.last_renewal.entry(renewal.node).or_default();
+                    *last = sent.max(*last);
                 }
             }
         }
