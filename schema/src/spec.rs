@@ -152,9 +152,11 @@ pub const IDS_MAX: u32 = 100_000_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Resources {
-    /// Processor cores.
+    /// Processor cores that the node reserves for the grain. The grain cannot use more.
+    /// The default does not limit a program of the template `process`.
     pub cpu: MilliCpu,
-    /// Main memory.
+    /// Main memory that the node reserves for the grain. The kernel kills a program that uses more.
+    /// The default does not limit a program of the template `process`.
     pub memory: Bytes,
     /// Limit for the files of the grain.
     pub disk: Bytes,

@@ -88,11 +88,12 @@ fn explain_describes_blocks_and_values() {
     check_explain(
         "grain.spec.resources.memory",
         expect![[r#"
-        grain.spec.resources.memory: a size
-          Main memory.
-          A size in bytes. Written `512B`, `64KiB`, `256MiB`, `4GiB`, `2TiB` (powers of 1024).
-          example: 256MiB
-          default: 64MiB"#]],
+            grain.spec.resources.memory: a size
+              Main memory that the node reserves for the grain. The kernel kills a program that uses more.
+              The default does not limit a program of the template `process`.
+              A size in bytes. Written `512B`, `64KiB`, `256MiB`, `4GiB`, `2TiB` (powers of 1024).
+              example: 256MiB
+              default: 64MiB"#]],
     );
     check_explain(
         "Grain.spec.health",
