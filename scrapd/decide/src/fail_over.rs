@@ -19,7 +19,7 @@ mod copies;
 mod preconditions;
 
 pub(crate) use choose::{choose, within_any_limit};
-pub(crate) use copies::{UNKNOWN_LOSS, has_copy, lag};
+pub(crate) use copies::{has_copy, lag};
 pub(crate) use preconditions::{remaining_cold_start_grace, remaining_failover_delay};
 
 /// Maximum number of grains that are started on one node at the same time after failovers. More of them would delay

@@ -11,7 +11,9 @@ mod templates;
 
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
 pub use failover::too_many_nodes_silent;
-pub(crate) use failover::{failover_of, has_changed_owner, is_owner_confirmed_stopped, may_run};
+pub(crate) use failover::{
+    UNKNOWN_LOSS, failover_of, has_changed_owner, is_owner_confirmed_stopped, may_run,
+};
 pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint};
 pub use operations::cancellable;
 pub(crate) use operations::stopped_since;

@@ -12,10 +12,7 @@ use crate::cluster::{DaemonVersion, EpochRejection, Grain, Liveness, Node};
 use crate::freshness;
 use crate::leader_plan::PlannerInput;
 use crate::mutant::{self, Mutant};
-
-/// The loss of a copy whose age is unknown, because the clocks of the nodes disagree. It is far above the limits of
-/// policies, so that an operator decides.
-pub(crate) const UNKNOWN_LOSS: Span = Span::from_secs(365 * 24 * 3600);
+use crate::rules::UNKNOWN_LOSS;
 
 /// A copy that can be promoted.
 #[derive(Debug, Clone, PartialEq, Eq)]

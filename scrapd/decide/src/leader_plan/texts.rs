@@ -5,7 +5,7 @@ use std::fmt;
 use scrap_schema::unit::Span;
 
 use super::blocked::BlockedReason;
-use crate::fail_over::UNKNOWN_LOSS;
+use crate::rules::UNKNOWN_LOSS;
 
 impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

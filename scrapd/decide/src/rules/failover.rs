@@ -2,9 +2,14 @@
 
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Operation, Phase, Work};
+use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, DaemonVersion, Grain, Liveness};
 use crate::mutant::{self, Mutant};
+
+/// The loss of a copy whose age is unknown, because the clocks of the nodes disagree. It is far above the limits of
+/// policies, so that an operator decides.
+pub(crate) const UNKNOWN_LOSS: Span = Span::from_secs(365 * 24 * 3600);
 
 /// Returns the numbers of unresponsive data nodes and of all data nodes, if more than half of them are unresponsive.
 /// Then it is more likely that this side of the network is cut off or that the power has failed. So only an operator
