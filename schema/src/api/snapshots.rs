@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
-use crate::snapshot::Guid;
+use crate::snapshot::{Guid, SnapshotName};
 use crate::time::Timestamp;
 use crate::unit::Bytes;
 
@@ -27,6 +27,10 @@ pub struct SnapshotView {
     /// The name that a user gave it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<Name>,
+    /// Its name on the storage. Absent if the node has an older version.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[schema(value_type = Option<String>)]
+    pub storage_name: Option<SnapshotName>,
     /// Why it was taken.
     pub purpose: SnapshotPurpose,
     /// When it was taken, on the clock of the node that took it.

@@ -14,7 +14,7 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Map, Value, json};
 
 use super::names::Noun;
-use super::{Ctx, operation, show, trash};
+use super::{Ctx, operation, show, snapshots, trash};
 use crate::cli::{
     FailoverArgs, GrainsWaitArgs, LaunchArgs, LsArgs, MigrateArgs, Output, PlaceArgs,
     PublishedPort, RmArgs,
@@ -51,7 +51,10 @@ pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
 /// Shows the details of a grain.
 pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
     let read = ctx.read(ApiCall::get(&["grains", grain.as_str()])).await;
-    let view: GrainView = ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?;
+    let mut view: GrainView = ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?;
+    if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
+        snapshots::add_automatic(ctx, &mut view).await;
+    }
     let clock = ctx.clock();
     show::one(
         ctx,

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{FolderView, SnapshotsView};
+use scrap_schema::api::{FolderView, GrainView, SnapshotView, SnapshotsView};
 use scrap_schema::id::Name;
+use scrap_schema::snapshot::Snapshot;
 
 use super::names::Noun;
 use super::{Ctx, show};
@@ -14,6 +15,8 @@ use crate::render::snapshots as render;
 
 /// Time limit for a node to open a snapshot, which can take long.
 pub(super) const SLOW: Duration = Duration::from_secs(120);
+/// Time limit for a list of snapshots that only completes another result.
+const ADDITION: Duration = Duration::from_secs(3);
 
 /// Lists the snapshots of a grain. A table leaves out most of the automatic ones.
 pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<(), CommandFailure> {
@@ -36,6 +39,21 @@ pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<(), CommandFai
         ctx.print.note(&format!("no answer from {}", nodes.join(", ")));
     }
     Ok(())
+}
+
+/// Appends the automatic snapshots to those of a grain. Only the nodes with its data have a list of them.
+pub(super) async fn add_automatic(ctx: &Ctx, grain: &mut GrainView) {
+    let metadata = &grain.metadata;
+    let id = metadata.id.clone().unwrap_or_else(|| metadata.name.to_string());
+    let call = ApiCall::get(&["grains", &id, "snapshots"]).with_total_limit(ADDITION);
+    let Ok(all) = ctx.client.send_for_json::<SnapshotsView>(&call).await else {
+        return ctx.print.note("the automatic snapshots are missing: no node has listed them");
+    };
+    let listed = &mut grain.status.snapshots;
+    for SnapshotView { guid, storage_name, created, .. } in all.snapshots {
+        let is_new = listed.iter().all(|snapshot| snapshot.guid != guid);
+        listed.extend(storage_name.filter(|_| is_new).map(|name| Snapshot { name, guid, created }));
+    }
 }
 
 /// Returns the text that selects a snapshot in a request. For a time, finds the snapshot first, so that later requests

@@ -330,7 +330,8 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
                 field("limits", &format!("do not apply: {}", clock.localize(why)));
             }
             field("disk", &format!("{} of {}", used.disk.rounded(), resources.disk.rounded()));
-            field("snapshots", &used.snapshots.rounded().to_string());
+            let (size, name) = (used.snapshots.rounded(), &grain.metadata.name);
+            field("snapshots", &format!("{size}; to list them: scrapctl snapshots {name}"));
             let others = status
                 .last_health_restart
                 .as_ref()

@@ -121,6 +121,7 @@ mod tests {
     fn snapshot(hour: i64, purpose: SnapshotPurpose) -> SnapshotView {
         let is_named = purpose == SnapshotPurpose::User;
         SnapshotView {
+            storage_name: None,
             guid: Guid(hour.unsigned_abs()),
             name: is_named.then(|| "before".parse().unwrap()),
             purpose,

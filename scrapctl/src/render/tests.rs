@@ -90,7 +90,7 @@ fn grain_renders_in_detail() {
           cpu         0.012 of 0.5 cores
           memory      38.0 MiB of 256.0 MiB
           disk        120.0 MiB of 1.0 GiB
-          snapshots   300.0 MiB
+          snapshots   300.0 MiB; to list them: scrapctl snapshots xmpp
           restarts    0
           lag         9.0 s of writes would be lost if the node failed now
         conditions
@@ -125,7 +125,7 @@ fn grain_details_show_failing_conditions() {
           cpu         0.012 of 0.5 cores
           memory      38.0 MiB of 256.0 MiB
           disk        120.0 MiB of 1.0 GiB
-          snapshots   300.0 MiB
+          snapshots   300.0 MiB; to list them: scrapctl snapshots mail-alice
           restarts    0
           lag         14 min of writes would be lost if the node failed now
         conditions

@@ -1,11 +1,12 @@
 //! Tests the commands for snapshots: `snapshots`, `restore` to a time, and `pull` of files in a snapshot.
 
-use scrap_schema::api::{SnapshotPurpose, SnapshotView, SnapshotsView};
+use scrap_schema::api::{GrainView, SnapshotPurpose, SnapshotView, SnapshotsView};
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 
 use crate::fake::{FakeNode, Reaction};
+use crate::values::grain;
 use crate::{ok, problem, run, run_in};
 
 /// A snapshot of 2026-01-01 at this minute after midnight.
@@ -14,6 +15,7 @@ fn snapshot(minute: u8) -> SnapshotView {
     SnapshotView {
         guid: Guid(u64::from(minute)),
         name: None,
+        storage_name: Some(format!("scrap.{:016x}.{minute:016x}", 1).parse().unwrap()),
         purpose: SnapshotPurpose::Automatic,
         created: Timestamp(midnight.0 + i64::from(minute) * 60_000),
         written: None,
@@ -40,6 +42,25 @@ fn table_hides_most_automatic_snapshots() {
     for args in [["--all", "--no-headers"], ["-o", "name"]] {
         let all = run(&[&node.address], &[&["snapshots", "web"][..], &args].concat());
         assert_eq!((all.status, all.stdout.lines().count()), (0, 20), "{all:?}");
+    }
+}
+
+#[test]
+fn info_for_programs_lists_the_automatic_snapshots_if_the_node_answers() {
+    for (answers, expected) in [(true, 3), (false, 0)] {
+        let node = FakeNode::start(move |seen, _| match seen.line.ends_with("/snapshots") {
+            true if answers => list(0..3),
+            true => problem(Code::NotFound, 404, "no such route"),
+            false => {
+                let mut web = grain("web");
+                web.status.snapshots.clear();
+                ok(&web)
+            }
+        });
+        let ran = run(&[&node.address], &["-o", "json", "info", "web"]);
+        let view: GrainView = serde_json::from_str(&ran.stdout).unwrap();
+        assert_eq!((ran.status, view.status.snapshots.len()), (0, expected), "{ran:?}");
+        assert_eq!(ran.stderr.contains("automatic snapshots are missing"), !answers, "{ran:?}");
     }
 }
 

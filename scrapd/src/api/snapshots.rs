@@ -136,6 +136,7 @@ fn view(cluster: &Cluster, present: Vec<SnapshotReport>, nodes: &[NodeSnapshots]
         SnapshotView {
             guid: snapshot.guid,
             name: user_name(&snapshot).cloned(),
+            storage_name: Some(snapshot.name.clone()),
             purpose: purpose(&snapshot),
             created: snapshot.created,
             written,
