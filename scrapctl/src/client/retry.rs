@@ -154,23 +154,38 @@ fn without_number(text: &str) -> String {
         .map_or_else(String::new, |first| first.to_lowercase().chain(characters).collect())
 }
 
-/// Increasing pauses between rounds.
-#[derive(Debug)]
-pub(crate) struct Pause(Duration);
-
-impl Default for Pause {
-    fn default() -> Self {
-        Self(Duration::from_millis(150))
-    }
+/// Increasing pauses between rounds. They stay short for the time of an election, so that a new leader is used at once.
+#[derive(Debug, Default)]
+pub(crate) struct Pause {
+    /// Sum of all pauses so far.
+    total: Duration,
 }
 
 impl Pause {
+    const SHORTEST: Duration = Duration::from_millis(150);
     const LONGEST: Duration = Duration::from_secs(1);
 
     /// Returns the pause before the next round.
     pub(crate) fn next(&mut self) -> Duration {
-        let pause = self.0;
-        self.0 = (pause * 3 / 2).min(Self::LONGEST);
+        let pause = (self.total / 8).clamp(Self::SHORTEST, Self::LONGEST);
+        self.total += pause;
         pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_are_short_during_an_election_and_long_afterwards() {
+        let mut pause = Pause::default();
+        for (total_s, expected_ms) in [(2, 150..=250), (10, 1_000..=1_000)] {
+            let mut last = Duration::ZERO;
+            while pause.total < Duration::from_secs(total_s) {
+                last = pause.next();
+            }
+            assert!(expected_ms.contains(&last.as_millis()), "{last:?} after {total_s} s");
+        }
     }
 }
