@@ -65,14 +65,14 @@ async fn manifest_set_is_applied_atomically() {
     let bad = format!(
         "[{},{}]",
         manifest("new"),
-        manifest("other").replace("\"spec\":{", "\"spec\":{\"protect\":\"nobody\",")
+        manifest("other").replace("\"spec\":{", "\"spec\":{\"protect\":\"missing\",")
     );
     lab.send("POST", "/v1/apply", &[JSON], &bad).await.ok(400);
     lab.get("/v1/grains/new").await.ok(404);
 
     let unknown = set
         .replace("metadata: {name: mail", "metadata: {name: chat")
-        .replace("command: [x]", "command: [x], protect: nobody");
+        .replace("command: [x]", "command: [x], protect: missing");
     let unknown = lab.send("POST", "/v1/apply", &[YAML], &unknown).await.ok(400).json();
     assert_eq!(
         (&unknown["code"], &unknown["errors"][0]["line"]),
