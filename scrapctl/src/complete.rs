@@ -116,7 +116,7 @@ pub(crate) fn grains_or_snapshots() -> Vec<CompletionCandidate> {
     }
 }
 
-/// Returns the same, each with the beginning of a path.
+/// Returns the candidates of [`grains_or_snapshots`], each followed by `:/`.
 pub(crate) fn paths() -> Vec<CompletionCandidate> {
     let with_root = |candidate: CompletionCandidate| {
         let text = format!("{}:/", candidate.get_value().to_string_lossy());

@@ -44,7 +44,8 @@ impl Default for Statistics {
 }
 
 impl Statistics {
-    /// Counts a log entry that has changed the replicated state. `down_since` is [`down_since`] in the new state.
+    /// Counts a log entry that has changed the replicated state. `down_since` returns the start of a grain's outage in
+    /// the new state.
     pub(crate) fn record_entry(
         &mut self,
         command: &Command,

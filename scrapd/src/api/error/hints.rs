@@ -25,8 +25,8 @@ pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
     }
 }
 
-/// Returns how to get an object free from an operation. Only a drain works on a node. Most operations on grains cannot
-/// be cancelled.
+/// Returns the hint for an object that an operation blocks. The only operation on a node is a drain, which can be
+/// cancelled. Most operations on grains cannot.
 pub(super) fn busy_hint(kind: &str, operation: &str) -> String {
     match kind == "node" {
         true => format!(
