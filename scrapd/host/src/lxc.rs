@@ -27,6 +27,7 @@ mod idmap;
 mod inspect;
 mod limits;
 mod machine;
+mod processors;
 mod rootfs;
 mod runtime;
 mod seccomp;
@@ -34,6 +35,7 @@ mod services;
 mod start;
 
 use machine::HostFeatures;
+use processors::Processors;
 
 /// Runtime that runs grains as LXC containers.
 #[derive(Debug, Clone)]
@@ -41,6 +43,7 @@ pub struct LxcRuntime {
     keepers: Arc<Keepers>,
     tools: Arc<Tools>,
     machine: Arc<HostFeatures>,
+    processors: Arc<Processors>,
 }
 
 /// Paths of LXC's programs.
@@ -82,17 +85,19 @@ impl LxcRuntime {
         let keepers = Keepers::open(run_dir, keeper_program).await?;
         let profile = apparmor::load_profile().await;
         let detected = cgroups::name_prefix(&keepers.run)
-            .and_then(|groups| Ok((groups, HostFeatures::detect(profile)?)));
-        let (groups, machine) = detected.map_err(|source| OpenError::Io {
+            .and_then(|groups| Ok((groups, cgroups::hierarchies()?)));
+        let (groups, hierarchies) = detected.map_err(|source| OpenError::Io {
             what: "cannot read the cgroups of this machine".to_owned(),
             source,
         })?;
+        let machine = HostFeatures::detect(&hierarchies, profile);
         if let Some(why) = machine.missing_controllers() {
             tracing::error!(%why, "this machine cannot start containers");
         }
         machine::raise_inotify_limits();
         let keepers = Arc::new(keepers.for_containers(groups));
-        Ok(Self { keepers, tools, machine: Arc::new(machine) })
+        let processors = Arc::new(Processors::detect(&hierarchies));
+        Ok(Self { keepers, tools, machine: Arc::new(machine), processors })
     }
 
     /// Returns why this machine cannot start containers, with a hint, or `None` if it can.

@@ -78,6 +78,8 @@ pub(super) struct Description<'a> {
     pub(super) env: &'a BTreeMap<String, String>,
     pub(super) memory: Bytes,
     pub(super) cpu: MilliCpu,
+    /// The processors that the container can run on. Empty for all.
+    pub(super) processors: &'a [u32],
     pub(super) system: &'a System,
     pub(super) machine: &'a HostFeatures,
     /// Whether lxcfs runs on this machine.
@@ -182,7 +184,7 @@ impl Description<'_> {
             lines.add("lxc.environment", environment_entry(name, value)?);
         }
         // At the end, as in `replace_limits`.
-        add_limits(&limit_files(self.limits(), self.machine)?, &mut lines);
+        add_limits(&limit_files(self.limits(), self.processors, self.machine)?, &mut lines);
         Ok(lines.text)
     }
 

@@ -24,7 +24,8 @@ impl LxcRuntime {
             Err(RuntimeCause::NotRunning) => return Ok(()),
             record => record?,
         };
-        let files = limit_files(limits, &self.machine).map_err(|invalid| {
+        let processors = self.processors.assign(grain, limits.cpu);
+        let files = limit_files(limits, &processors, &self.machine).map_err(|invalid| {
             let hint = "the old limits stay".to_owned();
             RuntimeCause::NotReady { what: invalid.to_string(), hint }
         })?;

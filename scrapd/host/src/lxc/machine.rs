@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cgroups;
+use crate::cgroups::Hierarchy;
 use crate::runtime::{IdRange, RuntimeCause};
 
 /// Folder in which lxcfs is mounted.
@@ -41,10 +41,9 @@ pub(super) struct HostFeatures {
 
 impl HostFeatures {
     /// Reads the features of this machine. `profile` is the loaded AppArmor profile.
-    pub(super) fn detect(profile: Option<&'static str>) -> io::Result<Self> {
+    pub(super) fn detect(hierarchies: &[Hierarchy], profile: Option<&'static str>) -> Self {
         let mut controllers = BTreeMap::new();
-        let hierarchies = cgroups::hierarchies()?;
-        for hierarchy in &hierarchies {
+        for hierarchy in hierarchies {
             let names = hierarchy.controllers.iter();
             controllers.extend(names.map(|name| (name.clone(), hierarchy.unified)));
         }
@@ -53,7 +52,7 @@ impl HostFeatures {
         let counts = memory.is_some_and(|memory| {
             memory.unified || memory.mount.join("memory.memsw.limit_in_bytes").exists()
         });
-        Ok(Self { controllers, profile, swap: swap && counts })
+        Self { controllers, profile, swap: swap && counts }
     }
 
     pub(super) fn controller(&self, name: &str) -> Controller {
@@ -88,7 +87,7 @@ impl HostFeatures {
 
     #[cfg(test)]
     pub(super) fn with(unified: bool) -> Self {
-        let names = ["memory", "pids", "cpu", "devices"];
+        let names = ["memory", "pids", "cpu", "cpuset", "devices"];
         let controllers = names.map(|name| (name.to_owned(), unified)).into();
         Self { controllers, profile: Some("lxc-container-scrap"), swap: true }
     }

@@ -83,6 +83,7 @@ impl LxcRuntime {
     /// Removes everything of a grain that has ended, including a cgroup that could not be removed then.
     async fn remove_container(&self, grain: GrainId) -> CauseResult<()> {
         self.keepers.forget(grain).await?;
+        self.processors.release(grain);
         let folder = self.lxc_folder().join(grain.to_string());
         let what = format!("cannot remove {}", folder.display());
         let remove = move || match std::fs::remove_dir_all(&folder) {
@@ -108,7 +109,8 @@ impl Runtime for LxcRuntime {
     }
 
     async fn stop(&self, grain: GrainId, grace: Span) -> Result<StopOutcome> {
-        self.keepers.stop_detached(grain, grace).await.map_err(runtime_error("stop", grain))
+        let stopped = self.keepers.stop_detached(grain, grace).await;
+        stopped.inspect(|_| self.processors.release(grain)).map_err(runtime_error("stop", grain))
     }
 
     async fn extend(&self, deadline: BootTime) -> CauseResult<Vec<RuntimeError>> {

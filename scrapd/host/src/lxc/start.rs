@@ -98,6 +98,7 @@ impl LxcRuntime {
             env: &start.env,
             memory: start.memory,
             cpu: start.cpu,
+            processors: &self.processors.assign(start.grain, start.cpu),
             system,
             machine: &self.machine,
             lxcfs: machine::has_lxcfs(),

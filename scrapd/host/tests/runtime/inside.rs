@@ -5,7 +5,8 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 
 use scrap_host::runtime::{Listener, Runtime, Start};
-use scrap_schema::unit::{Bytes, Span};
+use scrap_schema::spec::Limits;
+use scrap_schema::unit::{Bytes, MilliCpu, Span};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, WEB, wait_until};
@@ -18,6 +19,7 @@ mod contained_tests {
         container_finds_its_host_name
         shared_memory_has_a_limit
         lxcfs_shows_the_memory_limit
+        nproc_follows_the_processor_limit
         services_can_have_mounts_of_their_own
         listening_port_is_found_in_a_container
         program_in_a_container_is_reached_at_localhost
@@ -36,6 +38,19 @@ async fn container_finds_its_host_name() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
     bench.runtime.start(bench.order(2)).await.unwrap();
     assert_eq!(fs::read_to_string(bench.rootfs().join("etc/hostname")).unwrap(), "mail\n");
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+}
+
+async fn nproc_follows_the_processor_limit() {
+    let bench = LxcBench::new().await;
+    bench.runtime.start(Start { cpu: MilliCpu(500), ..bench.order(1) }).await.unwrap();
+    assert_eq!(bench.run_inside(&["nproc"]).await, ("1\n".to_owned(), Some(0)));
+    let machine = rustix::thread::sched_getaffinity(None).unwrap().count();
+    for (cpu, expected) in [(1500, machine.min(2)), (1000, 1)] {
+        let limits = Limits { cpu: MilliCpu(cpu), ..Limits::default() };
+        bench.runtime.set_limits(WEB, limits).await.unwrap();
+        assert_eq!(bench.run_inside(&["nproc"]).await, (format!("{expected}\n"), Some(0)));
+    }
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 

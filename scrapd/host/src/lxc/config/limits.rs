@@ -11,15 +11,16 @@ use crate::lxc::machine::{Controller, HostFeatures};
 /// Beginning of the mount of `/dev/shm`, whose size depends on the memory limit.
 const SHARED_MEMORY: &str = "tmpfs dev/shm tmpfs";
 
-/// Returns the files that set the limits. A limit of zero has none.
+/// Returns the files that set the limits. A limit of zero has none. Without `processors`, the container can run on all.
 ///
 /// # Errors
 /// Returns an error if the machine has no controller for a limit.
 pub(in crate::lxc) fn limit_files(
     limits: Limits,
+    processors: &[u32],
     machine: &HostFeatures,
 ) -> Result<Vec<CgroupFile>, InvalidValue> {
-    limits::limit_files(limits, machine.limits_swap(), |name| match machine.controller(name) {
+    let is_unified = |name| match machine.controller(name) {
         Controller::First => Ok(false),
         Controller::Second => Ok(true),
         Controller::Missing => {
@@ -31,7 +32,13 @@ pub(in crate::lxc) fn limit_files(
             let why = "cannot be applied: this machine has no cgroup controller for it";
             Err(invalid_value(format!("the limit on {what}"), why))
         }
-    })
+    };
+    let mut files = limits::limit_files(limits, machine.limits_swap(), is_unified)?;
+    if !processors.is_empty() {
+        let value = processors.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        files.push(CgroupFile { unified: is_unified("cpuset")?, name: "cpuset.cpus", value });
+    }
+    Ok(files)
 }
 
 /// Adds the limits to a configuration.

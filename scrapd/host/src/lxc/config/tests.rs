@@ -46,6 +46,7 @@ fn text(
         env,
         memory: Bytes(64 << 20),
         cpu: MilliCpu(1500),
+        processors: &[],
         system,
         machine: &HostFeatures::with(unified),
         lxcfs: true,
@@ -86,6 +87,7 @@ fn unenforceable_limit_is_rejected() {
         env: &env,
         memory: Bytes(1),
         cpu: MilliCpu(0),
+        processors: &[],
         system: &system("web", "sg1"),
         machine: &HostFeatures::default(),
         lxcfs: false,
@@ -110,11 +112,12 @@ fn replaced_limits_are_those_of_a_new_configuration() {
             env: &env,
             memory: limits.memory,
             cpu: limits.cpu,
+            processors: &[0, 2],
             system: &new_system,
             machine: &machine,
             lxcfs: true,
         };
-        let files = limit_files(limits, &machine).unwrap();
+        let files = limit_files(limits, &[0, 2], &machine).unwrap();
         let replaced = replace_limits(&old, limits.memory, &files);
         assert_eq!(replaced, description.text().unwrap());
         assert_eq!(replace_limits(&replaced, limits.memory, &files), replaced);
@@ -133,6 +136,7 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
             env: &env,
             memory: Bytes(64 << 20),
             cpu: MilliCpu(0),
+            processors: &[],
             system: &system,
             machine: &machine,
             lxcfs,
