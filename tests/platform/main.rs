@@ -12,6 +12,7 @@ mod groups;
 mod health;
 mod isolation;
 mod lab;
+mod limits;
 mod names;
 mod planted;
 mod share;

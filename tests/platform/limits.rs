@@ -1,0 +1,32 @@
+//! A container is created with a generous processor limit. These tests check that it gets the one of its manifest.
+
+use anyhow::ensure;
+use scrap_tests::cluster::wait_for;
+use scrap_tests::platform::web_site::{WebServer, WebSite};
+use scrap_tests::platform::{LabSpec, SOON};
+
+use crate::start_prepared_lab;
+
+/// Prints the processor time that the container may use in each period, with cgroup v1 and v2.
+const PRINT_QUOTA: &str =
+    "cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; true";
+
+#[tokio::test]
+async fn container_has_its_exact_processor_limit_after_each_start() -> anyhow::Result<()> {
+    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
+        return Ok(());
+    };
+    let site = WebSite::new("book", WebServer::Busybox, 40)?;
+    lab.apply(&site.manifest()).await?;
+    for action in ["restart", "migrate"] {
+        lab.ctl(&[action, "book"]).await?;
+        wait_for(SOON, "the container may use a tenth of a core", async || {
+            let quota = lab.ctl(&["exec", "book", "--", "sh", "-c", PRINT_QUOTA]).await?;
+            ensure!(quota.split_whitespace().next() == Some("10000"), "its quota is `{quota}`");
+            Ok(Some(()))
+        })
+        .await?;
+        assert_eq!(lab.ctl(&["exec", "book", "--", "nproc"]).await?.trim(), "1");
+    }
+    lab.end().await
+}
