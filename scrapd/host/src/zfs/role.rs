@@ -262,9 +262,15 @@ impl ZfsBackend {
         properties: &[(String, String)],
         id: DatasetId,
     ) -> Result<()> {
-        let incoming = self.names.incoming(id);
-        self.create_dataset(command, properties, &incoming).await?;
-        self.rename(&incoming, &self.names.of(id)).await
+        let (incoming, place) = (self.names.incoming(id), self.names.of(id));
+        // The oldest tools mount a new dataset despite `canmount=noauto`. They unmount it in the background for the
+        // rename, which then often finds it busy. So the dataset inherits `mountpoint=none` until it is renamed.
+        let is_late =
+            |(name, _): &(String, String)| name == "mountpoint" && !self.capabilities.batches;
+        let (late, early): (Vec<_>, Vec<_>) = properties.iter().cloned().partition(is_late);
+        self.create_dataset(command, &early, &incoming).await?;
+        self.rename(&incoming, &place).await?;
+        self.set(&place, &late).await
     }
 
     /// Runs `zfs create` or `zfs clone` with properties.
