@@ -136,6 +136,7 @@ impl Datasets for AnyDatasets {
         fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> datasets::Result<()>;
         fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> datasets::Result<Dataset>;
         fn set_prepared(&self, grain: GrainId, prepared: bool) -> datasets::Result<()>;
+        fn expect_promotion(&self, grain: GrainId, expected: bool) -> datasets::Result<()>;
         fn set_options(&self, grain: GrainId, options: DatasetOptions) -> datasets::Result<()>;
         fn set_properties(
             &self, id: DatasetId, properties: BTreeMap<String, String>

@@ -116,6 +116,17 @@ pub trait Datasets: Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
+    /// Does the steps of a promotion in advance that a Standby should not have for long, or reverts them. The dataset
+    /// stays an unmounted Standby and still receives streams. Has no effect on an Owner or a missing dataset. Opening
+    /// the backend reverts the steps, too.
+    fn expect_promotion(
+        &self,
+        _grain: GrainId,
+        _expected: bool,
+    ) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Changes quota, reservation and record size. A new record size applies to data written from then on. Only an
     /// owner is limited by its quota. A backend that enforces quotas returns [`Cause::TooMuch`] and keeps the old one
     /// if the new one is lower and the owner's files are larger. Otherwise it accepts a quota that the files exceed,

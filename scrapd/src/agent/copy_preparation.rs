@@ -1,5 +1,7 @@
-//! Part of `agent`: prepares the copies on this node for their promotion, one after the other. Without this, the
-//! storage backend `dir` would create all files of a grain while it is stopped.
+//! Part of `agent`: prepares the copies on this node for their promotion, so that a grain is stopped for a shorter time.
+//!
+//! The storage backend `dir` creates the files of all copies, one after the other. The backend `zfs` changes the
+//! properties of a copy while its grain stops for a migration to this node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +22,42 @@ use crate::logging::chain;
 /// Interval in which the node checks whether a copy has received data.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts to prepare copies, if the storage backend needs that.
+/// Starts to prepare copies.
 pub(super) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &CancellationToken) {
+    tasks.spawn(expect_promotions(local.clone(), shutdown.clone()));
     if local.host.datasets.prepares_copies() {
         local.agent.with(|state| state.prepared_copies = Some(PreparedCopies::default()));
         tasks.spawn(prepare_regularly(local.clone(), shutdown.clone()));
+    }
+}
+
+/// Informs the backend about each grain that stops for a migration to this node, and when it does not come or has left.
+async fn expect_promotions(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    let mut changes = local.consensus.applied_index();
+    let mut expected = BTreeSet::new();
+    loop {
+        changes.mark_unchanged();
+        let present: BTreeSet<GrainId> = local.consensus.read(|cluster| {
+            // The promotion follows the assignment, so the preparation must outlast it.
+            let is_assigned =
+                |grain: &Grain| expected.contains(&grain.id) && grain.moving_to() == Some(local.me);
+            let comes = |grain: &&Grain| {
+                grain.stage.final_increment_to() == Some(local.me) || is_assigned(grain)
+            };
+            cluster.grains.values().filter(comes).map(|grain| grain.id).collect()
+        });
+        for &grain in present.symmetric_difference(&expected) {
+            let changed = local.host.datasets.expect_promotion(grain, present.contains(&grain));
+            if let Err(error) = changed.await {
+                let (grain, error) = (local.grain_name(grain), local.with_names(&chain(&error)));
+                warn!(grain, error, "cannot change the properties of the copy for a migration");
+            }
+        }
+        expected = present;
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            () = shutdown.cancelled() => return,
+        }
     }
 }
 

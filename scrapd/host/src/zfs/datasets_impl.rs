@@ -66,6 +66,14 @@ impl Datasets for ZfsDatasets {
         .await
     }
 
+    async fn expect_promotion(&self, grain: GrainId, expected: bool) -> Result<()> {
+        let (id, work) = (DatasetId::Grain(grain), "prepare the promotion of");
+        self.locked_with_cache(id, work, move |inner, mut held| async move {
+            inner.expect_promotion(&mut held, expected).await
+        })
+        .await
+    }
+
     async fn set_options(&self, grain: GrainId, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
         self.locked(id, "set the limits of", move |inner| async move {

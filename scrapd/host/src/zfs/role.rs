@@ -45,7 +45,7 @@ pub(super) fn role_text(role: DatasetRole) -> &'static str {
     }
 }
 
-/// Returns role and epoch as properties.
+/// Returns epoch and role as properties. The role comes last, because it completes a change.
 pub(super) fn role_properties(role: DatasetRole, epoch: Epoch) -> Vec<(String, String)> {
     vec![(EPOCH.to_owned(), epoch.to_string()), (ROLE.to_owned(), role_text(role).to_owned())]
 }
@@ -290,6 +290,29 @@ impl ZfsBackend {
         self.tools.zfs_list(&arguments).await.map(|_| ())
     }
 
+    /// See `Datasets::expect_promotion`. The pool commits each change of properties on its own, which takes longer than
+    /// the rest of a promotion.
+    pub(super) async fn expect_promotion(
+        &self,
+        held: &mut DatasetLockGuard,
+        expected: bool,
+    ) -> Result<()> {
+        let Some(mut found) = held.find(self).await? else { return Ok(()) };
+        if found.role()? == DatasetRole::Standby {
+            let properties = match expected {
+                true => self.writable_properties(found.id),
+                false => pairs(&STANDBY_PROPERTIES),
+            };
+            if expected {
+                self.disable_child_mounts(&found).await?;
+            }
+            self.enforce_properties(&found, &properties).await?;
+            found.record_properties(&properties);
+        }
+        held.cache(found);
+        Ok(())
+    }
+
     /// See `Datasets::set_role`.
     pub(super) async fn set_role(
         &self,
@@ -310,13 +333,12 @@ impl ZfsBackend {
             (DatasetRole::Owner, DatasetRole::Standby) => {
                 self.discard_unfinished(&found).await?;
                 self.disable_child_mounts(&found).await?;
-                let mut open = self.writable_properties(id);
-                open.push((EPOCH.to_owned(), epoch.to_string()));
+                let open = self.writable_properties(id);
                 self.enforce_properties(&found, &open).await?;
                 found.record_properties(&open);
                 // Runs in parallel, because a grain waits for this. An owner that was not mounted when this was
                 // interrupted is mounted by the next attempt.
-                let owner = [(ROLE.to_owned(), role_text(role).to_owned())];
+                let owner = role_properties(role, epoch);
                 let (mounted, limited, set) = tokio::join!(
                     self.mount(&found.name),
                     self.enforce_limits(&found),

@@ -18,6 +18,7 @@ mod children;
 mod encryption;
 mod full;
 mod manual_changes;
+mod promotion;
 mod stalls;
 mod streams;
 mod trees;
