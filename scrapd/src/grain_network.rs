@@ -53,15 +53,7 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             if !is_new {
                 lasting_problems = check_network(&local, &attachments, &lasting_problems).await;
             }
-            let mut error = apply_network(&local, &attachments).await.err();
-            let has_new_grain = |applied: &BTreeMap<_, _>| {
-                attachments.keys().any(|grain| !applied.contains_key(grain))
-            };
-            if error.is_none() && is_new && applied.as_ref().is_none_or(has_new_grain) {
-                // The changes of this node arrive as notifications like those of others. Processing them now saves this
-                // time when a grain starts.
-                error = apply_network(&local, &attachments).await.err();
-            }
+            let error = apply_network(&local, &attachments).await.err();
             let problems = lasting_problems.iter().chain(&error).cloned().collect();
             applied = error.is_none().then_some(attachments);
             local.agent.with(|state| state.apply_update(Update::Network(problems)));
@@ -188,7 +180,10 @@ pub(crate) async fn before_start(
     if is_new && !is_known_free(local, grain, &attachment) {
         is_free(local, &attachment).await?;
     }
-    local.host.net.apply_for(grain, &required_attachments(local, Some(grain))).await?;
+    let attachments = required_attachments(local, Some(grain));
+    if !local.host.net.was_just_applied(&attachments).await {
+        local.host.net.apply_for(grain, &attachments).await?;
+    }
     Ok(Some(local.host.net.interface(&attachment, &cluster_addresses(local))))
 }
 

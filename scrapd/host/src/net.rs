@@ -280,6 +280,14 @@ impl AnyNet {
         }
     }
 
+    /// See [`HostNet::was_just_applied`].
+    pub async fn was_just_applied(&self, attachments: &BTreeMap<GrainId, Attachment>) -> bool {
+        match self {
+            Self::Host(net) => net.was_just_applied(attachments).await,
+            Self::Off => false,
+        }
+    }
+
     /// See [`HostNet::announce`].
     ///
     /// # Errors
@@ -361,6 +369,11 @@ impl AnyNet {
         _: &BTreeMap<GrainId, Attachment>,
     ) -> Result<(), NetError> {
         Ok(())
+    }
+
+    /// Returns `false` on this operating system.
+    pub async fn was_just_applied(&self, _: &BTreeMap<GrainId, Attachment>) -> bool {
+        false
     }
 
     /// Does nothing on this operating system.

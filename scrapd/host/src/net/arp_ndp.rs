@@ -17,10 +17,10 @@ use super::frames::{Arp, is_advertisement_of, neighbour_advertisement, neighbour
 use super::interfaces::Interfaces;
 use super::rules::solicited_node_address;
 
-/// Time to wait for an answer after each request for an address. The answer to an earlier request counts, too. The last
-/// time is the longest, because a device on Wi-Fi that saves power receives a broadcast up to 300 ms later.
+/// Time to wait for an answer after each request for an address. The answer to an earlier request counts, too. The sum
+/// covers two beacons of a Wi-Fi network, after which most access points send broadcasts to devices that save power.
 const ANSWER_TIMEOUTS: [Duration; 3] =
-    [Duration::from_millis(100), Duration::from_millis(100), Duration::from_millis(300)];
+    [Duration::from_millis(20), Duration::from_millis(30), Duration::from_millis(170)];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// Access to the LAN through the uplink of this node.

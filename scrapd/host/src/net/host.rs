@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 use scrap_schema::id::GrainId;
 use tokio::sync::Mutex;
@@ -26,6 +27,8 @@ mod second_networks;
 /// Number of comparisons after which everything is checked again. The monitor does not report changes of proxy entries
 /// and kernel settings.
 const MAX_SKIPPED_CHECKS: u32 = 5;
+/// Time after a complete check in which the start of a grain does not wait for another one.
+const CHECK_VALID_FOR: Duration = Duration::from_secs(2);
 
 /// Network of the grains on this machine.
 #[derive(Debug)]
@@ -44,6 +47,8 @@ struct HostNetState {
     filtered: BTreeMap<String, usize>,
     /// The last plan that was applied without an error, and how often it was only compared since then.
     applied: Option<(NetworkPlan, u32)>,
+    /// When that plan was applied.
+    applied_at: Option<Instant>,
     monitor: Option<NetlinkMonitor>,
 }
 
@@ -92,6 +97,19 @@ impl HostNet {
         errors.find(|error| error.affects(grain)).map_or(Ok(()), Err)
     }
 
+    /// Returns whether exactly this configuration was applied without an error a moment ago. A grain can then start
+    /// without [`Self::apply_for`], which would take the changes of this daemon for those of others and check
+    /// everything again. The call after the start remains necessary.
+    pub async fn was_just_applied(&self, attachments: &BTreeMap<GrainId, Attachment>) -> bool {
+        let state = self.state.lock().await;
+        let Some(((applied, _), at)) = state.applied.as_ref().zip(state.applied_at) else {
+            return false;
+        };
+        let planned = self.plan(attachments, &state.cluster_addresses);
+        at.elapsed() < CHECK_VALID_FOR
+            && planned.is_ok_and(|(plan, errors)| errors.is_empty() && plan == *applied)
+    }
+
     /// Announces to the LAN that the addresses of a grain are on this node. There is no confirmation, so the caller
     /// should repeat this after one and five seconds.
     ///
@@ -137,7 +155,7 @@ impl HostNet {
     }
 
     /// Returns whether this machine or another one uses an address, in the network in which the grain has it. If none
-    /// does, this takes half a second. Call it before the address is passed to [`Self::apply`], and while no other
+    /// does, this takes 220 ms. Call it before the address is passed to [`Self::apply`], and while no other
     /// node answers for it.
     ///
     /// # Errors
@@ -195,6 +213,7 @@ impl HostNet {
         let apply_errors = self.apply_plan(&mut state, &plan).await;
         // After a failure the next call checks everything again.
         state.applied = apply_errors.is_empty().then_some((plan, 0));
+        state.applied_at = Some(Instant::now());
         errors.extend(apply_errors);
         errors
     }

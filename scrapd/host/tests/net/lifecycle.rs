@@ -333,3 +333,20 @@ fn network_is_configured_for_hundreds_of_grains_at_once() {
     }
     assert_eq!(node.find_problems().len(), 0);
 }
+
+#[test]
+fn only_the_applied_configuration_counts_as_just_applied() {
+    if !may_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let mut node = lab.node("a");
+    let one = attachment(41, vec![], vec![]);
+    node.wanted.insert(one.grain, one);
+    assert!(!node.block_on(|net| net.was_just_applied(&node.wanted)));
+    node.apply();
+    assert!(node.block_on(|net| net.was_just_applied(&node.wanted)));
+    let two = attachment(42, vec![], vec![]);
+    node.wanted.insert(two.grain, two);
+    assert!(!node.block_on(|net| net.was_just_applied(&node.wanted)));
+}
