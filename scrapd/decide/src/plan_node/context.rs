@@ -5,7 +5,7 @@ use scrap_schema::operation::Operation;
 use scrap_schema::time::Now;
 
 use crate::cluster::{Cluster, Grain};
-use crate::host::{ActionLock, DataFacts, DatasetRole, HostFacts, RunFacts};
+use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, RunFacts};
 
 /// A grain, its data on this node, and everything else that the decisions about it need.
 #[derive(Clone, Copy)]
@@ -47,6 +47,16 @@ impl GrainContext<'_> {
     /// Returns whether a process of this grain may be alive here.
     pub(crate) fn is_alive(self) -> bool {
         self.run.is_some_and(|run| run.alive)
+    }
+
+    /// Returns whether a first attempt to start the grain is in progress, or among the `planned` actions. Work that can
+    /// wait would delay it on a small machine.
+    pub(crate) fn is_being_started(self, planned: &[HostAction]) -> bool {
+        let lock = ActionLock::Run(self.grain.id);
+        let is_planned = || planned.iter().rev().any(|action| action.lock() == lock);
+        !self.is_alive()
+            && !self.host.failed.contains_key(&lock)
+            && (self.host.busy.contains(&lock) || is_planned())
     }
 
     /// Returns whether its program runs here now.

@@ -32,7 +32,7 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
         let name = data.next_name(epoch, Purpose::User(name.clone()));
         actions.push(HostAction::Snapshot { grain, name });
     }
-    if data.described < context.grain.generation {
+    if data.described < context.grain.generation && !context.is_being_started(actions) {
         actions.push(HostAction::WriteMetadata { grain, generation: context.grain.generation });
     }
 }

@@ -6,7 +6,7 @@ use scrap_schema::operation::{OperationState, Work};
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
 
-use super::{HostFacts, RunFacts, TestCluster, head, host, orders, running};
+use super::{DataFacts, HostFacts, RunFacts, TestCluster, head, host, orders, running};
 use crate::fixture::{WEB, snapshot};
 use crate::plan_node::{ActionFailure, ActionLock, HostAction, has_failed_after_move, plan_node};
 
@@ -231,4 +231,27 @@ fn stopped_grain_has_no_health_error() {
     world.apply_ok(stopped);
     assert!(world.grain_state(WEB).health_error.is_none());
     assert_eq!(report(&world), None);
+}
+
+#[test]
+fn metadata_waits_for_the_first_attempt_to_start() {
+    let world = TestCluster::web(&[]);
+    let run = ActionLock::Run(WEB);
+    let failure =
+        ActionFailure { attempts: 1, retry_at: BootTime(u64::MAX), why: "no program".to_owned() };
+    for (situation, waits) in
+        [("planned", true), ("in progress", true), ("failed", false), ("running", false)]
+    {
+        let mut facts = host(&world, 1_000);
+        facts.data.insert(WEB, DataFacts { described: 0, ..head("1.1", 1) });
+        match situation {
+            "in progress" => facts.busy.extend([run]),
+            "failed" => facts.failed.extend([(run, failure.clone())]),
+            "running" => facts.runs.extend([(WEB, running(1, true))]),
+            _ => (),
+        }
+        let orders = orders(&world, 1, &facts);
+        let is_planned = orders.iter().any(|order| order.starts_with("write the metadata"));
+        assert_eq!(is_planned, !waits, "{situation}: {orders:?}");
+    }
 }
