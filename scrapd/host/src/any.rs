@@ -212,6 +212,7 @@ impl Runtime for AnyRuntime {
         fn extend(&self, deadline: BootTime) -> Result<Vec<RuntimeError>, RuntimeCause>;
         fn set_limits(&self, grain: GrainId, limits: Limits) -> runtime::Result<()>;
         fn usage(&self, grain: GrainId) -> runtime::Result<Usage>;
+        fn usage_of_all(&self, grains: &[GrainId]) -> Vec<(GrainId, Usage)>;
         fn logs(
             &self, grain: GrainId, from: u64, tail: Option<u32>, limit: usize
         ) -> runtime::Result<LogChunk>;

@@ -16,10 +16,12 @@ use crate::runtime::IdRange;
 mod proc_fs;
 mod search;
 mod sockets;
+mod usage;
 
 pub(crate) use proc_fs::ProcFs;
 pub(crate) use search::{ProcessSelector, Search};
 pub(crate) use sockets::{listening_sockets, open_sockets};
+pub(crate) use usage::ProcessTable;
 
 /// Environment variable that every process of an instance inherits.
 pub(crate) const TAG: &str = "SCRAP_INSTANCE";
@@ -183,18 +185,6 @@ impl GrainProcesses {
         let mut members = Vec::new();
         self.find(&mut |stat| members.push(stat.process))?;
         Ok(members)
-    }
-
-    /// Returns processor ticks, resident pages and the number of processes of the instance.
-    pub(crate) fn usage(&self) -> io::Result<(u64, u64, u32)> {
-        let mut ticks = stat(self.keeper.pid)?.map_or(0, |stat| stat.waited_ticks);
-        let (mut pages, mut count) = (0_u64, 0_u32);
-        self.find(&mut |stat| {
-            ticks = ticks.saturating_add(stat.own_ticks).saturating_add(stat.waited_ticks);
-            pages = pages.saturating_add(stat.resident_pages);
-            count = count.saturating_add(1);
-        })?;
-        Ok((ticks, pages, count))
     }
 }
 

@@ -290,6 +290,21 @@ pub trait Runtime: Send + Sync + 'static {
     /// Returns the resources that an instance uses.
     fn usage(&self, grain: GrainId) -> impl Future<Output = Result<Usage>> + Send;
 
+    /// Returns the resources that several instances use. Leaves out those that cannot be measured, for example because
+    /// they have ended.
+    fn usage_of_all(
+        &self,
+        grains: &[GrainId],
+    ) -> impl Future<Output = Vec<(GrainId, Usage)>> + Send {
+        async move {
+            let mut all = Vec::new();
+            for &grain in grains {
+                all.extend(self.usage(grain).await.ok().map(|usage| (grain, usage)));
+            }
+            all
+        }
+    }
+
     /// Returns at most `limit` bytes of the log, beginning at offset `from`. If that part was deleted, it begins at the
     /// oldest byte that is kept. With `tail`, it begins that many lines before the end instead. The result is empty if
     /// there is nothing new. The log remains readable after a stop until [`Runtime::forget`], and a new start appends

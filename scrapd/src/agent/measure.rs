@@ -48,13 +48,10 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
     let alive: Vec<GrainId> = local.agent.with(|state| {
         state.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain).collect()
     });
-    let mut updates = Vec::with_capacity(alive.len());
-    for grain in alive {
-        // A grain that has ended meanwhile cannot be measured.
-        if let Ok(usage) = local.host.runtime.usage(grain).await {
-            updates.push(Update::Usage(grain, usage, clock::boot_time()));
-        }
-    }
+    let usages = local.host.runtime.usage_of_all(&alive).await;
+    let now = clock::boot_time();
+    let mut updates: Vec<Update> =
+        usages.into_iter().map(|(grain, usage)| Update::Usage(grain, usage, now)).collect();
     let pool = pool_state(&local).await;
     updates.push(Update::Pool(pool.clone()));
     match node_usage(&local, &pool).await {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
-use scrap_schema::unit::{Bytes, Span};
+use scrap_schema::unit::Span;
 use tokio::net::TcpStream;
 
 use super::ProcessRuntime;
@@ -14,7 +14,7 @@ use crate::cgroups::limits::MemoryLimit;
 use crate::cgroups::programs;
 use crate::file_copy::FileCopy;
 use crate::keepers::{GrainRunState, blocking, exec, io_cause, runtime_error};
-use crate::processes::TAG;
+use crate::processes::{ProcessTable, TAG};
 use crate::runtime::{
     self, CauseResult, Exec, ExecChild, IdRange, Listener, Listing, LogChunk, Result, Runtime,
     RuntimeCause, RuntimeError, ServiceState, Start, StopOutcome, Usage, Window, connect_from_here,
@@ -22,16 +22,10 @@ use crate::runtime::{
 
 impl ProcessRuntime {
     async fn measure(&self, grain: GrainId) -> CauseResult<Usage> {
-        let grain_processes = self.keepers.running_record(grain).await?.grain_processes();
-        let measured = blocking(move || grain_processes.usage()).await;
-        let (ticks, pages, processes) =
-            measured.map_err(|error| io_cause("cannot read the usage of its processes", error))?;
-        let per_second = rustix::param::clock_ticks_per_second().max(1);
-        Ok(Usage {
-            cpu_ms: ticks.saturating_mul(1000) / per_second,
-            memory: Bytes(pages.saturating_mul(rustix::param::page_size() as u64)),
-            processes,
-        })
+        let keeper = self.keepers.running_record(grain).await?.keeper;
+        let table = blocking(ProcessTable::read).await;
+        let failed = |error| io_cause("cannot read the usage of its processes", error);
+        Ok(table.map_err(failed)?.usage(keeper))
     }
 
     async fn run_program(&self, exec: &Exec) -> CauseResult<ExecChild> {
@@ -173,6 +167,19 @@ impl Runtime for ProcessRuntime {
 
     async fn usage(&self, grain: GrainId) -> Result<Usage> {
         self.measure(grain).await.map_err(runtime_error("read the usage of", grain))
+    }
+
+    async fn usage_of_all(&self, grains: &[GrainId]) -> Vec<(GrainId, Usage)> {
+        let mut keepers = Vec::new();
+        for &grain in grains {
+            let record = self.keepers.running_record(grain).await;
+            keepers.extend(record.ok().map(|record| (grain, record.keeper)));
+        }
+        if keepers.is_empty() {
+            return Vec::new();
+        }
+        let Ok(table) = blocking(ProcessTable::read).await else { return Vec::new() };
+        keepers.into_iter().map(|(grain, keeper)| (grain, table.usage(keeper))).collect()
     }
 
     async fn logs(
