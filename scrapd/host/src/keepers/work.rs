@@ -41,15 +41,10 @@ fn to_instance(record: &InstanceRecord, status: KeeperStatus) -> Instance {
     }
 }
 
-/// Returns the status that the keeper reports, or the one in its record if it does not answer.
-async fn query_status(inner: &Keepers, record: &InstanceRecord) -> KeeperStatus {
-    match call::send_request(&inner.folder(record.grain), &KeeperRequest::Status).await {
-        Ok(status) => status,
-        Err(error) => {
-            tracing::debug!(grain = %record.grain, %error, "the keeper does not answer");
-            record.status.clone()
-        }
-    }
+/// Returns the status that the keeper reports, or `None` if it does not answer.
+async fn query_status(inner: &Keepers, grain: GrainId) -> Option<KeeperStatus> {
+    let status = call::send_request(&inner.folder(grain), &KeeperRequest::Status).await;
+    status.inspect_err(|error| tracing::debug!(%grain, %error, "the keeper does not answer")).ok()
 }
 
 impl Keepers {
@@ -93,13 +88,18 @@ impl Keepers {
         grain: GrainId,
         stored: CauseResult<StoredRecord>,
     ) -> CauseResult<Option<Instance>> {
-        let record = match self.check_record(grain, stored?).await? {
+        let stored = stored?;
+        // An answer shows that the keeper is alive, so its process is only looked up without one.
+        if let StoredRecord::Record(record) = &stored
+            && record.boot == self.boot
+            && record.status.state != KeeperState::Stopped
+            && let Some(status) = query_status(self, grain).await
+        {
+            return Ok(Some(to_instance(record, status)));
+        }
+        let record = match self.check_record(grain, stored).await? {
             GrainRunState::Nothing => return Ok(None),
-            GrainRunState::Live(record) => {
-                let status = query_status(self, &record).await;
-                return Ok(Some(to_instance(&record, status)));
-            }
-            GrainRunState::Ended(record) => record,
+            GrainRunState::Live(record) | GrainRunState::Ended(record) => record,
             GrainRunState::KeeperDied(mut record) => {
                 match self.grain_lock(grain).try_lock_owned() {
                     Ok(_guard) => match self.run_state(grain).await? {
@@ -143,7 +143,8 @@ impl Keepers {
                 if order.epoch < record.epoch {
                     return Err(RuntimeCause::Stale { offered: order.epoch, held: record.epoch });
                 }
-                let state = query_status(self, &record).await.state;
+                let status = query_status(self, order.grain).await;
+                let state = status.map_or(record.status.state, |status| status.state);
                 let same = order.epoch == record.epoch;
                 match state {
                     KeeperState::Running | KeeperState::BackingOff if same => return Ok(false),
