@@ -229,8 +229,8 @@ impl CertificateManager {
         &self,
         nodes: impl IntoIterator<Item = &NodeId>,
     ) -> Result<(), String> {
-        let Some(key) = self.files.authority_key().map_err(error_chain)? else { return Ok(()) };
         for node in nodes {
+            let Some(key) = self.files.authority_key().map_err(error_chain)? else { break };
             self.peers.give_authority(*node, &key).await.map_err(|error| chain(&error))?;
         }
         Ok(())

@@ -64,10 +64,12 @@ impl Generation {
         }
     }
 
-    /// Records the generation in the headers of an answer.
-    pub(super) fn record_headers(&self, headers: &HeaderMap, proven: u64) {
-        if text(headers, wire::CLUSTER) == self.cluster.to_string() {
-            self.record_generation(number(headers), proven);
+    /// Records the generation in the headers of an answer. Calls `proven` only for a newer generation, because it
+    /// parses a certificate.
+    pub(super) fn record_headers(&self, headers: &HeaderMap, proven: impl FnOnce() -> u64) {
+        let received = number(headers);
+        if received > self.current && text(headers, wire::CLUSTER) == self.cluster.to_string() {
+            self.record_generation(received, proven());
         }
     }
 

@@ -178,7 +178,7 @@ impl RaftPeers {
     }
 
     fn record_headers(&self, node: NodeId, answer: &reqwest::Response) {
-        let proven = self.provable_generation(node, certified_generation(answer));
+        let proven = || self.provable_generation(node, certified_generation(answer));
         self.generation.record_headers(answer.headers(), proven);
     }
 
