@@ -8,6 +8,13 @@ pub fn limit_arenas() {
     glibc::limit_arenas();
 }
 
+/// Returns freed memory to the kernel. By default, the C library returns only what is at the end of an arena, so a
+/// daemon stays as large as it was during its busiest moment. Does nothing with other libraries than glibc.
+pub fn release_free_memory() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    glibc::release_free_memory();
+}
+
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod glibc {
     use nix::libc;
@@ -19,5 +26,11 @@ mod glibc {
     pub(super) fn limit_arenas() {
         // SAFETY: passes two numbers. The library ignores values that it does not support.
         let _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS) };
+    }
+
+    #[expect(unsafe_code, reason = "no safe function exists for this call")]
+    pub(super) fn release_free_memory() {
+        // SAFETY: passes one number. The library takes the locks of its arenas, and touches only freed memory.
+        let _ = unsafe { libc::malloc_trim(0) };
     }
 }

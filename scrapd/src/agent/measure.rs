@@ -7,7 +7,7 @@ use scrap_decide::host_alerts::is_disk_full;
 use scrap_host::any::AnyDatasets;
 use scrap_host::datasets::{DatasetError, Datasets, Space};
 use scrap_host::runtime::Runtime;
-use scrap_host::{clock, machine};
+use scrap_host::{allocator, clock, machine};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::Bytes;
@@ -43,7 +43,7 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
     }
 }
 
-/// Measures the resources that grains and the node use.
+/// Measures the resources that grains and the node use. Then returns the memory that the daemon has freed.
 pub(super) async fn measure(local: Arc<LocalNode>) {
     let alive: Vec<GrainId> = local.agent.with(|state| {
         state.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain).collect()
@@ -66,6 +66,7 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
         }
     });
     host_alerts::report_pool(&local, &pool).await;
+    allocator::release_free_memory();
 }
 
 /// Reads the free space of the storage until `shutdown` is cancelled.
