@@ -1,4 +1,4 @@
-//! Measures processor time, memory and disk writes of an idle daemon.
+//! Measures processor time, memory and disk writes of an idle daemon, without grains and with quiet ones.
 
 use std::fs;
 use std::time::Duration;
@@ -8,7 +8,9 @@ use scrap_tests::cluster::processes::ProcessIdentity;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
 
 const SETTLING: Duration = Duration::from_secs(20);
-const WATCHING: Duration = Duration::from_secs(30);
+const WATCHING: Duration = Duration::from_secs(60);
+/// Number of grains that run and write nothing. Each has a copy on the other two nodes.
+const QUIET_GRAINS: usize = 50;
 /// Ticks per second, which are the same on every supported platform.
 const TICKS: f64 = 100.0;
 
@@ -42,8 +44,26 @@ fn measure_cost(process: ProcessIdentity) -> anyhow::Result<Cost> {
 }
 
 pub(crate) async fn idle() -> anyhow::Result<()> {
-    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
-    cluster.create_guestbook("ada", 2).await?;
+    let cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
+    println!("without grains");
+    print_costs(&cluster).await?;
+    let names: Vec<String> = (0..QUIET_GRAINS).map(|number| format!("quiet-{number}")).collect();
+    let manifest = |name| {
+        format!(
+            "---\napiVersion: scrap/v1\nkind: Grain\nmetadata: {{name: {name}}}\n\
+             spec: {{template: process, command: [sleep, '100000']}}\n"
+        )
+    };
+    cluster.api.apply(&names.iter().map(manifest).collect::<String>()).await?;
+    for name in &names {
+        cluster.wait_for_copies(name, 2).await?;
+    }
+    println!("with {QUIET_GRAINS} quiet grains");
+    print_costs(&cluster).await?;
+    cluster.end().await
+}
+
+async fn print_costs(cluster: &LocalCluster) -> anyhow::Result<()> {
     tokio::time::sleep(SETTLING).await;
     let leader = cluster.leader().await?;
     let mut before = Vec::new();
@@ -66,5 +86,5 @@ pub(crate) async fn idle() -> anyhow::Result<()> {
             WATCHING.as_secs()
         );
     }
-    cluster.end().await
+    Ok(())
 }

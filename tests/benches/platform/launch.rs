@@ -1,11 +1,11 @@
 //! Measures the time until a new grain answers, and the time and space that many grains need.
 
-use std::time::Instant;
-
 use scrap_schema::api::{GrainState, GrainView};
 use scrap_tests::cluster::wait_for;
+use scrap_tests::platform::watcher::Watcher;
 use scrap_tests::platform::web_site::{WebServer, WebSite};
 use scrap_tests::platform::{Lab, NAMES, SOON};
+use tokio::time::Instant;
 
 use crate::{median, plain};
 
@@ -14,7 +14,7 @@ const ROUNDS: u8 = 10;
 /// Number of grains that are launched together.
 const MANY: u8 = 50;
 
-/// Measures the time from the operator's command until a grain answers at its address, compared with the plain tools
+/// Measures the time from the operator's request until a grain answers at its address, compared with the plain tools
 /// for its files.
 pub(crate) async fn launch(lab: &Lab) -> anyhow::Result<()> {
     for (kind, first) in [(WebServer::Busybox, 40), (WebServer::Nginx, 40 + ROUNDS)] {
@@ -22,15 +22,20 @@ pub(crate) async fn launch(lab: &Lab) -> anyhow::Result<()> {
         for number in 0..ROUNDS {
             let name = format!("web{}", first + number);
             let site = WebSite::new(&name, kind, first + number)?.prefer_node("ada");
-            let began = Instant::now();
-            lab.apply(&site.manifest()).await?;
-            wait_for(SOON, "the new grain responds", async || site.front_page().await.map(Some))
-                .await?;
-            times.push(began.elapsed().as_secs_f64() * 1000.0);
+            let (watcher, began) = (Watcher::start(&site), Instant::now());
+            lab.api.apply(&site.manifest()).await?;
+            let answered =
+                wait_for(SOON, "the new grain responds", async || Ok(watcher.first_answer()));
+            times.push((answered.await? - began).as_secs_f64() * 1000.0);
+            drop(watcher);
+            // The first stream to the copy would delay the next measurement.
+            lab.wait_for_copies(&name, 1).await?;
             plain.push(plain::clone(lab, &name).await?.as_secs_f64() * 1000.0);
+            // Three nodes that replicate twenty grains every second would keep two cores busy.
+            lab.ctl(&["stop", &name]).await?;
         }
         println!(
-            "{kind:?}: from `scrapctl apply` until the first HTTP response: median {:.0} ms; \
+            "{kind:?}: from the request to the API until the first HTTP response: median {:.0} ms; \
              plain `zfs clone`, `zfs mount` and `chown -R` of its files alone: {:.0} ms",
             median(times),
             median(plain)

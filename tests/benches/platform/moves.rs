@@ -1,6 +1,5 @@
-//! Measures how long a grain with nginx does not answer during a migration, for several sizes of its data.
-
-use std::time::Duration;
+//! Measures how long a grain with nginx does not answer during a migration, for several sizes of its data,
+//! and during a restart.
 
 use anyhow::ensure;
 use scrap_schema::api::OperationView;
@@ -10,12 +9,14 @@ use scrap_tests::platform::watcher::Watcher;
 use scrap_tests::platform::web_site::{WebServer, WebSite};
 use scrap_tests::platform::writer::Writer;
 use scrap_tests::platform::{Lab, SOON};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{median, plain};
 
-const SIZES: [(&str, usize); 3] = [("10 MB", 10 << 20), ("200 MB", 200 << 20), ("1 GB", 1 << 30)];
+const SIZES: [(&str, usize); 2] = [("10 MB", 10 << 20), ("500 MB", 500 << 20)];
+/// Number of migrations and of restarts for each size.
+const ROUNDS: usize = 9;
 
 pub(crate) async fn migrate(lab: &Lab) -> anyhow::Result<()> {
     let site = WebSite::new("book", WebServer::Nginx, 40)?.prefer_node("ada");
@@ -29,32 +30,28 @@ pub(crate) async fn migrate(lab: &Lab) -> anyhow::Result<()> {
         lab.wait_for_copies("book", 1).await?;
         let writer = Writer::start(&site, first);
         let watcher = Watcher::start(&site);
-        let (mut reported, mut unserved) = (Vec::new(), Vec::new());
-        for _ in 0..5 {
-            writer.wait_for_writes(50, SOON).await?;
-            let to = lab.other_node(&lab.owner("book").await?);
-            let began = Instant::now();
-            let operation: OperationView =
-                lab.api.post("/v1/grains/book/migrate", &json!({"to": to})).await?;
-            let moved = lab.api.wait_for_operation(operation.id, 10 * SOON).await?;
-            ensure!(moved.state == OperationState::Succeeded, "{moved:#?}");
+        let (mut reported, mut moving, mut restarting) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            let to = json!({"to": lab.other_node(&lab.owner("book").await?)});
+            let (moved, downtime) = interrupt(lab, &writer, &watcher, "migrate", &to).await?;
             reported.extend(moved.summary.downtime_ms.map(|ms| ms as f64));
-            writer.wait_for_writes(50, SOON).await?;
-            unserved.push(watcher.longest_pause(began).as_secs_f64() * 1000.0);
+            moving.push(downtime);
+            restarting.push(interrupt(lab, &writer, &watcher, "restart", &json!({})).await?.1);
         }
         drop(watcher);
         let report = writer.end().await?;
         let lost = report.missing(&site.pages().await?);
-        let client_downtime =
-            report.outages.iter().map(Duration::as_secs_f64).map(|s| s * 1000.0).collect();
+        let (moving, restarting) = (median(moving), median(restarting));
         println!(
-            "{size_name}: median downtime {:.0} ms (a request every 20 ms), {:.0} ms reported, \
-             {:.0} ms for a client with a timeout of half a second. {} of {} acknowledged pages lost",
-            median(unserved),
+            "{size_name}: median downtime {moving:.0} ms (a request every 20 ms), {:.0} ms reported. \
+             {} of {} acknowledged pages lost",
             median(reported),
-            median(client_downtime),
             lost.len(),
             report.acknowledged.len()
+        );
+        println!(
+            "   stop and start on the same node: {restarting:.0} ms, so the migration adds {:.0} ms",
+            moving - restarting
         );
         let plain =
             plain::transfer_dataset(lab, u64::try_from(bytes)?).await?.as_secs_f64() * 1000.0;
@@ -64,4 +61,21 @@ pub(crate) async fn migrate(lab: &Lab) -> anyhow::Result<()> {
         first = report.acknowledged.last().map_or(0, |(page, _)| page + 100_000);
     }
     Ok(())
+}
+
+/// Runs an operation on the grain while the client writes. Returns it, and the milliseconds without an answer.
+async fn interrupt(
+    lab: &Lab,
+    writer: &Writer,
+    watcher: &Watcher,
+    action: &str,
+    body: &Value,
+) -> anyhow::Result<(OperationView, f64)> {
+    writer.wait_for_writes(50, SOON).await?;
+    let began = Instant::now();
+    let begun: OperationView = lab.api.post(&format!("/v1/grains/book/{action}"), body).await?;
+    let ended = lab.api.wait_for_operation(begun.id, 10 * SOON).await?;
+    ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
+    writer.wait_for_writes(50, SOON).await?;
+    Ok((ended, watcher.longest_pause(began).as_secs_f64() * 1000.0))
 }

@@ -27,6 +27,12 @@ impl Watcher {
         Self { answers, task }
     }
 
+    /// Returns the time of the first answer, if there was one.
+    #[must_use]
+    pub fn first_answer(&self) -> Option<Instant> {
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner).first().copied()
+    }
+
     /// Returns the longest time without an answer that began after this moment.
     #[must_use]
     pub fn longest_pause(&self, since: Instant) -> Duration {
