@@ -28,6 +28,8 @@ use scrap_host::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
@@ -48,10 +50,10 @@ pub use guard::close_guard;
 pub use guard::receive_confirmations as receive_guard_confirmations;
 pub use renew::{Renewer, renewals};
 
-/// Pause after a round, so that several changes at once cause one round only.
+/// Shortest pause after a round, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(2);
-/// Interval in which the agent lists what runs.
-const LIST_INTERVAL: Span = Span::from_secs(1);
+/// Shortest time between two listings of what runs. It is less than two rounds, so that every second round lists.
+const LIST_INTERVAL: Span = Span::from_ms(900);
 /// Interval in which the agent measures the resources that are used.
 const MEASURE_EVERY: Span = Span::from_secs(15);
 
@@ -136,13 +138,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         }
         health::start_watchers(&local, &tasks, &shutdown);
         report::refresh(&local);
-        tokio::time::sleep(SETTLE).await;
-        tokio::select! {
-            () = tokio::time::sleep(ROUND) => (),
-            _ = changes.changed() => (),
-            () = local.agent.news.notified() => (),
-            () = shutdown.cancelled() => (),
-        }
+        wait_for_next_round(&local, &mut changes, &shutdown).await;
     }
     starts.close();
     works.close();
@@ -151,6 +147,24 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         warn!("some actions did not end in time; the next start of the daemon repeats them");
     }
     starts.is_empty()
+}
+
+/// Returns when the state or the facts have changed, or after [`ROUND`] at the latest.
+async fn wait_for_next_round(
+    local: &LocalNode,
+    changes: &mut watch::Receiver<u64>,
+    shutdown: &CancellationToken,
+) {
+    let settled = Instant::now() + SETTLE;
+    tokio::select! {
+        () = clock::sleep_aligned(ROUND) => (),
+        _ = changes.changed() => (),
+        () = local.agent.news.notified() => (),
+        () = shutdown.cancelled() => (),
+    }
+    if Instant::now() < settled {
+        tokio::time::sleep_until(settled).await;
+    }
 }
 
 /// Passes each renewal of the lease on to the running grains, and executes no other actions, until `shutdown` is
@@ -165,7 +179,7 @@ pub async fn renew_deadlines_only(local: Arc<LocalNode>, shutdown: CancellationT
             run_action(local.clone(), action).await;
         }
         tokio::select! {
-            () = tokio::time::sleep(ROUND) => (),
+            () = clock::sleep_aligned(ROUND) => (),
             () = local.agent.news.notified() => (),
             () = shutdown.cancelled() => (),
         }

@@ -83,7 +83,7 @@ impl AuditBuffer {
     ) {
         loop {
             let ends = tokio::select! {
-                () = tokio::time::sleep(PAUSE) => false,
+                () = clock::sleep_aligned(PAUSE) => false,
                 () = shutdown.cancelled() => true,
             };
             let notes = self.take_all();

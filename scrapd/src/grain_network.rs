@@ -59,7 +59,7 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             local.agent.with(|state| state.apply_update(Update::Network(problems)));
         }
         tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL / 10) => (),
+            () = clock::sleep_aligned(CHECK_INTERVAL / 10) => (),
             changed = changes.changed() => if changed.is_err() { return },
             () = shutdown.cancelled() => (),
         }

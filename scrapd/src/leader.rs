@@ -22,6 +22,7 @@ use scrap_host::fence::FenceDirs;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
 use scrap_schema::node::{Renewal, RenewalAnswer};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
@@ -176,14 +177,17 @@ async fn plan_while_leading(
         // Commands that cannot be committed at present are retried only after a longer pause. A leader that is cut off
         // can stay so for hours.
         let busy = propose(consensus, memory, plan).await && plans;
-        tokio::time::sleep(SETTLE).await;
-        let pause = if busy { SETTLE } else { ROUND };
+        let settled = Instant::now() + SETTLE;
+        let pause = if busy { 2 * SETTLE } else { clock::until_multiple(ROUND) };
         tokio::select! {
             () = tokio::time::sleep(pause) => (),
             _ = changes.changed() => (),
             () = memory.inner.news.notified() => (),
             _ = leadership.changed() => (),
             () = shutdown.cancelled() => return,
+        }
+        if Instant::now() < settled {
+            tokio::time::sleep_until(settled).await;
         }
     }
 }
@@ -329,12 +333,13 @@ async fn maintain_members(
             consensus.transfer_leadership(Some(successor)).await;
         }
         // Reacts to changes soon: other nodes cannot call a leader that was removed, so another one has to take over.
+        let settled = Instant::now() + MEMBERS_SETTLE;
         let news = async {
-            tokio::time::sleep(MEMBERS_SETTLE).await;
             let _ = changes.changed().await;
+            tokio::time::sleep_until(settled).await;
         };
         tokio::select! {
-            () = tokio::time::sleep(MEMBERS_EVERY) => (),
+            () = clock::sleep_aligned(MEMBERS_EVERY) => (),
             () = news => (),
             () = leading.cancelled() => return,
         }

@@ -205,7 +205,7 @@ async fn run_node(
 
     let failed = tokio::select! {
         () = shutdown.cancelled() => None,
-        why = consensus.failed() => Some(why),
+        why = consensus_failure(&consensus, core) => Some(why),
         newer = consensus.wait_for_newer_generation() => {
             stop.tasks.cancel();
             stop.lease.cancel();
@@ -221,6 +221,14 @@ async fn run_node(
     let tasks =
         Tasks { agent, leader, renewals, peers, listeners: [("API", api), ("local", socket)] };
     tasks.shut_down(&config, &local, &stop).await
+}
+
+/// Returns the reason when the consensus has failed. Waits on its runtime, because every message of another node wakes
+/// this task, and would otherwise wake a further thread.
+async fn consensus_failure(consensus: &Consensus, core: &Handle) -> String {
+    let consensus = consensus.clone();
+    let failure = core.spawn(async move { consensus.failed().await });
+    failure.await.unwrap_or_else(|error| error.to_string())
 }
 
 /// Tokens that end the parts of a daemon.

@@ -12,6 +12,7 @@ mod confirm;
 mod consensus;
 mod error;
 mod generation;
+mod heartbeats;
 mod leadership;
 mod log;
 mod machine;

@@ -99,7 +99,7 @@ impl LocalClusterSpec {
     /// Sets the timeouts that a cluster has by default.
     #[must_use]
     pub fn default_timing(self) -> Self {
-        let raft_timeouts = (Span::from_ms(250), Span::from_secs(2));
+        let raft_timeouts = (Span::from_ms(500), Span::from_secs(2));
         Self { timing: Timing::default(), raft_timeouts, log_filter: "info", ..self }
     }
 }

@@ -1,7 +1,8 @@
 //! Reads the clocks of the machine. No other module of the daemon does. It makes no decisions.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
 use scrap_schema::time::{BootTime, Now, Timestamp};
 
@@ -39,9 +40,61 @@ pub fn now() -> Now {
     Now { boot: boot_time(), wall: wall() }
 }
 
+/// Returns the processor time that a thread of this process has used, or `None` if it has ended.
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "rustix has no clocks of other threads")]
+pub(crate) fn thread_time(thread: Pid) -> Option<Duration> {
+    use nix::libc;
+    /// Low bits of the id of a clock that measures the exact running time of one thread.
+    const THREAD_RUNNING_TIME: libc::clockid_t = 0b110;
+    let clock = (!thread.as_raw_nonzero().get() << 3) | THREAD_RUNNING_TIME;
+    let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
+    // SAFETY: the call writes one `timespec`, which is read only after it has succeeded.
+    let time = unsafe {
+        (libc::clock_gettime(clock, time.as_mut_ptr()) == 0).then(|| time.assume_init())
+    }?;
+    Some(Duration::new(time.tv_sec.try_into().ok()?, time.tv_nsec.try_into().ok()?))
+}
+
+/// Returns `None`, because this system does not provide the processor time of other threads in this way.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn thread_time(_: Pid) -> Option<Duration> {
+    None
+}
+
+/// Returns the time until the next multiple of `period` on the wall clock. It is more than zero and at most `period`,
+/// whatever the clock shows.
+///
+/// Loops that pause for this time run at the same moment, also on different nodes. An idle processor then wakes once
+/// for all of them (`docs/decisions/0041`).
+#[must_use]
+pub fn until_multiple(period: Duration) -> Duration {
+    rest_of_period(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default(), period)
+}
+
+/// Waits for the time of [`until_multiple`].
+pub fn sleep_aligned(period: Duration) -> tokio::time::Sleep {
+    tokio::time::sleep(until_multiple(period))
+}
+
+fn rest_of_period(time: Duration, period: Duration) -> Duration {
+    let passed = time.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+    period.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or(0)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn aligned_pause_ends_at_the_next_multiple() {
+        let ms = Duration::from_millis;
+        for (time, period, expected) in
+            [(7_000, 500, 500), (7_001, 500, 499), (7_499, 500, 1), (0, 500, 500), (7_001, 0, 0)]
+        {
+            assert_eq!(rest_of_period(ms(time), ms(period)), ms(expected), "{time} {period}");
+        }
+    }
 
     #[test]
     fn boot_time_moves_forward_only() {

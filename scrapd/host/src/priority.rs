@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
+use crate::clock;
+
 /// Interval between two measurements of the threads in [`PriorityThreads`].
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Share of a processor in per cent above which a thread loses its priority.
@@ -98,7 +100,7 @@ impl PriorityThreads {
     pub fn register(&self) -> io::Result<Priority> {
         let priority = raise()?;
         let thread = rustix::thread::gettid();
-        let used = sys::cpu_time(thread).unwrap_or_default();
+        let used = clock::thread_time(thread).unwrap_or_default();
         let worker = Worker { thread, used, idle_samples: RECOVERY_SAMPLES };
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(worker);
         Ok(priority)
@@ -110,7 +112,8 @@ fn monitor(threads: &Weak<Mutex<Vec<Worker>>>) {
     let _ = raise();
     let mut last = Instant::now();
     loop {
-        std::thread::sleep(CHECK_INTERVAL);
+        // A measurement over a short time would be imprecise.
+        std::thread::sleep(clock::until_multiple(CHECK_INTERVAL).max(CHECK_INTERVAL / 2));
         let Some(threads) = threads.upgrade() else { return };
         let passed = last.elapsed();
         last = Instant::now();
@@ -122,7 +125,7 @@ fn monitor(threads: &Weak<Mutex<Vec<Worker>>>) {
 
 impl Worker {
     fn update(&mut self, passed: Duration) {
-        let Some(used) = sys::cpu_time(self.thread) else { return };
+        let Some(used) = clock::thread_time(self.thread) else { return };
         let needed = used.saturating_sub(self.used);
         self.used = used;
         let before = self.idle_samples;
@@ -142,21 +145,9 @@ impl Worker {
 #[cfg(target_os = "linux")]
 mod sys {
     use std::io;
-    use std::time::Duration;
 
     use nix::libc;
     use rustix::process::Pid;
-
-    /// Returns the processor time that a thread of this process has used.
-    pub(super) fn cpu_time(thread: Pid) -> Option<Duration> {
-        let path = format!("/proc/self/task/{}/stat", thread.as_raw_nonzero());
-        let stat = std::fs::read_to_string(path).ok()?;
-        // User and system time are the 14th and 15th field. The first field after the name is the third one.
-        let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-        let mut ticks = || fields.next()?.parse::<u64>().ok();
-        let ticks = ticks()?.saturating_add(ticks()?);
-        Some(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second().max(1)))
-    }
 
     fn raw_thread_id(thread: Option<Pid>) -> libc::c_int {
         thread.map_or(0, |thread| thread.as_raw_nonzero().get())
@@ -201,13 +192,8 @@ mod sys {
 #[expect(clippy::unnecessary_wraps, reason = "on Linux it can fail")]
 mod sys {
     use std::io;
-    use std::time::Duration;
 
     use rustix::process::Pid;
-
-    pub(super) fn cpu_time(_: Pid) -> Option<Duration> {
-        None
-    }
 
     pub(super) fn set_realtime(_: Option<Pid>, first: bool) -> io::Result<()> {
         if first { Err(io::ErrorKind::Unsupported.into()) } else { Ok(()) }
@@ -240,9 +226,9 @@ mod tests {
             }
             let before = share();
             let thread = rustix::thread::gettid();
-            let used = sys::cpu_time(thread).unwrap();
+            let used = clock::thread_time(thread).unwrap();
             let mut worker = Worker { thread, used, idle_samples: RECOVERY_SAMPLES };
-            while sys::cpu_time(thread).unwrap() - used < Duration::from_millis(50) {}
+            while clock::thread_time(thread).unwrap() - used < Duration::from_millis(50) {}
             worker.update(Duration::from_millis(100));
             assert_eq!(share(), ("0".to_owned(), 0));
             for _ in 0..RECOVERY_SAMPLES {

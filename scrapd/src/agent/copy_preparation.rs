@@ -92,7 +92,7 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
             local.agent.wake();
         }
         tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL) => (),
+            () = clock::sleep_aligned(CHECK_INTERVAL) => (),
             () = shutdown.cancelled() => return,
         }
     }

@@ -83,7 +83,7 @@ pub(super) async fn supervise_guard(local: Arc<LocalNode>, shutdown: Cancellatio
             local.agent.wake();
         }
         tokio::select! {
-            () = tokio::time::sleep(guard.check_interval()) => (),
+            () = clock::sleep_aligned(guard.check_interval()) => (),
             () = shutdown.cancelled() => (),
         }
     }

@@ -73,7 +73,7 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
 pub(super) async fn watch_space(local: Arc<LocalNode>, shutdown: CancellationToken) {
     loop {
         let reading = async {
-            tokio::time::sleep(SPACE_PAUSE).await;
+            clock::sleep_aligned(SPACE_PAUSE).await;
             local.host.datasets.space().await
         };
         let space = tokio::select! {

@@ -110,7 +110,7 @@ async fn exit_when_removed(local: &LocalNode) {
     loop {
         // A node that the leader reaches receives the entry that removes it.
         let pause = if local.consensus.live_leader().is_some() { REMOVAL_CHECK } else { RETRY };
-        tokio::time::sleep(pause).await;
+        clock::sleep_aligned(pause).await;
         if local.consensus.live_leader().is_none() && local.keeper.is_removed().await {
             return;
         }
@@ -357,15 +357,16 @@ async fn pause(
     last_report: &LastReport,
     shutdown: &CancellationToken,
 ) {
-    tokio::time::sleep(PAUSE_MIN).await;
-    let next = tokio::time::sleep(Duration::from_millis(timing.renew.ms()));
+    let earliest = tokio::time::Instant::now() + PAUSE_MIN;
+    // The leader confirms renewals that arrive together with one round of messages.
+    let next = clock::sleep_aligned(Duration::from_millis(timing.renew.ms()));
     tokio::pin!(next);
     let mut leadership = local.consensus.leadership();
     loop {
         let leader = leadership.borrow_and_update().leader;
         let is_new = leader.is_some() && leader != last_report.leader.map(|(leader, _)| leader);
         if is_new || is_urgent(local, last_report) {
-            return;
+            return tokio::time::sleep_until(earliest).await;
         }
         tokio::select! {
             () = &mut next => return,

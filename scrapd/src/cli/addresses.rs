@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use scrap_host::clock;
 use scrap_host::machine::ipv4_addresses;
 use tracing::error;
 
@@ -16,7 +17,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Ends the process as soon as one of these interfaces has another address than this one.
 pub(super) async fn exit_after_change(interfaces: BTreeMap<String, Ipv4Addr>) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        clock::sleep_aligned(CHECK_INTERVAL).await;
         for (interface, previous) in &interfaces {
             let present = ipv4_addresses(interface).ok().flatten().unwrap_or_default();
             if let Some(address) = new_address(&present, *previous) {

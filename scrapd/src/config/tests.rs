@@ -94,7 +94,7 @@ fn minimal_configuration_needs_two_keys() {
         ticks = 8
 
         [raft]
-        heartbeat = "250ms"
+        heartbeat = "500ms"
         election = "2s"
     "#]]
     .assert_eq(&config.to_string());
@@ -416,4 +416,12 @@ fn raft_settings_determine_timers() {
     let timers = crate::raft::Timers::from(accepted(&text).raft);
     let ms = [timers.heartbeat, timers.election_min, timers.election_max].map(|d| d.as_millis());
     assert_eq!(ms, [20, 50, 100]);
+}
+
+#[test]
+fn default_heartbeat_follows_a_short_election() {
+    for (election, heartbeat_ms) in [("1s", 250), ("1600ms", 400), ("2s", 500), ("10s", 500)] {
+        let text = format!("{SMALLEST}[raft]\nelection = \"{election}\"");
+        assert_eq!(accepted(&text).raft.heartbeat.ms(), heartbeat_ms, "{election}");
+    }
 }

@@ -182,7 +182,7 @@ pub struct RaftConfig {
 
 impl Default for RaftConfig {
     fn default() -> Self {
-        // An election begins after eight missing heartbeats.
-        Self { heartbeat: Span::from_ms(250), election: Span::from_secs(2) }
+        // An election begins after four missing heartbeats.
+        Self { heartbeat: Span::from_ms(500), election: Span::from_secs(2) }
     }
 }

@@ -371,10 +371,14 @@ fn timing(root: &mut Section<'_, '_>) -> Timing {
 fn raft(root: &mut Section<'_, '_>) -> RaftConfig {
     let mut section = root.section("raft");
     let default = RaftConfig::default();
-    let heartbeat = section.parse::<Span>("heartbeat").map_or(default.heartbeat, |at| at.value);
+    let heartbeat = section.parse::<Span>("heartbeat").map(|at| at.value);
     let election = section.parse::<Span>("election");
     let line = election.as_ref().map_or(1, |at| at.line);
     let election = election.map_or(default.election, |at| at.value);
+    // The default follows a shorter `election`, down to half of its usual value.
+    let longest = default.heartbeat.ms();
+    let heartbeat =
+        heartbeat.unwrap_or(Span::from_ms((election.ms() / 4).clamp(longest / 2, longest)));
     if heartbeat.ms() == 0 || election.ms() < heartbeat.ms().saturating_mul(4) {
         let message = format!("{election} must be at least four heartbeats of {heartbeat}");
         section.fault(

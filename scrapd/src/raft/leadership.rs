@@ -222,7 +222,7 @@ impl ConsensusInner {
     }
 
     /// Returns the time since the last message of the leader. If this node leads, the answers of its majority count.
-    fn silence(&self, metrics: &Metrics) -> Option<Duration> {
+    pub(super) fn silence(&self, metrics: &Metrics) -> Option<Duration> {
         if metrics.current_leader == Some(metrics.id) {
             return self.quorum_age(metrics);
         }

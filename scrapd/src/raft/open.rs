@@ -16,7 +16,7 @@ use super::log::RaftLog;
 use super::machine::{Raft, StateMachine};
 use super::network::RaftPeers;
 use super::settings::RaftSettings;
-use super::{confirm, leadership, members, stale_generation, succession};
+use super::{confirm, heartbeats, leadership, members, stale_generation, succession};
 use crate::statistics::Statistics;
 use crate::store::Owner;
 
@@ -79,6 +79,7 @@ impl Consensus {
         let inner = Arc::new(inner);
         tokio::spawn(stale_generation::notify_stale_nodes(Arc::downgrade(&inner)));
         tokio::spawn(succession::watch_leader(Arc::downgrade(&inner)));
+        tokio::spawn(heartbeats::send_heartbeats(Arc::downgrade(&inner)));
         Ok(Self { inner })
     }
 

@@ -15,6 +15,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use scrap_host::clock;
 use scrap_schema::id::{ClusterId, NodeId};
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
@@ -130,7 +131,7 @@ impl Consensus {
         let mut more = configured.clone();
         let mut had_leader = true;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            clock::sleep_aligned(INTERVAL).await;
             if self.live_leader().is_some() {
                 self.inner.peers.addresses.set_unreachable(BTreeMap::new());
                 more.clone_from(&configured);

@@ -64,6 +64,12 @@ impl Timers {
     pub fn silence(&self) -> Duration {
         self.election_max * 2
     }
+
+    /// Returns the time without a message of the leader after which a heartbeat is certainly missing.
+    #[must_use]
+    pub fn overdue(&self) -> Duration {
+        self.heartbeat * 2
+    }
 }
 
 impl From<RaftConfig> for Timers {

@@ -15,9 +15,6 @@ use scrap_schema::time::BootTime;
 
 use super::consensus::ConsensusInner;
 
-/// Number of missed heartbeats after which this node tries to connect to the leader.
-const SILENT_BEATS: u32 = 2;
-
 /// Watches the leader until the consensus is closed.
 pub(super) async fn watch_leader(inner: Weak<ConsensusInner>) {
     let mut gone = None;
@@ -33,11 +30,12 @@ pub(super) async fn watch_leader(inner: Weak<ConsensusInner>) {
 /// accepts no connections.
 async fn check_leader(inner: &Arc<ConsensusInner>, gone: &mut Option<NodeId>) -> Duration {
     let timers = inner.settings.timers;
-    let max_silence = timers.heartbeat * SILENT_BEATS;
-    let Some((leader, silent)) = silent_leader(inner) else { return max_silence };
+    let max_silence = timers.overdue();
+    let regular = clock::until_multiple(timers.heartbeat);
+    let Some((leader, silent)) = silent_leader(inner) else { return regular };
     if silent < max_silence {
         *gone = None;
-        return max_silence - silent;
+        return regular.min(max_silence - silent);
     }
     if *gone != Some(leader) {
         *gone = inner.peers.refuses_connections(leader).await.then_some(leader);
@@ -48,7 +46,7 @@ async fn check_leader(inner: &Arc<ConsensusInner>, gone: &mut Option<NodeId>) ->
     // The other voters can have received the last message of the leader slightly later, and reject candidates until
     // their own wait is over. The voters become candidates one after the other, because two concurrent candidates would
     // split the votes.
-    let free = timers.election_max + timers.heartbeat / 2;
+    let free = timers.election_max + (timers.heartbeat / 2).min(timers.election_min / 5);
     let turn = free + timers.election_min / 2 * candidate_rank(inner, leader);
     match silent_leader(inner) {
         Some((still, silent)) if still == leader && silent >= turn => (),
