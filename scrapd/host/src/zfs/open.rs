@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 
 use super::dataset::ZfsDataset;
 use super::names::{PARENTS, TEMPORARY};
-use super::role::{RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
+use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
 use super::{Result, ZfsBackend, blocking, output, path_error};
 use crate::datasets::{Cause, DatasetId, DatasetRole};
 
@@ -47,10 +47,9 @@ impl ZfsBackend {
                 properties.extend(pairs(&[("xattr", "sa"), ("acltype", "posixacl")]));
             }
             if parent == "incoming" {
-                // Received datasets inherit these, because not every version can set them during a receive.
-                let inherited = ["readonly", "exec", "setuid", "devices"];
-                let shut =
-                    STANDBY_PROPERTIES.iter().filter(|(property, _)| inherited.contains(property));
+                let shut = STANDBY_PROPERTIES
+                    .iter()
+                    .filter(|(property, _)| INHERITED_IN_INCOMING.contains(property));
                 properties.extend(pairs(&shut.copied().collect::<Vec<_>>()));
             }
             match exists(&name) {

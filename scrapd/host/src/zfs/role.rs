@@ -31,6 +31,10 @@ pub(super) const STANDBY_PROPERTIES: [(&str, &str); 8] = [
     UNSHARED[1],
 ];
 
+/// Properties of a standby that datasets inherit while they are in `incoming`, because not every version can set them
+/// during a receive.
+pub(super) const INHERITED_IN_INCOMING: [&str; 4] = ["readonly", "exec", "setuid", "devices"];
+
 /// Converts pairs to the type that commands take.
 pub(super) fn pairs(of: &[(&str, &str)]) -> Vec<(String, String)> {
     of.iter().map(|(property, value)| ((*property).to_owned(), (*value).to_owned())).collect()
@@ -105,14 +109,21 @@ impl ZfsBackend {
         ])
     }
 
-    /// Sets the properties that have another value.
+    /// Sets the properties that have another value, or would have one after the dataset has left `incoming`.
     pub(super) async fn enforce_properties(
         &self,
         found: &ZfsDataset,
         properties: &[(String, String)],
     ) -> Result<()> {
-        let differ =
-            properties.iter().filter(|(property, value)| !found.has_property(property, value));
+        let is_incoming = found.name == self.names.incoming(found.id);
+        let is_temporary = |property: &str| {
+            is_incoming
+                && INHERITED_IN_INCOMING.contains(&property)
+                && !found.properties.get(property).is_some_and(|value| value.is_local)
+        };
+        let differ = properties.iter().filter(|(property, value)| {
+            !found.has_property(property, value) || is_temporary(property)
+        });
         self.set_all(&found.name, &differ.cloned().collect::<Vec<_>>()).await
     }
 

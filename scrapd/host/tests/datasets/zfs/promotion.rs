@@ -42,6 +42,7 @@ async fn expected_copy_is_closed_after_an_abort_and_after_a_restart() {
         return;
     }
     let (_owner, mut copy, ..) = pools_with_increment::<ZfsBench>(b"two").await;
+    assert_eq!(properties(&copy), CLOSED, "a new copy is closed");
     for (expected, wanted) in [(true, EXPECTED), (false, CLOSED), (true, EXPECTED)] {
         copy.datasets.expect_promotion(WEB, expected).await.unwrap();
         assert_eq!(properties(&copy), wanted);
