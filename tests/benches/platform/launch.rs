@@ -32,7 +32,7 @@ pub(crate) async fn launch(lab: &Lab) -> anyhow::Result<()> {
             lab.wait_for_copies(&name, 1).await?;
             plain.push(plain::clone(lab, &name).await?.as_secs_f64() * 1000.0);
             // Three nodes that replicate twenty grains every second would keep two cores busy.
-            lab.ctl(&["stop", &name]).await?;
+            lab.ctl(&["rm", "--purge", "--yes", &name]).await?;
         }
         println!(
             "{kind:?}: from the request to the API until the first HTTP response: median {:.0} ms; \
