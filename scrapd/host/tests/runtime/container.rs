@@ -69,7 +69,7 @@ pub(crate) fn make_system(data: &Path) {
     for tool in [
         "sh", "[", "sleep", "cat", "ls", "echo", "true", "id", "env", "mount", "mkdir", "mknod",
         "rm", "touch", "chmod", "stty", "tty", "dd", "ps", "kill", "printf", "head", "grep",
-        "readlink", "setsid", "unshare", "wc",
+        "readlink", "setsid", "unshare", "wc", "nproc",
     ] {
         symlink("busybox", rootfs.join("bin").join(tool)).unwrap();
     }

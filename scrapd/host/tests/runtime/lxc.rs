@@ -389,7 +389,7 @@ async fn dropped_exec_terminates_process_in_container() {
             bench.running_pids().into_iter().map(|pid| fs::read(format!("/proc/{pid}/cmdline")));
         names.filter(|name| name.as_ref().is_ok_and(|name| name.ends_with(b"1000\0"))).count()
     };
-    assert_eq!(sleeps(), 1);
+    wait_until(async || sleeps() == 1).await;
     drop(child);
     wait_until(async || sleeps() == 0).await;
     assert_eq!(instance(&bench.runtime).await.unwrap().state, InstanceState::Running);
