@@ -64,6 +64,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         run::decide(context, &mut actions);
         data::decide(context, &mut actions);
         streams::decide(context, &mut actions);
+        run::postpone_stop_for_migration(context, &mut actions);
         reports::report_facts(context, &mut actions);
     }
     plan_removed_grains(cluster, host, &mut actions);

@@ -357,10 +357,14 @@ impl<'a> PlanInput<'a> {
                 return Some((*id, "keeps a grain running that it does not own"));
             };
             let must_stop = match grain.stage {
-                Stage::Quiescing { .. }
-                | Stage::Released { .. }
-                | Stage::Restarting { .. }
-                | Stage::Restoring { .. } => true,
+                // The owner may first bring the copy on the target up to date.
+                Stage::Quiescing { to, .. } => {
+                    let work = [ActionLock::Copy(*id, to), ActionLock::Snapshots(*id)];
+                    let mut locks =
+                        self.host.busy.iter().copied().chain(actions.iter().map(HostAction::lock));
+                    !locks.any(|lock| work.contains(&lock))
+                }
+                Stage::Released { .. } | Stage::Restarting { .. } | Stage::Restoring { .. } => true,
                 Stage::Unplaced
                 | Stage::Stable
                 | Stage::PreCopy { .. }

@@ -39,6 +39,31 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     }
 }
 
+/// Lets a migrating grain run until the target has received the snapshots that exist already. The last state would
+/// otherwise wait for them while the grain is stopped. The owner takes no further snapshots in this stage, and does not
+/// wait for a target to which a stream has failed.
+pub(super) fn postpone_stop_for_migration(
+    context: GrainContext<'_>,
+    actions: &mut Vec<HostAction>,
+) {
+    let Stage::Quiescing { to, .. } = context.grain.stage else { return };
+    let (host, id) = (context.host, context.grain.id);
+    let stream = ActionLock::Copy(id, to);
+    let is_sent =
+        |action: &HostAction| matches!(action, HostAction::Send { .. }) && action.lock() == stream;
+    let catches_up = host.busy.contains(&stream)
+        || host.busy.contains(&ActionLock::Snapshots(id))
+        || actions.iter().any(is_sent);
+    let may_run = context.holds_head()
+        && !is_of_old_epoch(context)
+        && (!context.grain.armed || host.lease.is_held(context.cluster.timing(), context.now.boot));
+    if catches_up && may_run && !host.failed.contains_key(&stream) {
+        actions.retain(|action| {
+            !matches!(action, HostAction::Stop { grain, why: StopReason::Moves, .. } if *grain == id)
+        });
+    }
+}
+
 /// Returns whether the grain runs under the lease here: as soon as the cluster requires it, and as long as it is armed.
 fn under_lease(context: GrainContext<'_>) -> bool {
     context.grain.armed || context.cluster.needs_lease(context.grain)

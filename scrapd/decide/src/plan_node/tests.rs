@@ -208,6 +208,33 @@ fn quiescing() -> TestCluster {
 }
 
 #[test]
+fn migrating_grain_runs_until_the_target_has_the_existing_snapshots() {
+    let stream = ActionLock::Copy(WEB, NodeId(2));
+    let failure = ActionFailure { attempts: 1, retry_at: BootTime(0), why: "full".to_owned() };
+    for (copy, busy, has_failed, lease_age, stops) in [
+        ("1.5 1.6", None, false, 1_000, true),
+        ("1.5", None, false, 1_000, false),
+        ("1.5", Some(stream), false, 1_000, false),
+        ("1.5 1.6", Some(ActionLock::Snapshots(WEB)), false, 1_000, false),
+        ("1.5", Some(stream), true, 1_000, true),
+        ("1.5", Some(stream), false, 7_000, true),
+    ] {
+        let mut world = quiescing();
+        world.cluster.grains.values_mut().for_each(|grain| grain.armed = true);
+        let mut host = host(&world, lease_age);
+        let snapshots = Some(line(copy).iter().map(|snapshot| snapshot.guid).collect());
+        host.copies.insert((WEB, NodeId(2)), CopyFacts { snapshots, ..CopyFacts::default() });
+        host.data.insert(WEB, head("1.5 1.6", 1));
+        host.runs.insert(WEB, running(1, true));
+        host.busy.extend(busy);
+        host.failed.extend(has_failed.then(|| (stream, failure.clone())));
+        let orders = orders(&world, 1, &host);
+        let is_stopped = orders.iter().any(|order| order.starts_with("stop web"));
+        assert_eq!(is_stopped, stops, "{copy} {busy:?} {has_failed} {lease_age}: {orders:?}");
+    }
+}
+
+#[test]
 fn last_snapshot_is_taken_after_the_stop_and_checked() {
     let world = quiescing();
     let mut host = host(&world, 1_000);
