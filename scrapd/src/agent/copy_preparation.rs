@@ -31,20 +31,18 @@ pub(super) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &Canc
     }
 }
 
-/// Informs the backend about each grain that stops for a migration to this node, and when it does not come or has left.
+/// Informs the backend when the promotion of a copy on this node is expected, and when it no longer is.
 async fn expect_promotions(local: Arc<LocalNode>, shutdown: CancellationToken) {
     let mut changes = local.consensus.applied_index();
     let mut expected = BTreeSet::new();
     loop {
         changes.mark_unchanged();
         let present: BTreeSet<GrainId> = local.consensus.read(|cluster| {
-            // The promotion follows the assignment, so the preparation must outlast it.
-            let is_assigned =
-                |grain: &Grain| expected.contains(&grain.id) && grain.moving_to() == Some(local.me);
-            let comes = |grain: &&Grain| {
-                grain.stage.final_increment_to() == Some(local.me) || is_assigned(grain)
-            };
-            cluster.grains.values().filter(comes).map(|grain| grain.id).collect()
+            let grains = cluster.grains.values();
+            grains
+                .filter(|grain| grain.expects_promotion_on(local.me))
+                .map(|grain| grain.id)
+                .collect()
         });
         for &grain in present.symmetric_difference(&expected) {
             let changed = local.host.datasets.expect_promotion(grain, present.contains(&grain));

@@ -385,6 +385,13 @@ impl Grain {
         self.stage.next_owner().or(self.owner.filter(|_| starts))
     }
 
+    /// Returns whether the copy on this node is about to be promoted by a migration: from the stop of the grain until it
+    /// answers there.
+    #[must_use]
+    pub fn expects_promotion_on(&self, node: NodeId) -> bool {
+        self.moving_to() == Some(node) && !matches!(self.stage, Stage::PreCopy { .. })
+    }
+
     /// Returns whether this node has to receive a copy.
     #[must_use]
     pub fn receives(&self, node: NodeId) -> bool {

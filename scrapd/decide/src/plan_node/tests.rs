@@ -13,6 +13,7 @@ use super::{
     ActionFailure, ActionLock, CopyFacts, DataFacts, DatasetRole, Dirty, HostAction, HostFacts,
     RunFacts, hold_tag, plan_node,
 };
+use crate::cluster::Stage;
 use crate::fixture::{TestCluster, WEB, line, snapshot};
 use crate::lease::Lease;
 
@@ -205,6 +206,17 @@ fn quiescing() -> TestCluster {
     world.apply_ok(Command::BeginMigration { grain, epoch, operation, to });
     world.apply_ok(Command::QuiesceGrain { grain, epoch, operation });
     world
+}
+
+#[test]
+fn promotion_is_expected_on_the_target_from_the_stop_on() {
+    let (to, operation) = (NodeId(2), OperationId(1));
+    let mut grain = quiescing().grain_state(WEB).clone();
+    assert!(grain.expects_promotion_on(to) && !grain.expects_promotion_on(NodeId(1)));
+    for stage in [Stage::PreCopy { to, operation }, Stage::Stable] {
+        grain.stage = stage;
+        assert!(!grain.expects_promotion_on(to), "{:?}", grain.stage);
+    }
 }
 
 #[test]
