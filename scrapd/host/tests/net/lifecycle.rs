@@ -341,12 +341,11 @@ fn only_the_applied_configuration_counts_as_just_applied() {
     }
     let lab = Lab::new();
     let mut node = lab.node("a");
-    let one = attachment(41, vec![], vec![]);
-    node.wanted.insert(one.grain, one);
-    assert!(!node.block_on(|net| net.was_just_applied(&node.wanted)));
-    node.apply();
-    assert!(node.block_on(|net| net.was_just_applied(&node.wanted)));
-    let two = attachment(42, vec![], vec![]);
-    node.wanted.insert(two.grain, two);
-    assert!(!node.block_on(|net| net.was_just_applied(&node.wanted)));
+    for last in [41, 42] {
+        let added = attachment(last, vec![], vec![]);
+        node.wanted.insert(added.grain, added);
+        assert!(!node.block_on(|net| net.was_just_applied(&node.wanted)));
+        node.apply();
+        assert!(node.block_on(|net| net.was_just_applied(&node.wanted)));
+    }
 }
