@@ -116,9 +116,9 @@ pub trait Datasets: Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// Does the steps of a promotion in advance that a Standby should not have for long, or reverts them. The dataset
-    /// stays an unmounted Standby and still receives streams. Has no effect on an Owner or a missing dataset. Opening
-    /// the backend reverts the steps, too.
+    /// Gives a Standby the properties of an Owner shortly before its promotion, or reverts this. The dataset stays an
+    /// unmounted Standby and still receives streams. Has no effect on an Owner or a missing dataset. Opening the
+    /// backend reverts the properties, too.
     fn expect_promotion(
         &self,
         _grain: GrainId,

@@ -1,4 +1,4 @@
-//! Part of `agent`: prepares the copies on this node for their promotion, so that a grain is stopped for a shorter time.
+//! Part of `agent`: prepares the copies on this node for their promotion, to shorten the downtime of grains.
 //!
 //! The storage backend `dir` creates the files of all copies, one after the other. The backend `zfs` changes the
 //! properties of a copy while its grain stops for a migration to this node.

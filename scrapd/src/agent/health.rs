@@ -194,7 +194,7 @@ impl Watcher {
         let checked = HealthCheckResult { start, generation, result, counts, at };
         record_result(local, self.grain, checked);
         if healthy && target.health.is_none() {
-            // Only facts of the agent are read, which costs less than the wake-up. Real checks stay spread over time.
+            // Grains without a health check share one wake-up. The checks of other grains stay spread over time.
             return clock::until_multiple(target.every());
         }
         if healthy || !is_starting(&run, grace, now) {

@@ -43,7 +43,7 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
     }
 }
 
-/// Measures the resources that grains and the node use. Then returns the memory that the daemon has freed.
+/// Measures the resources that grains and the node use. Then releases unused memory to the kernel.
 pub(super) async fn measure(local: Arc<LocalNode>) {
     let alive: Vec<GrainId> = local.agent.with(|state| {
         state.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain).collect()

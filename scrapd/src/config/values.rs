@@ -375,7 +375,7 @@ fn raft(root: &mut Section<'_, '_>) -> RaftConfig {
     let election = section.parse::<Span>("election");
     let line = election.as_ref().map_or(1, |at| at.line);
     let election = election.map_or(default.election, |at| at.value);
-    // The default follows a shorter `election`, down to half of its usual value.
+    // A configuration that sets only a short `election`, down to 1 s, gets a heartbeat that fits.
     let longest = default.heartbeat.ms();
     let heartbeat =
         heartbeat.unwrap_or(Span::from_ms((election.ms() / 4).clamp(longest / 2, longest)));
