@@ -7,9 +7,9 @@ use scrap_tests::platform::{LabSpec, SOON};
 
 use crate::start_prepared_lab;
 
-/// Prints the processor time that the container may use in each period, with cgroup v1 and v2.
-const PRINT_QUOTA: &str =
-    "cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; true";
+/// Prints the processor time that each container of a node may use in a period, with cgroup v1 and v2.
+const PRINT_QUOTA: &str = "cat /sys/fs/cgroup/cpu/scrap-*/system/cpu.cfs_quota_us \
+    /sys/fs/cgroup/scrap-*/system/cpu.max 2>/dev/null || true";
 
 #[tokio::test]
 async fn container_has_its_exact_processor_limit_after_each_start() -> anyhow::Result<()> {
@@ -21,7 +21,7 @@ async fn container_has_its_exact_processor_limit_after_each_start() -> anyhow::R
     for action in ["restart", "migrate"] {
         lab.ctl(&[action, "book"]).await?;
         wait_for(SOON, "the container may use a tenth of a core", async || {
-            let quota = lab.ctl(&["exec", "book", "--", "sh", "-c", PRINT_QUOTA]).await?;
+            let quota = lab.sh(&lab.owner("book").await?, PRINT_QUOTA).await?;
             ensure!(quota.split_whitespace().next() == Some("10000"), "its quota is `{quota}`");
             Ok(Some(()))
         })

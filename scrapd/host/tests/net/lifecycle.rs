@@ -341,6 +341,8 @@ fn only_the_applied_configuration_counts_as_just_applied() {
     }
     let lab = Lab::new();
     let mut node = lab.node("a");
+    // The first call changes addresses and settings of the node, on which the next configuration depends.
+    node.apply();
     for last in [41, 42] {
         let added = attachment(last, vec![], vec![]);
         node.wanted.insert(added.grain, added);
