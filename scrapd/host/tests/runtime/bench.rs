@@ -132,7 +132,7 @@ const PROGRAM: &str = "while :; do
 done";
 
 async fn open(root: &Path) -> ProcessRuntime {
-    let keeper = env!("CARGO_BIN_EXE_scrap-keeper").into();
+    let keeper = crate::program("scrap-keeper");
     ProcessRuntime::open(&root.join("run"), keeper).await.unwrap()
 }
 

@@ -82,7 +82,7 @@ pub(crate) fn make_system(data: &Path) {
 }
 
 pub(crate) async fn open(root: &Path) -> LxcRuntime {
-    let keeper = env!("CARGO_BIN_EXE_scrap-keeper").into();
+    let keeper = crate::program("scrap-keeper");
     LxcRuntime::open(&root.join("run"), keeper).await.unwrap()
 }
 

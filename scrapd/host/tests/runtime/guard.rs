@@ -32,7 +32,7 @@ struct GuardBench {
 }
 
 fn settings(bench: &ProcessBench) -> Settings {
-    let program = env!("CARGO_BIN_EXE_scrap-guard").into();
+    let program = crate::program("scrap-guard");
     Settings { run_dir: bench.root.path().join("run"), program, watchdog: None }
 }
 
@@ -180,7 +180,7 @@ async fn ensure_starts_guard_when_board_is_locked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_guard_runs_until_working_replacement_is_installed() {
     let bench = ProcessBench::new().await;
-    let good = std::fs::read(env!("CARGO_BIN_EXE_scrap-guard")).unwrap();
+    let good = std::fs::read(crate::program("scrap-guard")).unwrap();
     let settings = Settings { program: install(&bench, &good), ..settings(&bench) };
     let here = GuardBench { guard: Guard::open(settings).await.unwrap(), bench };
     let first = here.guard_pid();

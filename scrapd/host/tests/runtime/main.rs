@@ -20,6 +20,14 @@ mod lxc;
 #[cfg(target_os = "linux")]
 mod process;
 
+/// Returns the path of a program of the package `scrapd`. Cargo puts it above the folder of the tests.
+fn program(name: &str) -> std::path::PathBuf {
+    let tests = std::env::current_exe().unwrap();
+    let path = tests.ancestors().nth(2).unwrap().join(name);
+    assert!(path.exists(), "{} is missing: run `cargo build --workspace --bins`", path.display());
+    path
+}
+
 mod mem {
     crate::contract::suite!(crate::bench::MemBench);
 }

@@ -177,7 +177,7 @@ async fn usage_counts_everything_that_runs_or_ran() {
 async fn invalid_folder_or_keeper_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let long = root.path().join("x".repeat(80));
-    let keeper = env!("CARGO_BIN_EXE_scrap-keeper").into();
+    let keeper = crate::program("scrap-keeper");
     let refused = ProcessRuntime::open(&long, keeper).await.unwrap_err();
     assert!(matches!(refused, OpenError::PathTooLong { .. }));
     let text = refused.to_string();

@@ -194,7 +194,7 @@ fn slow_keeper(bench: &ProcessBench) -> std::path::PathBuf {
     let root = bench.root.path().display();
     let script = format!(
         "#!/bin/sh\necho $$ > {root}/slow\nwhile [ ! -e {root}/go ]; do sleep 0.02; done\nexec {}\n",
-        env!("CARGO_BIN_EXE_scrap-keeper")
+        crate::program("scrap-keeper").display()
     );
     let path = bench.root.path().join("slow-keeper");
     fs::write(&path, script).unwrap();
