@@ -52,7 +52,7 @@ pub use systems::{
     OrphanMount, TemplateStatus, TemplateView, Window, terminal,
 };
 
-pub use tokens::{AuditView, SecretView, TokenBody, TokenMade, TokenView};
+pub use tokens::{AuditView, InvitationView, SecretView, TokenBody, TokenMade, TokenView};
 pub use trash::{TRASH_KEPT, data_in_trash};
 pub use upgrade::{UpgradeView, is_older, missing_upgrades};
 

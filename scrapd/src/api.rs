@@ -202,6 +202,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(VIEWER, routes!(grain_actions::place_new))
         .add(RequiredRole::All(Role::Integration), routes!(nodes::list))
         .add(RequiredRole::Invitation, routes!(nodes::join))
+        .add(RequiredRole::Invitation, routes!(nodes::invitation))
         .add(RequiredRole::All(Role::Integration), routes!(nodes::get))
         .add(ADMIN, routes!(nodes::put, nodes::delete))
         .add(ADMIN, routes!(names::rename_node))

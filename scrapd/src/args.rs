@@ -23,8 +23,13 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
+    ///
+    /// Creates /etc/scrap/scrapd.toml if it does not exist.
     Init(Init),
     /// Join a running cluster as a new node
+    ///
+    /// Creates /etc/scrap/scrapd.toml if it does not exist, with the name and the role of the invitation, and with the
+    /// kind of storage that the cluster uses.
     Join(Join),
     /// Recover the cluster from this node after a majority of its voters is lost for good
     Recover(Recover),
@@ -32,6 +37,17 @@ pub enum DaemonCommand {
     Run(Run),
     /// Check a configuration: print the resulting settings, or all errors
     CheckConfig(CheckConfig),
+    /// Print the completion script for a shell
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages into a folder
+    #[command(hide = true)]
+    Man {
+        /// The folder
+        dir: PathBuf,
+    },
     /// Run `scrap-demo`, a demo cluster on this machine
     #[command(hide = true, disable_help_flag = true)]
     Demo(Demo),
@@ -43,6 +59,22 @@ pub struct ConfigPath {
     /// Configuration file of the node
     #[arg(long, short, value_name = "FILE", env = "SCRAPD_CONFIG", default_value = DEFAULT_PATH)]
     pub config: PathBuf,
+}
+
+/// Settings for a machine that has no configuration file yet.
+#[derive(Debug, Default, Args)]
+#[command(next_help_heading = "If /etc/scrap/scrapd.toml does not exist")]
+pub struct MachineOptions {
+    /// Name of this node: a-z, 0-9 and `-` [default: the name in the invitation, or the host name]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<Name>,
+    /// Network interface for other nodes, clients and grains [default: the one of the default route]
+    #[arg(long, value_name = "NAME")]
+    pub interface: Option<String>,
+    /// Run grains as containers, and store them below this ZFS dataset, such as tank/scrap. Without it, the grains of a
+    /// new cluster are ordinary programs in ordinary directories, for evaluation
+    #[arg(long, value_name = "DATASET")]
+    pub dataset: Option<String>,
 }
 
 /// Arguments of `scrapd init`.
@@ -58,6 +90,9 @@ pub struct Init {
     /// changed later
     #[arg(long, value_name = "PRESET")]
     pub timing_preset: Option<Preset>,
+    /// Settings for a new configuration file
+    #[command(flatten)]
+    pub machine: MachineOptions,
 }
 
 /// Arguments of `scrapd join`.
@@ -76,6 +111,9 @@ pub struct Join {
     /// its grains
     #[arg(long)]
     pub again: bool,
+    /// Settings for a new configuration file
+    #[command(flatten)]
+    pub machine: MachineOptions,
 }
 
 /// Arguments of `scrapd recover`.

@@ -2,6 +2,8 @@
 //! or the error. Makes no decisions about clusters.
 
 mod addresses;
+mod first_config;
+mod manual;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -42,6 +44,8 @@ pub fn main(cli: Cli) -> ExitCode {
             scrap_host::allocator::limit_arenas();
             block_on(daemon(args))
         }
+        DaemonCommand::Completion { shell } => manual::completion(shell),
+        DaemonCommand::Man { dir } => manual::man(&dir),
         DaemonCommand::Demo(args) => demo::main(args),
     };
     match result {
@@ -135,11 +139,18 @@ fn check_config(args: CheckConfig) -> anyhow::Result<()> {
 }
 
 async fn init(args: Init) -> anyhow::Result<()> {
+    let created = match first_config::is_needed(&args.config.config, &args.machine)? {
+        true => Some(first_config::create(&args.machine, None).await?),
+        false => None,
+    };
     let mut config = load(&args.config)?;
     if let Some(preset) = args.timing_preset {
         config.timing = preset.timing();
     }
     setup::init(&config, args.cluster.clone()).await?;
+    if let Some(created) = created {
+        print_line(created.keep());
+    }
     print_line(format!(
         "cluster `{}` created; node `{}` is its first node",
         args.cluster, config.name
@@ -154,9 +165,21 @@ async fn init(args: Init) -> anyhow::Result<()> {
 }
 
 async fn join(args: Join) -> anyhow::Result<()> {
-    let config = load(&args.config)?;
     let limit = Duration::from_millis(args.timeout.ms());
-    setup::join(&config, &invitation(&args.invitation)?, limit, args.again).await?;
+    let needs_config = first_config::is_needed(&args.config.config, &args.machine)?;
+    let invitation = invitation(&args.invitation)?;
+    let created = match needs_config {
+        true => {
+            let invited = setup::read_invitation(&invitation, limit).await?;
+            Some(first_config::create(&args.machine, Some(&invited)).await?)
+        }
+        false => None,
+    };
+    let config = load(&args.config)?;
+    setup::join(&config, &invitation, limit, args.again).await?;
+    if let Some(created) = created {
+        print_line(created.keep());
+    }
     print_line(format!("node `{}` joined the cluster; start it with {START_COMMAND}", config.name));
     Ok(())
 }

@@ -23,7 +23,7 @@ use crate::trust::{Files, NodeKey};
 
 use new_node::{fresh_data_dir, new_node, remove_setup_mark};
 
-pub use join::join;
+pub use join::{join, read_invitation};
 pub use recover::{RecoverOptions, recover};
 pub use refusal::CommandRefusal;
 pub(crate) use refusal::{START_COMMAND, refusal};

@@ -100,7 +100,7 @@ const RULES: &[DependencyRule] = &[
         package: "scrapd",
         workspace: &["scrap-schema", "scrap-wire", "scrap-decide", "scrap-host"],
         external: &[],
-        forbidden: &["clap_complete", "comfy-table", "indicatif"],
+        forbidden: &["comfy-table", "indicatif"],
     },
     DependencyRule {
         package: "scrap-demo",

@@ -5,9 +5,24 @@ use serde::{Deserialize, Serialize};
 use crate::access::{Invited, Role};
 use crate::audit::AuditEntry;
 use crate::id::Name;
+use crate::node::NodeRole;
 use crate::spec::Labels;
 use crate::time::Timestamp;
 use crate::unit::Span;
+
+/// Response of `GET /v1/invitation`: what a machine needs to know before it joins.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct InvitationView {
+    /// Name of the new node. Absent if every name is accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Name>,
+    /// Role of the new node.
+    pub role: NodeRole,
+    /// Whether the cluster stores its data in ZFS.
+    pub zfs: bool,
+    /// Whether a node of the cluster runs containers.
+    pub containers: bool,
+}
 
 /// Response of `GET /v1/audit`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -93,7 +93,7 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFa
     }
     let machine = name.map_or_else(|| "the new machine".to_owned(), |name| name.to_string());
     ctx.print.note(&format!(
-        "run this command on {machine} within {}. It works once, and scrapd needs `role = \"{}\"` in its configuration:\n",
+        "run this command as root on {machine} within {}. It works once. If the machine has a configuration already, this needs `role = \"{}\"`:\n",
         expires.rounded(),
         role.word()
     ));

@@ -1,4 +1,4 @@
-//! Reads the size and the load of this machine, its batteries, and the addresses of its network interfaces.
+//! Reads the size and the load of this machine, its batteries, and its network interfaces.
 
 use std::fs;
 use std::io;
@@ -106,6 +106,26 @@ fn find_battery(folder: &Path) -> Option<String> {
     })
 }
 
+/// Returns the interface of the IPv4 default route. Without such a route, returns the only interface that has routes.
+///
+/// # Errors
+/// If the operating system does not report its routes.
+pub fn main_interface() -> io::Result<Option<String>> {
+    Ok(parse_main_interface(&read("/proc/net/route")?).map(str::to_owned))
+}
+
+/// Reads lines with `interface destination gateway flags references use metric mask …` after a heading.
+fn parse_main_interface(routes: &str) -> Option<&str> {
+    let routes = routes.lines().skip(1).filter_map(|line| {
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        let [interface, _, _, _, _, _, metric, mask, ..] = fields[..] else { return None };
+        Some((mask != "00000000", metric.parse::<u32>().ok()?, interface))
+    });
+    let routes: Vec<_> = routes.filter(|(.., interface)| *interface != "*").collect();
+    let (is_specific, _, best) = *routes.iter().min()?;
+    (!is_specific || routes.iter().all(|(.., interface)| *interface == best)).then_some(best)
+}
+
 /// Returns the IPv4 addresses of a network interface, the primary one first, or `None` if there is no such interface.
 /// Omits link-local addresses, which a machine gives itself while it has none from DHCP.
 ///
@@ -178,6 +198,21 @@ mod tests {
         assert_eq!(parse_meminfo_field(text, "MemTotal:"), Some(Bytes(16 << 10)));
         assert_eq!(parse_meminfo_field(text, "MemAvailable:"), Some(Bytes(8 << 10)));
         assert_eq!(parse_meminfo_field(text, "Swap:"), None);
+    }
+
+    #[test]
+    fn main_interface_has_the_best_default_route() {
+        let route = |(name, metric, mask)| format!("{name}\t0\t0\t1\t0\t0\t{metric}\t{mask}\t0\n");
+        let (all, net) = ("00000000", "00FFFFFF");
+        for (routes, expected) in [
+            (vec![("wlan0", 600, all), ("eth0", 100, all), ("docker0", 0, net)], Some("eth0")),
+            (vec![("eth0", 0, net), ("eth0", 5, net), ("*", 0, all)], Some("eth0")),
+            (vec![("eth0", 0, net), ("eth1", 0, net)], None),
+            (vec![], None),
+        ] {
+            let table: String = routes.into_iter().map(route).collect();
+            assert_eq!(parse_main_interface(&format!("Iface\n{table}")), expected, "{table}");
+        }
     }
 
     #[test]

@@ -151,17 +151,23 @@ struct ZfsBackend {
     synced: tokio::sync::Mutex<Option<Instant>>,
 }
 
+impl ZfsSettings {
+    fn tools(&self) -> ZfsCommand {
+        ZfsCommand {
+            zfs: self.zfs.clone(),
+            zpool: self.zpool.clone(),
+            limit: self.limit,
+            time_limit: self.time_limit,
+            root: self.root.clone(),
+            topology_changes: Arc::default(),
+        }
+    }
+}
+
 impl ZfsBackend {
     fn new(settings: &ZfsSettings) -> Result<Self> {
         let names = DatasetNames::new(&settings.root, &settings.mount_root)?;
-        let tools = ZfsCommand {
-            zfs: settings.zfs.clone(),
-            zpool: settings.zpool.clone(),
-            limit: settings.limit,
-            time_limit: settings.time_limit,
-            root: settings.root.clone(),
-            topology_changes: Arc::default(),
-        };
+        let tools = settings.tools();
         let (locks, receives) = (Mutex::default(), Mutex::default());
         let synced = tokio::sync::Mutex::default();
         let (capabilities, library) = (Capabilities::PLAIN, ZfsLibrary::default());
@@ -252,6 +258,17 @@ async fn remove_mountpoint(path: PathBuf) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Returns the names of the imported pools.
+///
+/// # Errors
+/// Returns an error if the programs of ZFS are missing, hang or fail.
+pub async fn imported_pools() -> std::result::Result<Vec<String>, Cause> {
+    let tools = ZfsSettings::new("", "").tools();
+    let pools = tools.zpool(&["list", "-H", "-o", "name"]).await?;
+    // Old versions print a sentence if there is no pool.
+    Ok(pools.lines().filter(|line| *line != "no pools available").map(str::to_owned).collect())
 }
 
 impl ZfsDatasets {

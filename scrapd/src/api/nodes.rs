@@ -7,10 +7,13 @@ use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
 use scrap_decide::cluster::{Cluster, Node, Outcome};
 use scrap_decide::preview;
 use scrap_host::clock;
-use scrap_schema::api::{DrainBody, DryRun, JoinBody, Joined, NodeView, OperationView, is_older};
+use scrap_schema::api::{
+    DrainBody, DryRun, InvitationView, JoinBody, Joined, NodeView, OperationView, is_older,
+};
 use scrap_schema::command::{Command, NewNode};
 use scrap_schema::id::NodeId;
 use scrap_schema::manifest::ManifestKind;
+use scrap_schema::node::RuntimeKind;
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 
@@ -88,6 +91,27 @@ pub(super) async fn put(
     let command = Command::UpdateNode { node, if_index, labels, spec: spec.clone() };
     api.propose(&request, command).await?;
     show(&api, &name)
+}
+
+/// Describes the invitation with which the request is sent, and the backends that the new node needs.
+#[utoipa::path(get, path = "/v1/invitation", operation_id = "get_invitation", tag = "nodes",
+    responses((status = 200, description = "What the new node needs", body = InvitationView)))]
+pub(super) async fn invitation(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let storage = api.daemon.host.datasets.backend();
+    Ok(api.read(|cluster| {
+        let token = request.principal.invitation().and_then(|name| cluster.tokens.get(&name));
+        let invited = token.and_then(|token| token.grant.node.as_ref());
+        let containers = cluster.members().any(|it| it.facts.runtimes.contains(&RuntimeKind::Lxc));
+        let view = InvitationView {
+            name: invited.and_then(|invited| invited.name.clone()),
+            role: invited.map(|invited| invited.role).unwrap_or_default(),
+            // A leader that is a witness has no storage, and nodes do not report theirs.
+            zfs: storage.map_or(containers, |storage| storage == "zfs"),
+            containers,
+        };
+        json_response(cluster.index, view)
+    }))
 }
 
 /// Adds a machine to the cluster.

@@ -70,7 +70,7 @@ impl fmt::Display for BadConfig {
 pub(super) fn unreadable_file(error: &io::Error) -> ConfigFault {
     let hint = match error.kind() {
         io::ErrorKind::NotFound => {
-            "pass the path of an existing file; `docs/examples/scrapd.toml` is an example with every key"
+            "`scrapd init` and `scrapd join` create `/etc/scrap/scrapd.toml`; for another file, pass its path"
         }
         _ => "the user that runs `scrapd` must be able to read it",
     };

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use reqwest::Client;
 use reqwest::header::CONTENT_TYPE;
-use scrap_schema::api::{HEADER_IDEMPOTENCY_KEY, JoinBody, Joined};
+use reqwest::{Client, RequestBuilder};
+use scrap_schema::api::{HEADER_IDEMPOTENCY_KEY, InvitationView, JoinBody, Joined};
 use scrap_schema::node::NodeRole;
 use scrap_schema::problem::{Code, Exit, Problem};
 use scrap_wire::{ConnectionString, node_url};
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
@@ -27,9 +28,9 @@ const ASK: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The answer of one server.
-enum JoinAttempt {
-    /// The cluster accepted this machine.
-    Joined(Joined),
+enum JoinAttempt<T> {
+    /// The cluster accepted the request.
+    Accepted(T),
     /// The server cannot accept it at present. The next attempt may succeed.
     NotYet(String),
     /// The cluster rejected the request for good.
@@ -115,31 +116,66 @@ pub(super) fn storage_warning(config: &Config, of_leader: Option<&str>) -> Optio
     ))
 }
 
+/// Requests from the cluster what the invited machine needs in its configuration.
+///
+/// # Errors
+/// Returns an error if the cluster rejects the invitation, or if no node answers before `limit` has passed.
+pub async fn read_invitation(
+    invitation: &ConnectionString,
+    limit: Duration,
+) -> anyhow::Result<InvitationView> {
+    let request = |client: &Client, url: &str| client.get(format!("{url}/v1/invitation"));
+    let rejected = |server: &str, problem: &Problem| match problem.code {
+        // An older version has no such endpoint, and does not reveal that to an invited machine.
+        Code::NotFound | Code::Forbidden => refusal(
+            format!("the cluster at {server} is too old to provide the settings of a new node"),
+            "upgrade its nodes, or write `/etc/scrap/scrapd.toml` yourself: `man scrapd.toml`",
+        ),
+        _ => refusal(
+            format!("the cluster at {server} rejected the invitation: {}", problem.detail),
+            "create a new one with `scrapctl node add NAME` on a node of the cluster",
+        ),
+    };
+    ask_cluster(invitation, limit, request, rejected).await
+}
+
 async fn request_join(
     invitation: &ConnectionString,
     body: &JoinBody,
     limit: Duration,
 ) -> anyhow::Result<Joined> {
+    // All attempts have the same idempotency key, because answers can be lost and an invitation is valid for one node
+    // only.
+    let (text, key) = (serde_json::to_string(body)?, Uuid::now_v7().to_string());
+    let request = |client: &Client, url: &str| {
+        let request = client.post(format!("{url}/v1/nodes")).body(text.clone());
+        request.header(CONTENT_TYPE, "application/json").header(HEADER_IDEMPOTENCY_KEY, &key)
+    };
+    let rejected = |server: &str, problem: &Problem| rejection_error(server, problem, body);
+    ask_cluster(invitation, limit, request, rejected).await
+}
+
+/// Sends a request to the servers of an invitation, until one accepts or rejects it.
+async fn ask_cluster<T: DeserializeOwned>(
+    invitation: &ConnectionString,
+    limit: Duration,
+    request: impl Fn(&Client, &str) -> RequestBuilder,
+    rejected: impl Fn(&str, &Problem) -> anyhow::Error,
+) -> anyhow::Result<T> {
     let client = invitation
         .client()
         .context("the certificate authority in the invitation cannot be used")?;
     let client = client.timeout(ASK).build()?;
     let servers = &invitation.servers;
-    // All attempts have the same idempotency key, because answers can be lost and an invitation is valid for one node
-    // only.
-    let question =
-        JoinRequest { text: serde_json::to_string(body)?, key: Uuid::now_v7().to_string() };
     let end = Instant::now() + limit;
     let mut last = "the invitation contains no server".to_owned();
     loop {
         let mut foreign_servers = 0;
         for server in servers {
             // A server that hangs must not delay the others beyond the limit.
-            match timeout_at(end, send_join_request(&client, server, &question)).await {
-                Ok(JoinAttempt::Joined(joined)) => return Ok(joined),
-                Ok(JoinAttempt::No(problem)) => {
-                    return Err(rejection_error(server, &problem, body));
-                }
+            match timeout_at(end, ask_server(server, |url| request(&client, url))).await {
+                Ok(JoinAttempt::Accepted(answer)) => return Ok(answer),
+                Ok(JoinAttempt::No(problem)) => return Err(rejected(server, &problem)),
                 Ok(JoinAttempt::NotYet(why)) => {
                     let failure = format!("{server}: {why}");
                     // Logs each new reason once, because there are two attempts per second.
@@ -174,22 +210,14 @@ async fn request_join(
     }
 }
 
-/// The request that is sent to each server.
-struct JoinRequest {
-    text: String,
-    key: String,
-}
-
-async fn send_join_request(client: &Client, server: &str, question: &JoinRequest) -> JoinAttempt {
+async fn ask_server<T: DeserializeOwned>(
+    server: &str,
+    request: impl Fn(&str) -> RequestBuilder,
+) -> JoinAttempt<T> {
     let Some(url) = node_url(None, server) else {
         return JoinAttempt::OtherCluster("the address is invalid".to_owned());
     };
-    let request = client
-        .post(format!("{url}/v1/nodes"))
-        .header(CONTENT_TYPE, "application/json")
-        .header(HEADER_IDEMPOTENCY_KEY, &question.key)
-        .body(question.text.clone());
-    let response = match request.send().await {
+    let response = match request(&url).send().await {
         Ok(response) => response,
         Err(error) if is_of_other_cluster(&error) => {
             let why = "its certificate was not signed by the cluster of the invitation";
@@ -204,7 +232,7 @@ async fn send_join_request(client: &Client, server: &str, question: &JoinRequest
     };
     if status.is_success() {
         return match serde_json::from_slice(&bytes) {
-            Ok(joined) => JoinAttempt::Joined(joined),
+            Ok(answer) => JoinAttempt::Accepted(answer),
             Err(error) => JoinAttempt::NotYet(format!("it sent an invalid answer: {error}")),
         };
     }

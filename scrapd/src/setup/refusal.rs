@@ -5,7 +5,7 @@ use thiserror::Error;
 
 /// How to start a node that was set up, in messages.
 pub(crate) const START_COMMAND: &str =
-    "`systemctl enable --now scrapd`, or without systemd with `scrapd run`";
+    "`service scrapd start`, or in the foreground with `scrapd run`";
 
 /// A refusal with a hint.
 #[derive(Debug, Error)]

@@ -1,0 +1,303 @@
+//! Creates the configuration file of a machine that becomes a node. Never changes a file that exists.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+use scrap_host::{machine, zfs};
+use scrap_schema::api::InvitationView;
+use scrap_schema::id::Name;
+use scrap_schema::node::NodeRole;
+use scrap_schema::problem::Exit;
+
+use crate::args::MachineOptions;
+use crate::config::DEFAULT_PATH;
+use crate::data_dir::write_whole;
+use crate::logging::chain;
+use crate::setup::CommandRefusal;
+
+/// The settings of a new file.
+#[derive(Debug)]
+struct Settings {
+    name: Name,
+    role: NodeRole,
+    interface: String,
+    /// `None`: the backend `dir`.
+    dataset: Option<String>,
+    containers: bool,
+}
+
+/// A new configuration file. It is removed when this is dropped, so that a failed command can be repeated with other
+/// options.
+#[derive(Debug)]
+pub(super) struct CreatedConfig(Option<Settings>);
+
+impl CreatedConfig {
+    /// Keeps the file, and returns a description of it for the operator.
+    pub(super) fn keep(mut self) -> String {
+        self.0.take().map(|settings| settings.description()).unwrap_or_default()
+    }
+}
+
+impl Drop for CreatedConfig {
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            let _ = fs::remove_file(DEFAULT_PATH);
+        }
+    }
+}
+
+/// Returns whether the file has to be created. A missing file at another path than the default is more likely a typing
+/// error. Returns an error if there are options that would have no effect.
+pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result<bool> {
+    let is_missing = path.symlink_metadata().is_err();
+    if is_missing && path == Path::new(DEFAULT_PATH) {
+        return Ok(true);
+    }
+    let MachineOptions { name, interface, dataset } = options;
+    let given = [
+        name.as_ref().map(|_| "--name"),
+        interface.as_ref().map(|_| "--interface"),
+        dataset.as_ref().map(|_| "--dataset"),
+    ];
+    let Some(option) = given.into_iter().flatten().next() else { return Ok(false) };
+    let path = path.display();
+    Err(match is_missing {
+        true => usage(
+            format!("`{option}` is for a new `{DEFAULT_PATH}`, but the configuration is `{path}`"),
+            format!("omit `--config`, or write `{path}` yourself and omit `{option}`"),
+        ),
+        false => usage(
+            format!("`{option}` is for a new configuration, but `{path}` exists"),
+            format!("change the setting in this file, and omit `{option}`"),
+        ),
+    })
+}
+
+/// Creates the file, for the first node of a cluster or for an invited one.
+pub(super) async fn create(
+    options: &MachineOptions,
+    invitation: Option<&InvitationView>,
+) -> anyhow::Result<CreatedConfig> {
+    let role = invitation.map(|invitation| invitation.role).unwrap_or_default();
+    let name = options.name.as_ref().or(invitation.and_then(|it| it.name.as_ref()));
+    let host_name = || name_of_host(&rustix::system::uname().nodename().to_string_lossy());
+    let name = name.cloned().map_or_else(host_name, Ok)?;
+    let interface = interface(options.interface.as_deref())?;
+    let needs_zfs = options.dataset.is_some() || invitation.is_some_and(|it| it.zfs);
+    let dataset = match needs_zfs && role != NodeRole::Witness {
+        true => Some(dataset(options.dataset.as_deref(), &pools().await?)?),
+        false => None,
+    };
+    let containers = invitation.map_or(dataset.is_some(), |invitation| invitation.containers);
+    let containers = containers && role == NodeRole::Data;
+    let settings = Settings { name, role, interface, dataset, containers };
+    write(Path::new(DEFAULT_PATH), &settings.text())?;
+    Ok(CreatedConfig(Some(settings)))
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(usage(
+            format!("`{DEFAULT_PATH}` does not exist, and only root can create it"),
+            "run this command as root, or name your own file with `--config`",
+        ));
+    }
+    let message = || format!("cannot create `{}`", path.display());
+    let name = path.file_name().and_then(|name| name.to_str());
+    let (folder, name) = path.parent().zip(name).with_context(message)?;
+    fs::create_dir_all(folder).with_context(message)?;
+    write_whole(folder, name, text)?;
+    // The file contains no secret, and every user may check it.
+    fs::set_permissions(path, fs::Permissions::from_mode(0o644)).with_context(message)
+}
+
+/// Returns the name of a node with this host name.
+fn name_of_host(host: &str) -> anyhow::Result<Name> {
+    let short = host.split('.').next().unwrap_or(host).to_ascii_lowercase();
+    let hint = "choose a name: add for example `--name ada`";
+    if short == "localhost" {
+        return Err(usage("this machine has no host name for its node".to_owned(), hint));
+    }
+    short.parse().map_err(|error| {
+        usage(format!("the host name cannot be the name of this node: {error}"), hint)
+    })
+}
+
+/// Returns the interface on which the node listens.
+fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
+    let hint = "add `--interface NAME` with an interface of `ip -4 address`. With `--interface lo`, other machines cannot reach this node";
+    let found = match chosen {
+        Some(chosen) => Some(chosen.to_owned()),
+        None => machine::main_interface().context("cannot read the routes of this machine")?,
+    };
+    let Some(interface) = found else {
+        return Err(usage("this machine has no default route".to_owned(), hint));
+    };
+    match machine::ipv4_addresses(&interface).context("cannot list the network interfaces")? {
+        Some(addresses) if !addresses.is_empty() => Ok(interface),
+        Some(_) => Err(usage(format!("interface `{interface}` has no IPv4 address"), hint)),
+        None => Err(usage(format!("this machine has no interface `{interface}`"), hint)),
+    }
+}
+
+async fn pools() -> anyhow::Result<Vec<String>> {
+    zfs::imported_pools().await.map_err(|error| {
+        usage(
+            format!("this node needs ZFS, but its pools cannot be listed: {}", chain(&error)),
+            "install ZFS, so that `zpool list` works. On Debian, with the component `contrib`: `apt install linux-headers-generic zfs-dkms zfsutils-linux`",
+        )
+    })
+}
+
+/// Returns the dataset of the node: the chosen one, or one in the only pool.
+fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<String> {
+    let Some(first) = pools.first() else {
+        return Err(usage(
+            "this node needs ZFS, but this machine has no pool".to_owned(),
+            "create one on an empty disk, then repeat this command: `zpool create tank /dev/disk/by-id/DISK`",
+        ));
+    };
+    let hint = format!("choose one of the pools {}: `--dataset {first}/scrap`", pools.join(", "));
+    let Some(chosen) = chosen else {
+        let what = "the cluster uses ZFS, and this machine has several pools".to_owned();
+        return if pools.len() == 1 {
+            Ok(format!("{first}/scrap"))
+        } else {
+            Err(usage(what, hint))
+        };
+    };
+    if let Some(why) = zfs::bad_root(chosen) {
+        return Err(usage(format!("`{chosen}` is not a valid dataset: {why}"), hint));
+    }
+    let pool = chosen.split('/').next().unwrap_or(chosen);
+    match pools.iter().any(|imported| imported == pool) {
+        true => Ok(chosen.to_owned()),
+        false => Err(usage(format!("this machine has no pool `{pool}`"), hint)),
+    }
+}
+
+fn usage(what: String, hint: impl Into<String>) -> anyhow::Error {
+    CommandRefusal { what, hint: hint.into(), exit: Exit::Usage }.into()
+}
+
+impl Settings {
+    fn text(&self) -> String {
+        let Self { name, role, interface, dataset, containers } = self;
+        let quote = |text: &str| toml::Value::from(text).to_string();
+        let (role, api, peer) =
+            (role.word(), quote(&format!("{interface}:7272")), quote(&format!("{interface}:7273")));
+        let mut text = format!(
+            "# The configuration of this node. `man scrapd.toml` describes all keys, `scrapd check-config` checks them.
+data_dir = \"/var/lib/scrap\"
+run_dir = \"/run/scrap\"
+name = \"{name}\"
+role = \"{role}\"
+
+# An interface stands for its present IPv4 address. Reserve this address in your DHCP server.
+[listen]
+api = {api}
+peer = {peer}
+"
+        );
+        if self.role != NodeRole::Witness {
+            let runtime = if *containers { "lxc" } else { "process" };
+            text +=
+                "\n# Do not change these backends while the node has grains or copies.\n[host]\n";
+            text += &match dataset {
+                Some(dataset) => format!("datasets = \"zfs\"\ndataset = {}\n", quote(dataset)),
+                None => "datasets = \"dir\"\n".to_owned(),
+            };
+            text += &format!("runtime = \"{runtime}\"\n");
+        }
+        if *containers && interface != "lo" {
+            text += "\n# The interface to the network in which grains get addresses.\n[network]\n";
+            text += &format!("uplink = {}\n", quote(interface));
+        }
+        text
+    }
+
+    fn description(&self) -> String {
+        let storage = match &self.dataset {
+            Some(dataset) => format!("below the ZFS dataset {dataset}"),
+            None => "in ordinary directories".to_owned(),
+        };
+        let work = match (self.role, self.containers) {
+            (NodeRole::Witness, _) => "only votes".to_owned(),
+            (NodeRole::Storage, _) => format!("keeps copies {storage}"),
+            (NodeRole::Data, true) => format!("runs grains as containers, {storage}"),
+            (NodeRole::Data, false) => {
+                format!("runs grains as root without isolation, {storage}. This is for evaluation")
+            }
+        };
+        format!("{DEFAULT_PATH} created: this node listens on {}, and {work}", self.interface)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, DatasetsBackend, RuntimeBackend};
+
+    #[test]
+    fn new_configuration_is_valid_and_has_the_settings() {
+        for (role, dataset, containers, datasets, runtime) in [
+            (NodeRole::Data, Some("tank/scrap"), true, DatasetsBackend::Zfs, RuntimeBackend::Lxc),
+            (NodeRole::Data, None, false, DatasetsBackend::Dir, RuntimeBackend::Process),
+            (NodeRole::Storage, Some("a/b"), false, DatasetsBackend::Zfs, RuntimeBackend::Process),
+            (NodeRole::Witness, None, false, DatasetsBackend::Dir, RuntimeBackend::Process),
+        ] {
+            let (name, interface) = ("ada".parse().unwrap(), "lo".to_owned());
+            let dataset = dataset.map(str::to_owned);
+            let settings = Settings { name, role, interface, dataset, containers };
+            let config = Config::parse(&settings.text()).unwrap();
+            assert_eq!((config.name, config.role), (settings.name, role));
+            assert_eq!((config.host.datasets, config.host.runtime), (datasets, runtime));
+            assert_eq!(config.host.zfs.map(|zfs| zfs.dataset), settings.dataset);
+        }
+    }
+
+    #[test]
+    fn node_is_named_after_its_host() {
+        for (host, expected) in [
+            ("ada", Some("ada")),
+            ("NUC.fritz.box", Some("nuc")),
+            ("localhost.localdomain", None),
+            ("old_server", None),
+        ] {
+            let name = name_of_host(host).ok();
+            assert_eq!(name.as_ref().map(Name::as_str), expected, "{host}");
+        }
+    }
+
+    #[test]
+    fn dataset_is_in_an_imported_pool() {
+        for (chosen, pools, expected) in [
+            (None, &["tank"][..], Ok("tank/scrap")),
+            (Some("fast/a"), &["tank", "fast"], Ok("fast/a")),
+            (None, &["bpool", "rpool"], Err("several pools")),
+            (None, &[], Err("has no pool")),
+            (Some("tan/scrap"), &["tank"], Err("no pool `tan`")),
+            (Some("tank/a b"), &["tank"], Err("not a valid dataset")),
+        ] {
+            let pools: Vec<String> = pools.iter().map(|pool| (*pool).to_owned()).collect();
+            match (dataset(chosen, &pools), expected) {
+                (Ok(dataset), Ok(expected)) => assert_eq!(dataset, expected),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (result, _) => panic!("{chosen:?} in {pools:?}: {result:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn options_are_rejected_if_the_file_is_not_created() {
+        let existing = tempfile::NamedTempFile::new().unwrap();
+        let options = MachineOptions { dataset: Some("tank/a".to_owned()), ..Default::default() };
+        for path in [existing.path(), Path::new("/no/such.toml")] {
+            assert!(!is_needed(path, &MachineOptions::default()).unwrap());
+            let error = is_needed(path, &options).unwrap_err();
+            assert!(error.to_string().starts_with("`--dataset` is for a new"), "{error}");
+        }
+    }
+}
