@@ -86,3 +86,84 @@ def test_wrong_context_is_not_mistaken_for_a_failed_command(
     fake = scrapctl("echo 'error: there is no context `home`' >&2; exit 2")
     with pytest.raises(AnsibleConnectionFailure, match="there is no context"):
         connect(fake).exec_command("true")
+
+
+def moving(folder: Path, *, field: str = "epoch") -> str:
+    """Return the script of a scrapctl whose grain has the number of lines in `events` as a field."""
+    (folder / "events").write_text("")
+    status = {"node": '"ben"', "epoch": "0", "lastFailover": "0", field: "%d"}
+    fields = ", ".join(f'"{name}": {value}' for name, value in status.items())
+    answer = f"""printf '{{"status": {{{fields}}}}}' "$(wc -l <{folder}/events)\""""
+    return f'cd {folder}; case $* in *" api get "*) {answer};; esac; {EXEC}'
+
+
+#: A command that is killed by an event at its first attempt.
+INTERRUPTED = "echo >>attempts; [ -s events ] || { echo >>events; exit 137; }; cat"
+
+
+@pytest.mark.parametrize(
+    ("repeat", "command", "expected", "attempts"),
+    [
+        ("true", INTERRUPTED, (0, b"input"), 2),
+        ("false", INTERRUPTED, (137, b""), 1),
+        ("true", "echo >>attempts; exit 137", (137, b""), 1),
+        ("true", "echo >>attempts; echo >>events", (0, b""), 1),
+    ],
+    ids=["failed during a move", "not allowed", "failed without a move", "succeeded during a move"],
+)
+def test_command_is_repeated_only_if_allowed_and_failed_during_a_move(  # noqa: PLR0913, PLR0917
+    scrapctl: Callable[[str], Scrapctl],
+    tmp_path: Path,
+    repeat: str,
+    command: str,
+    expected: tuple[int, bytes],
+    attempts: int,
+) -> None:
+    """The repeated command gets its input again."""
+    connection = connect(scrapctl(moving(tmp_path)), scrap_repeat=repeat)
+    assert connection.exec_command(command, in_data=b"input")[:2] == expected
+    assert (tmp_path / "attempts").read_text() == "\n" * attempts
+
+
+@pytest.mark.parametrize(
+    ("field", "command", "message", "attempts"),
+    [
+        ("lastFailover", INTERRUPTED, "failed over during the task", 1),
+        ("epoch", "echo >>attempts; echo >>events; exit 137", "moved 10 times", 10),
+        ("epoch", "echo >>attempts; echo 'error: lost' >&2; exit 125", "error: lost", 1),
+    ],
+    ids=["failover", "endless moves", "lost connection without a move"],
+)
+def test_grain_is_unreachable_if_a_repetition_is_unsafe_or_useless(  # noqa: PLR0913, PLR0917
+    scrapctl: Callable[[str], Scrapctl],
+    tmp_path: Path,
+    field: str,
+    command: str,
+    message: str,
+    attempts: int,
+) -> None:
+    """The message contains the reason."""
+    connection = connect(scrapctl(moving(tmp_path, field=field)), scrap_repeat="true")
+    with pytest.raises(AnsibleConnectionFailure, match=message):
+        connection.exec_command(command)
+    assert (tmp_path / "attempts").read_text() == "\n" * attempts
+
+
+def test_uploaded_file_is_restored_before_a_repetition(
+    scrapctl: Callable[[str], Scrapctl], tmp_path: Path
+) -> None:
+    """The module `copy` renames its source, and fails if the source is missing."""
+    (tmp_path / "local").write_text("text")
+    connection = connect(scrapctl(moving(tmp_path)), scrap_repeat="true")
+    connection.put_file(str(tmp_path / "local"), str(tmp_path / "source"))
+    assert connection.exec_command(f"mv source target || exit; {INTERRUPTED}")[0] == 0
+    assert (tmp_path / "target").read_text() == "text"
+
+
+def test_own_commands_of_ansible_finish_while_the_grain_stops(
+    scrapctl: Callable[[str], Scrapctl], tmp_path: Path
+) -> None:
+    """Modules keep the default for SIGTERM, because services that they start would inherit it."""
+    connection = connect(scrapctl(moving(tmp_path)), scrap_repeat="true")
+    assert connection.exec_command("kill -TERM $$", sudoable=False)[0] == 0
+    assert connection.exec_command("kill -TERM $$")[0] != 0

@@ -9,7 +9,7 @@ description:
   - Runs commands with C(scrapctl exec). The grain needs neither ssh nor an address.
   - Files are written and read by a program inside the grain.
   - The node of the grain is looked up for each command. If the grain is moving or starting, the command waits for it. A
-    command that may have been started is never repeated.
+    command that may have been started is not repeated, except with O(repeat).
 author:
   - The SCRAP authors (@scrap)
 options:
@@ -34,18 +34,31 @@ options:
     default: 300
     vars:
       - name: scrap_wait
+  repeat:
+    description:
+      - Whether to run a failed command again if the grain has moved to another node during the command.
+      - Set it only for tasks that give the right result after an interrupted attempt.
+      - A command is never repeated after a failover, because the changes of earlier tasks can be lost.
+    type: bool
+    default: false
+    vars:
+      - name: scrap_repeat
 extends_documentation_fragment:
   - scrap.cluster.scrapctl.plugin
 """
 
+import json
 import subprocess
 from pathlib import Path
-from typing import IO
+from typing import IO, TYPE_CHECKING, Any
 
 from ansible.errors import AnsibleConnectionFailure, AnsibleError, AnsibleFileNotFound
 from ansible.plugins.connection import ConnectionBase
 from ansible.utils.display import Display
 from ansible_collections.scrap.cluster.plugins.module_utils.scrapctl import command_line
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 display = Display()
 
@@ -56,6 +69,15 @@ FAILURE = b"error: "
 SHELL = '[ "$HOME" ] || eval "export HOME=~$(id -un)"; eval "$1"'
 #: Block size of copies.
 BLOCK = "bs=65536"
+#: Lets a short command finish while the grain stops.
+IGNORE_STOP = "trap '' TERM; "
+#: Writes stdin to the file `$1` if its directory still exists.
+RESTORE = f'[ ! -d "${{1%/*}}" ] || exec dd "of=$1" {BLOCK}'
+#: The maximum number of repetitions of one command.
+REPETITIONS = 10
+
+#: Exit status, output and error output of a program.
+Result = tuple[int, bytes, bytes]
 
 
 class Connection(ConnectionBase):
@@ -67,6 +89,8 @@ class Connection(ConnectionBase):
     always_pipeline_modules = True
     has_tty = False
     _connected: bool
+    #: Source and destination of the last file that was copied into the grain.
+    _upload: tuple[str, str] | None = None
 
     def _connect(self) -> Connection:
         """Check the options. Each command opens a connection of its own."""
@@ -78,13 +102,19 @@ class Connection(ConnectionBase):
             self._connected = True
         return self
 
-    def exec_command(
-        self, cmd: str, in_data: bytes | None = None, sudoable: bool = True
-    ) -> tuple[int, bytes, bytes]:
+    def exec_command(self, cmd: str, in_data: bytes | None = None, sudoable: bool = True) -> Result:
         """Run a command in the grain."""
         super().exec_command(cmd, in_data=in_data, sudoable=sudoable)
         display.vvv(f"EXEC {cmd}", host=self.get_option("grain"))
-        return self._exec("/bin/sh", "-c", SHELL, "sh", cmd, data=in_data)
+        # Ansible's own commands are short, and one of them cannot be repeated: `mkdir` of the temporary directory.
+        shell = IGNORE_STOP + SHELL if self.get_option("repeat") and not sudoable else SHELL
+
+        def run(repeated: bool) -> Result:
+            if repeated and (restored := self._restore_upload())[0] != 0:
+                return restored
+            return self._exec("/bin/sh", "-c", shell, "sh", cmd, data=in_data)
+
+        return self._repeat_after_move(run)
 
     def put_file(self, in_path: str, out_path: str) -> None:
         """Copy a file into the grain."""
@@ -92,17 +122,26 @@ class Connection(ConnectionBase):
         display.vvv(f"PUT {in_path} TO {out_path}", host=self.get_option("grain"))
         if not Path(in_path).exists():
             raise AnsibleFileNotFound(f"{in_path} does not exist")
-        with Path(in_path).open("rb") as source:
-            status, _, errors = self._exec("dd", f"of={out_path}", BLOCK, stdin=source)
+
+        def run(_repeated: bool) -> Result:
+            with Path(in_path).open("rb") as source:
+                return self._exec("dd", f"of={out_path}", BLOCK, stdin=source)
+
+        status, _, errors = self._repeat_after_move(run)
         if status != 0:
             raise AnsibleError(f"cannot write {out_path} in the grain: {text(errors)}")
+        self._upload = (in_path, out_path)
 
     def fetch_file(self, in_path: str, out_path: str) -> None:
         """Copy a file out of the grain."""
         super().fetch_file(in_path, out_path)
         display.vvv(f"FETCH {in_path} TO {out_path}", host=self.get_option("grain"))
-        with Path(out_path).open("wb") as target:
-            status, _, errors = self._exec("dd", f"if={in_path}", BLOCK, stdout=target)
+
+        def run(_repeated: bool) -> Result:
+            with Path(out_path).open("wb") as target:
+                return self._exec("dd", f"if={in_path}", BLOCK, stdout=target)
+
+        status, _, errors = self._repeat_after_move(run)
         if status != 0:
             Path(out_path).unlink()
             raise AnsibleError(f"cannot read {in_path} in the grain: {text(errors)}")
@@ -114,13 +153,68 @@ class Connection(ConnectionBase):
         """End the connection."""
         self._connected = False
 
+    def _repeat_after_move(self, run: Callable[[bool], Result]) -> Result:
+        """Call a function that runs a program. Call it again, with `True`, if it failed during a move."""
+        if not self.get_option("repeat"):
+            return run(False)  # noqa: FBT003
+        before = self._status()
+        for attempt in range(REPETITIONS):
+            result: Result | AnsibleConnectionFailure
+            try:
+                result = run(attempt > 0)
+            except AnsibleConnectionFailure as failure:
+                result = failure
+            else:
+                if result[0] == 0:
+                    return result
+            after = self._status_when_running()
+            if after["lastFailover"] != before["lastFailover"]:
+                raise AnsibleConnectionFailure(
+                    f"grain {self.get_option('grain')} failed over during the task, "
+                    "so changes of earlier tasks can be lost\n  hint: run the playbook again"
+                )
+            if after["epoch"] == before["epoch"]:
+                if isinstance(result, AnsibleConnectionFailure):
+                    raise result
+                return result
+            display.display(
+                f"moved: [{self.get_option('grain')}] to {after['node']}, repeating the command"
+            )
+            before = after
+        raise AnsibleConnectionFailure(
+            f"grain {self.get_option('grain')} moved {REPETITIONS} times during one command\n"
+            "  hint: run the playbook again when `scrapctl op ls` shows no move"
+        )
+
+    def _status(self) -> dict[str, Any]:
+        """Return the node of the grain, its epoch and its last failover."""
+        status, output, errors = self._scrapctl(
+            "-o", "json", "api", "get", f"/v1/grains/{self.get_option('grain')}"
+        )
+        if status != 0:
+            raise AnsibleConnectionFailure(text(errors))
+        found = json.loads(output)["status"]
+        return {key: found.get(key) for key in ("node", "epoch", "lastFailover")}
+
+    def _status_when_running(self) -> dict[str, Any]:
+        """Return the status after the end of a move, which has a new epoch only after the stop."""
+        self._exec("/bin/sh", "-c", IGNORE_STOP)
+        return self._status()
+
+    def _restore_upload(self) -> Result:
+        """Copy the last file into the grain again, because an interrupted module may have moved it."""
+        if self._upload is None or not Path(self._upload[0]).exists():
+            return 0, b"", b""
+        with Path(self._upload[0]).open("rb") as source:
+            return self._exec("/bin/sh", "-c", RESTORE, "sh", self._upload[1], stdin=source)
+
     def _exec(
         self,
         *program: str,
         data: bytes | None = None,
         stdin: IO[bytes] | None = None,
         stdout: IO[bytes] | None = None,
-    ) -> tuple[int, bytes, bytes]:
+    ) -> Result:
         """Run a program in the grain, and return its exit status and its output."""
         words = ["exec", "--no-tty", "--wait", f"{self.get_option('wait')}s"]
         user = self.get_option("remote_user")
@@ -140,7 +234,7 @@ class Connection(ConnectionBase):
         data: bytes | None = None,
         stdin: IO[bytes] | None = None,
         stdout: IO[bytes] | None = None,
-    ) -> tuple[int, bytes, bytes]:
+    ) -> Result:
         path, server, context = (
             self.get_option(name) for name in ("scrapctl_path", "server", "context")
         )
