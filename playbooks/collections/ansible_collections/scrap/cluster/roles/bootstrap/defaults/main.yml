@@ -1,0 +1,3 @@
+---
+bootstrap_packages: []
+bootstrap_debconf: []
