@@ -1,0 +1,3 @@
+---
+service_debconf: []
+service_run_scripts: {}

@@ -1,0 +1,60 @@
+---
+- name: Read the manifest for {{ service_role }}
+  ansible.builtin.set_fact:
+    service_manifest: >-
+      {{ lookup('ansible.builtin.file', playbook_dir ~ '/manifests/services/' ~ service_role ~ '.yaml') | from_yaml
+      | combine(lookup('ansible.builtin.vars', service_role ~ '_manifest', default={}), recursive=true) }}
+    service_client: >-
+      {{ {'scrapctl_path': scrapctl_path | default(lookup('ansible.builtin.env', 'SCRAPCTL_PATH')),
+      'server': scrap_server | default(''), 'context': scrap_context | default('')}
+      | dict2items | selectattr('value') | items2dict }}
+
+- name: Create the grain for {{ service_role }}
+  module_defaults:
+    scrap.cluster.info: "{{ service_client }}"
+    scrap.cluster.apply: "{{ service_client }}"
+  vars:
+    service_name: "{{ service_manifest.metadata.name }}"
+    service_existing: >-
+      {{ service_cluster.grains | map(attribute='metadata') | selectattr('name', '==', service_name) | list }}
+    service_configured: >-
+      {{ service_manifest | combine({'metadata': {'annotations': {service_annotation: service_role}}}, recursive=true) }}
+    service_unconfigured: >-
+      {{ service_manifest
+      | combine({'spec': service_manifest.spec | dict2items | rejectattr('key', '==', 'health') | items2dict}) }}
+  block:
+    - name: List the grains
+      scrap.cluster.info:
+        gather: [grains]
+      register: service_cluster
+
+    - name: Refuse to take over another grain
+      ansible.builtin.fail:
+        msg: >-
+          cannot create the grain {{ service_name }}: a grain without the label service={{ service_role }} has this
+          name. hint: choose another name with the variable {{ service_role }}_manifest: {metadata: {name: NAME}}
+      when:
+        - service_existing | length > 0
+        - service_existing[0].labels.service | default('') != service_role
+
+    # Failed health checks would restart the grain while the role configures it.
+    - name: Apply the manifest, with health checks only if the grain is configured
+      scrap.cluster.apply:
+        manifests:
+          - >-
+            {{ service_configured if service_annotation in service_existing[0].annotations | default({})
+            else service_unconfigured }}
+
+    - name: Read the inventory again
+      ansible.builtin.meta: refresh_inventory
+
+    # The name selects the grain, because its clones have the same labels.
+    - name: Select the grain for the next play
+      ansible.builtin.add_host:
+        name: "{{ item }}"
+        groups: selected_{{ service_role }}
+        service_role: "{{ service_role }}"
+        service_final_manifest: "{{ service_configured }}"
+        service_client: "{{ service_client }}"
+      loop: "{{ groups.scrap_grains | default([]) | intersect([service_name, service_name ~ '.grain']) }}"
+      changed_when: false
