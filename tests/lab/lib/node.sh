@@ -15,6 +15,8 @@ on_first_node() {
 on_node() {
   local node=$1
   shift
+  [ -z "${SYSTEM-}" ] ||
+    machine_exec "$node" /usr/bin/env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "$@"
   machine_exec "$node" env -C "$DIR/nodes/$node" "PATH=$DIR/nodes/$node/bin:$BIN_DIR:$PATH" HOME=/root \
     "SCRAPD_CONFIG=$DIR/nodes/$node/scrapd.toml" "SCRAP_PASS=$(pass)" "$@"
 }
@@ -76,10 +78,13 @@ node_up() {
   local node=$1 number folder=$DIR/nodes/$1
   number=$(node_number "$node")
   mkdir -p "$folder/bin" "$folder/run" "$folder/data"
+  [ -z "${SYSTEM-}" ] || ln -sfn "$SYSTEM" "$folder/system"
   machine_up "$node"
   plug "$node" "$number" "$number"
-  if [ -n "${DATA_SIZE-}" ]; then mount_data "$node"; fi
-  if [ "$DATASETS" = zfs ]; then zfs_up "$node"; fi
+  if [ -z "${SYSTEM-}" ]; then
+    if [ -n "${DATA_SIZE-}" ]; then mount_data "$node"; fi
+    if [ "$DATASETS" = zfs ]; then zfs_up "$node"; fi
+  fi
   : >"$DIR/machines/$node.booted"
 }
 
