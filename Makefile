@@ -12,6 +12,15 @@ DEMO_DIR ?= .demo
 DEMO_PROGRAMS = --workspace --bin scrapd --bin scrap-keeper --bin scrap-guard --bin scrapctl \
 	--bin scrap-demo --bin scrap-guestbook \
 	--config profile.dev.incremental=false --config profile.dev.package.scrap-decide.opt-level=0
+# With OpenZFS, the daemon uses its library instead of its programs. Static programs cannot.
+LIBZFS = $$(pkg-config --exists libzfs_core 2>/dev/null && echo --features scrapd/libzfs)
+# Programs that are installed.
+RELEASE_PROGRAMS = --release -p scrapd -p scrapctl -p scrap-demo --bins
+# Debian architectures of `make packages`, `make test-packages` and `make test-cross`.
+ARCHES ?= amd64 arm64 armhf
+# Directories of `make install` and `make uninstall`. With DESTDIR, they only copy or remove files below it.
+PREFIX ?= /usr/local
+DESTDIR ?=
 # Program and options of the lab, such as `make lab LAB_UP="--nodes 2 --size 20G"`.
 LAB ?= tests/lab/lab
 LAB_UP ?=
@@ -40,7 +49,28 @@ help: ## Print these targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | awk -F '\t' '{ printf "  make %-15s %s\n", $$1, $$2 }'
 
 build: tools ## Build every program
-	@$(CARGO) build $(CARGO_FLAGS) --workspace --bins
+	@$(CARGO) build $(CARGO_FLAGS) --workspace --bins $(LIBZFS)
+
+release: tools ## Build optimised programs for this machine
+	@$(CARGO) build --locked $(RELEASE_PROGRAMS) $(LIBZFS)
+
+install: ## Install the programs of `make release`, the service and the manual: `make install PREFIX=/usr/local`
+	@# Under sudo, the toolchain of the user is not available.
+	@if $(CARGO) --version >/dev/null 2>&1; then $(SUBMAKE) release; \
+	else echo "cargo is not available to this user: installing the programs of the last 'make release'"; fi
+	@work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && scrapd/package/stage target/release "$$work/tree" && \
+		PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" "$$work/tree/install"
+
+uninstall: ## Stop the node and remove the files of `make install`; keeps all data
+	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" scrapd/package/uninstall
+
+packages: tools ## On Debian: build a .deb and an archive with static programs into target/packages: `ARCHES=arm64`
+	@./.ci/tools packages
+	@for arch in $(ARCHES); do \
+		scrapd/package/cross $$arch build $(RELEASE_PROGRAMS) && \
+		rm -f target/packages/scrap_*_$$arch.deb target/packages/scrap-*-linux-$$arch.tar.gz && \
+		scrapd/package/pack $$arch "$$(scrapd/package/cross $$arch --programs)" target/packages || exit 1; \
+	done
 
 demo: tools ## Start three nodes on this machine, show a migration and a failover, keep the nodes running
 	@$(CARGO) build $(CARGO_FLAGS) $(DEMO_PROGRAMS)
@@ -80,7 +110,7 @@ test-background:
 	@$(MAKE) test-playbooks
 	@target/debug/scrap-sim --seeds $(TEST_SEEDS) --from $(SEED)
 
-test-all: tools test-playbooks ## Run all tests, before a release: over an hour on two cores
+test-all: tools test-playbooks ## Run all tests, before a release: several hours on two cores
 	@$(CARGO) build --workspace --bins
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		$(CARGO) nextest run --workspace --profile ci --ignore-default-filter \
@@ -91,7 +121,17 @@ test-all: tools test-playbooks ## Run all tests, before a release: over an hour 
 	@CARGO="$(CARGO)" tests/clients/run
 	@CARGO="$(CARGO)" tests/login/run
 	@CARGO="$(CARGO)" tests/upgrade/run
-	@$(MAKE) sim platform
+	@$(MAKE) sim platform test-packages test-roles
+
+test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
+	@ARCHES="$(ARCHES)" tests/packages/run
+
+test-cross: tools ## Run the unit tests of the static programs, for ARM in an emulator: `make test-cross ARCHES=armhf`
+	@tests/packages/cross $(ARCHES)
+
+test-roles: build packages ## As root: set up nodes and services in labs with the roles of the Ansible collection
+	@tests/roles/nodes
+	@tests/roles/services
 
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
 	@./.ci/tools playbooks
@@ -160,8 +200,8 @@ verify: tools ## Check format, lints, tests and documentation, without changing 
 	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --document-private-items
 	@if $(CARGO) deny --version >/dev/null 2>&1; then $(CARGO) deny --log-level error check bans licenses sources; \
 	else echo "SKIPPED: dependency bans of deny.toml (cargo-deny is not installed)"; fi
-	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* tests/lab/recipes/*.sh \
-		tests/lab/recipes/busybox tests/lab/recipes/debian tests/lab/recipes/debian-setup tests/lab/recipes/system/sbin/init \
+	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* \
+		$$(grep -rlE '^(#!.*sh$$|# shellcheck shell)' --exclude='*.md' --exclude='*.j2' scrapd/package tests/packages tests/roles playbooks) \
 		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
 		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run; \
 	else echo "SKIPPED: shellcheck of the shell scripts (shellcheck is not installed)"; fi
@@ -175,11 +215,12 @@ bless: tools ## Replace the expected output of all tests with the current output
 	@UPDATE_EXPECT=1 $(CARGO) test --workspace --no-fail-fast
 	@git --no-pager diff --stat
 
-man: build ## Write the manual pages of scrapctl into target/man
+man: build ## Write the manual pages of scrapctl and scrapd into target/man
 	@mkdir -p target/man
 	@$(BIN_DIR)/scrapctl man target/man
+	@$(BIN_DIR)/scrapd man target/man
 
 tools:
 	@./.ci/tools
 
-.PHONY: help build demo demo-stop lab lab-stop test test-background test-all test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build release install uninstall packages demo demo-stop lab lab-stop test test-background test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
