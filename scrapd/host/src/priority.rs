@@ -143,6 +143,9 @@ impl Worker {
 }
 
 #[cfg(target_os = "linux")]
+pub(crate) use sys::set_scheduler;
+
+#[cfg(target_os = "linux")]
 mod sys {
     use std::io;
 
@@ -159,18 +162,24 @@ mod sys {
 
     /// Selects real-time round-robin scheduling for a thread, or ordinary scheduling again. `None` stands for the
     /// calling thread.
-    #[expect(unsafe_code, reason = "rustix has no function for this system call")]
     pub(super) fn set_realtime(thread: Option<Pid>, first: bool) -> io::Result<()> {
-        let (policy, sched_priority) =
-            if first { (libc::SCHED_RR, 1) } else { (libc::SCHED_OTHER, 0) };
-        let parameters = libc::sched_param { sched_priority };
-        // SAFETY: changes a thread of this process. The parameters are a plain number that is read during the call.
-        check_result(
-            unsafe {
-                libc::sched_setscheduler(raw_thread_id(thread), policy, &raw const parameters)
-            }
-            .into(),
-        )
+        let (policy, priority) = if first { (libc::SCHED_RR, 1) } else { (libc::SCHED_OTHER, 0) };
+        set_scheduler(thread, policy, priority)
+    }
+
+    /// Sets the scheduling policy of a thread. Calls the kernel directly, because `sched_setscheduler` of musl always
+    /// fails.
+    #[expect(unsafe_code, reason = "rustix has no function for this system call")]
+    pub(crate) fn set_scheduler(
+        thread: Option<Pid>,
+        policy: libc::c_int,
+        priority: libc::c_int,
+    ) -> io::Result<()> {
+        let thread = raw_thread_id(thread);
+        // SAFETY: the kernel's `sched_param` consists of one `int`, which it reads during the call.
+        check_result(unsafe {
+            libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const priority)
+        })
     }
 
     /// Selects the real-time I/O class for a thread, or the default, which follows from its processor priority.

@@ -11,9 +11,10 @@ pub(crate) const HOMES: [&str; 2] = ["/run", "/dev/shm"];
 
 /// Returns whether a directory is in a memory file system.
 pub(crate) fn is_tmpfs(folder: &Path) -> bool {
-    const TMPFS: i64 = 0x0102_1994;
-    const RAMFS: i64 = 0x8584_58f6;
-    let kind = rustix::fs::statfs(folder).map(|system| system.f_type);
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    // The field is signed, and its width depends on the machine. All types of file systems have 32 bits.
+    let kind = rustix::fs::statfs(folder).map(|system| system.f_type as u32);
     kind.is_ok_and(|kind| [TMPFS, RAMFS].contains(&kind))
 }
 

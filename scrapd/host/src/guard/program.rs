@@ -88,14 +88,7 @@ fn prepare(path: &Path, watchdog: Option<(PathBuf, Span)>) -> Result<Option<Watc
 }
 
 /// Gives the guard priority over all other processes. It needs little processor time, but it needs it promptly.
-#[expect(unsafe_code, reason = "rustix has no function for this system call")]
 fn set_realtime_priority() -> std::io::Result<()> {
-    use nix::libc;
-    // SAFETY: changes the current process. The parameters are a plain number that is read during the call.
-    let done = unsafe {
-        // Higher than the priority of consensus and keepers, which is 1.
-        let parameters = libc::sched_param { sched_priority: 2 };
-        libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const parameters)
-    };
-    if done == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+    // Higher than the priority of consensus and keepers, which is 1.
+    crate::priority::set_scheduler(None, nix::libc::SCHED_FIFO, 2)
 }

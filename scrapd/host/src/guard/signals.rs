@@ -30,9 +30,10 @@ impl ShutdownSignals {
     /// Waits for `pause` or until a signal arrives. Returns whether there was one.
     #[expect(unsafe_code, reason = "rustix has no function for this system call")]
     pub(super) fn wait(&self, pause: Duration) -> bool {
+        // Both fields have only 32 bits on some machines.
         let pause = libc::timespec {
-            tv_sec: libc::time_t::try_from(pause.as_secs()).unwrap_or(libc::time_t::MAX),
-            tv_nsec: pause.subsec_nanos().into(),
+            tv_sec: pause.as_secs().try_into().unwrap_or(i32::MAX.into()),
+            tv_nsec: pause.subsec_nanos().cast_signed().into(),
         };
         // SAFETY: both pointers are only read during the call, and their targets outlive it.
         unsafe { libc::sigtimedwait(&raw const self.0, std::ptr::null_mut(), &raw const pause) > 0 }
