@@ -1,0 +1,3 @@
+---
+git_repositories: []
+git_default_branch: main
