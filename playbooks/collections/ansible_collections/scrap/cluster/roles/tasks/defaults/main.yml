@@ -1,0 +1,3 @@
+---
+tasks_organization: home
+tasks_hostname: ""
