@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
-use scrap_tests::sim::random::{case, orphan_case};
+use scrap_tests::sim::random::{HistoryKind, case, orphan_case};
 
 fn config() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
@@ -26,6 +26,11 @@ proptest! {
         if case.seed.is_multiple_of(4) {
             prop_assert_eq!(case.play().map_err(fail)?, report);
         }
+    }
+
+    #[test]
+    fn grains_run_again_after_power_failures(case in HistoryKind::Battery.cases()) {
+        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::event::Event;
 use crate::fence::ConfirmedBy;
 use crate::id::{Epoch, GrainId, Name, NodeId, OperationId};
-use crate::node::{Addresses, NodeFacts, NodeRole, NodeUsage, PoolFacts};
+use crate::node::{Addresses, Battery, NodeFacts, NodeRole, NodeUsage, PoolFacts};
 use crate::operation::{OperationBlocker, OperationState, Phase, Summary};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::{Labels, NodeSpec, Policy};
@@ -22,6 +22,7 @@ mod grains;
 mod lease;
 mod login;
 mod maintenance;
+mod power;
 mod quorum;
 mod snapshots;
 mod systems;
@@ -43,6 +44,7 @@ pub use grains::{
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
+pub use power::{PowerBody, WakeBody, WakeView};
 pub use quorum::{MemberView, QuorumView};
 
 pub use snapshots::{FileKind, FileView, FolderView, SnapshotPurpose, SnapshotView, SnapshotsView};
@@ -274,6 +276,13 @@ pub struct NodeStatus {
     pub off: Option<ConfirmedBy>,
     /// Whether the node is being drained, or is drained and stays so until `undrain`.
     pub draining: bool,
+    /// The battery on which the node runs. Absent while it has mains power.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub battery: Option<Battery>,
+    /// For a node with a low battery: the grains that have to move, or to stop and send their last state, before the
+    /// node should shut down.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub shutdown_waits_for: Vec<Name>,
     /// Grains that the node owns.
     pub grains: Vec<Name>,
     /// Grains of which the node keeps copies.

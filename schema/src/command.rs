@@ -9,13 +9,13 @@ use crate::access::Grant;
 use crate::audit::Note;
 use crate::fence::ConfirmedBy;
 use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
-use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole};
+use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole, PowerSupply};
 use crate::operation::{OperationBlocker, Phase, Summary, Work};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
 use crate::time::Timestamp;
 use crate::timing::Timing;
-use crate::unit::Bytes;
+use crate::unit::{Bytes, Span};
 
 mod causes;
 mod items;
@@ -173,6 +173,19 @@ pub enum Command {
     },
     /// Arms the node or the cluster again. `by` is `None` if the time of `Disarm` is over.
     Arm { node: Option<NodeId>, by: Option<String> },
+    /// Reports the power supply of a node. Nodes before version 0.1.2 cannot decode this command and the next two.
+    ReportPower {
+        node: NodeId,
+        supply: PowerSupply,
+        /// How long the battery lasts.
+        runtime: Option<Span>,
+        /// The id for the drain of the node, in case the leader begins one.
+        drain: OperationId,
+    },
+    /// Stops a grain because of a power failure. It does not fail over until it is resumed.
+    SuspendGrain { grain: GrainId },
+    /// Lets a suspended grain run again.
+    ResumeGrain { grain: GrainId },
     /// Recovers the cluster from this node as a new generation, because the majority is lost for good.
     RecoverCluster { generation: u64, node: NodeId },
     // --- tokens

@@ -260,7 +260,10 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
 fn with_stop_timeout(tree: &SourceTree, spec: GrainSpec) -> GrainSpec {
     match tree.has("/spec/stop/timeout") {
         true => spec,
-        false => GrainSpec { stop: Stop::default_for(&spec.template), ..spec },
+        false => {
+            let stop = Stop { order: spec.stop.order, ..Stop::default_for(&spec.template) };
+            GrainSpec { stop, ..spec }
+        }
     }
 }
 

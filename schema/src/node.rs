@@ -13,9 +13,11 @@ use crate::unit::{Bytes, MilliCpu};
 
 mod child_datasets;
 mod migration_facts;
+mod power;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
+pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 
 /// Role of a node.
 #[derive(
@@ -123,6 +125,9 @@ pub struct NodeFacts {
     /// Names of the networks that grains can have here as their second one.
     #[serde(default)]
     pub second_networks: BTreeSet<Name>,
+    /// Address of its interface to the local network, for Wake-on-LAN. Absent if it is unknown.
+    #[serde(default)]
+    pub mac: Option<MacAddress>,
     /// Version of the daemon.
     pub version: String,
 }
@@ -144,27 +149,41 @@ struct WrittenFacts {
     network: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     second_networks: BTreeSet<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    mac: Option<MacAddress>,
     version: String,
 }
 
 impl From<WrittenFacts> for NodeFacts {
     fn from(written: WrittenFacts) -> Self {
         let WrittenFacts { cpu, memory, disk, arch, os, templates, runtimes, .. } = written;
-        let WrittenFacts { network, second_networks, version, .. } = written;
+        let WrittenFacts { network, second_networks, mac, version, .. } = written;
         let derived = || templates.contains(PROCESS).then_some(RuntimeKind::Process);
         let runtimes = runtimes.unwrap_or_else(|| derived().into_iter().collect());
-        Self { cpu, memory, disk, arch, os, runtimes, network, second_networks, version }
+        Self { cpu, memory, disk, arch, os, runtimes, network, second_networks, mac, version }
     }
 }
 
 impl From<NodeFacts> for WrittenFacts {
     fn from(facts: NodeFacts) -> Self {
         let NodeFacts { cpu, memory, disk, arch, os, runtimes, .. } = facts;
-        let NodeFacts { network, second_networks, version, .. } = facts;
+        let NodeFacts { network, second_networks, mac, version, .. } = facts;
         let process = runtimes.contains(&RuntimeKind::Process);
         let templates = process.then(|| PROCESS.to_owned()).into_iter().collect();
         let runtimes = Some(runtimes);
-        Self { cpu, memory, disk, arch, os, templates, runtimes, network, second_networks, version }
+        Self {
+            cpu,
+            memory,
+            disk,
+            arch,
+            os,
+            templates,
+            runtimes,
+            network,
+            second_networks,
+            mac,
+            version,
+        }
     }
 }
 

@@ -232,6 +232,15 @@ impl Placement {
 pub struct Stop {
     /// Time between the request to stop and the kill. The default for a container is 90s.
     pub timeout: Span,
+    /// Position in the sequence of stops after a power failure and at the shutdown of a node. The default is 0.
+    /// Grains with a lower number stop first. After a power failure, they start last.
+    #[serde(skip_serializing_if = "is_default_order")]
+    pub order: i32,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
+fn is_default_order(order: &i32) -> bool {
+    *order == 0
 }
 
 impl Stop {
@@ -240,14 +249,14 @@ impl Stop {
     pub fn default_for(template: &Template) -> Self {
         match template {
             Template::Process => Self::default(),
-            Template::Named(_) => Self { timeout: Span::from_secs(90) },
+            Template::Named(_) => Self { timeout: Span::from_secs(90), order: 0 },
         }
     }
 }
 
 impl Default for Stop {
     fn default() -> Self {
-        Self { timeout: Span::from_secs(10) }
+        Self { timeout: Span::from_secs(10), order: 0 }
     }
 }
 

@@ -7,6 +7,8 @@ pub struct DaemonVersion(u32, u32, u32);
 impl DaemonVersion {
     /// The second release.
     pub const V0_1_1: Self = Self(0, 1, 1);
+    /// The third release.
+    pub const V0_1_2: Self = Self(0, 1, 2);
 
     /// Parses `1.2.3` and ignores anything after it.
     #[must_use]

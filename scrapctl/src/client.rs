@@ -143,6 +143,11 @@ impl ApiClient {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Returns whether the client connects to the socket of a node on this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        self.servers().iter().all(|server| server.starts_with(SOCKET))
+    }
+
     /// Returns the server that responded last, if any has.
     pub(crate) fn last_good(&self) -> Option<String> {
         self.answered.load(Ordering::Relaxed).then(|| self.servers().into_iter().next()).flatten()

@@ -24,6 +24,7 @@ pub(crate) mod object;
 pub(crate) mod operation;
 pub(crate) mod orphan;
 pub(crate) mod policy;
+mod power;
 pub(crate) mod removal;
 pub(crate) mod rename;
 pub(crate) mod secret;

@@ -10,6 +10,7 @@ mod arm;
 mod audit;
 mod authentication;
 mod authorization;
+mod battery;
 mod changes;
 mod child_datasets;
 mod cluster;
@@ -165,6 +166,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(node_logs::node_logs))
         .add(ADMIN, routes!(templates::import))
         .add(ADMIN, routes!(power::fence_test))
+        .add(OPERATOR, routes!(battery::wake))
         .router
 }
 
@@ -211,6 +213,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::cordon))
         .add(ADMIN, routes!(nodes::uncordon))
         .add(ADMIN, routes!(power::confirm_off))
+        .add(OPERATOR, routes!(battery::power))
         .add(ADMIN, routes!(tokens::list, tokens::create))
         .add(ADMIN, routes!(tokens::revoke))
         .add(RequiredRole::Some(Role::Viewer), routes!(login::view))

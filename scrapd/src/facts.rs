@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use scrap_host::machine;
+use scrap_host::{machine, wake};
 use scrap_schema::node::{NodeFacts, NodeRole, RuntimeKind};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
@@ -37,6 +37,7 @@ pub fn measure(config: &Config) -> anyhow::Result<NodeFacts> {
     let arch = rustix::system::uname().machine().to_string_lossy().into_owned();
     let os = std::env::consts::OS.to_owned();
     let version = env!("CARGO_PKG_VERSION").to_owned();
+    let peer = config.advertise.peer.parse::<std::net::SocketAddr>().ok();
     Ok(NodeFacts {
         cpu,
         memory,
@@ -46,6 +47,7 @@ pub fn measure(config: &Config) -> anyhow::Result<NodeFacts> {
         runtimes,
         network: config.network.uplink.clone(),
         second_networks: config.network.others.keys().cloned().collect(),
+        mac: peer.and_then(|peer| wake::own_address(peer.ip())),
         version,
     })
 }

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod arm;
+mod battery;
 mod connection_flood;
 mod fail_over;
 mod harness;

@@ -163,6 +163,7 @@ fn member(id: u64) -> Node {
             runtimes: BTreeSet::from([RuntimeKind::Process]),
             network: None,
             second_networks: BTreeSet::new(),
+            mac: None,
             version: "0.1.0".to_owned(),
         },
         boot: Some(BootId(1)),
@@ -175,6 +176,8 @@ fn member(id: u64) -> Node {
         since: 1,
         cold_start_since: None,
         drain: None,
+        battery: None,
+        battery_drain: None,
         modified: 1,
         created: NOW.wall,
     }
@@ -218,6 +221,7 @@ fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
         health_error: None,
         health_restart: None,
         maintenance: None,
+        suspended: None,
         changed_at: 0,
     }
 }

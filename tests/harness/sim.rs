@@ -4,7 +4,8 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test harness fails by panicking")]
 
 pub mod action_text;
-pub mod counterfactuals;
+pub mod battery_commands;
+mod counterfactuals;
 pub mod disk;
 pub mod entries;
 pub mod execute;

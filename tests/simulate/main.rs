@@ -52,8 +52,8 @@ struct SimulateArgs {
     /// Start no history after this many minutes.
     #[arg(long)]
     minutes: Option<u64>,
-    /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`. By default,
-    /// all kinds except `dense` take turns.
+    /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
+    /// `battery`. By default, all kinds except the last two take turns.
     #[arg(long)]
     kind: Option<HistoryKind>,
     /// Plant one bug after another, and print the history that finds it. `--seeds` limits the histories for each bug.

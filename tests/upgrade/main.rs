@@ -145,6 +145,9 @@ async fn check_missing_functions(cluster: &LocalCluster, new: &Release) -> anyho
     let error = refused.err().context("a grain was renamed in a cluster with an old node")?;
     let error = error.to_string();
     ensure!(error.contains("upgrade") && error.contains("bob"), "{error}");
+    let refused = new.scrapctl(cluster, "node power onbatt ada").await;
+    let error = refused.err().context("an old node has accepted a report of a UPS")?.to_string();
+    ensure!(error.contains("upgrade") && error.contains("bob"), "{error}");
     Ok(())
 }
 
@@ -212,6 +215,8 @@ async fn check_new_functions(
     ensure!(!overview.contains("wait for the upgrade"), "{overview}");
     new.scrapctl(cluster, "rename book album").await?;
     new.scrapctl(cluster, "maintenance album --for 5m").await?;
+    new.scrapctl(cluster, "node power onbatt ada --runtime 1h").await?;
+    old.scrapctl(cluster, "node ls").await?;
     let names = old.scrapctl(cluster, "ls -o name").await?;
     ensure!(names.lines().any(|name| name == "album"), "{names}");
     Ok(())

@@ -6,20 +6,23 @@ use crate::id::Name;
 use crate::version::DaemonVersion;
 
 /// The functions that a version adds and that need this version on all nodes.
-const FUNCTIONS: &[(&str, &[&str])] = &[(
-    "0.1.1",
-    &[
-        "new names for grains and nodes",
-        "maintenance of grains",
-        "a second network",
-        "more than 65,536 user ids",
-        "health checks with `listen`, `service` or `restart`",
-        "new limits without a restart",
-        "deleting single snapshots",
-        "extended attributes and pipes in copies without ZFS",
-        "push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them",
-    ],
-)];
+const FUNCTIONS: &[(&str, &[&str])] = &[
+    (
+        "0.1.1",
+        &[
+            "new names for grains and nodes",
+            "maintenance of grains",
+            "a second network",
+            "more than 65,536 user ids",
+            "health checks with `listen`, `service` or `restart`",
+            "new limits without a restart",
+            "deleting single snapshots",
+            "extended attributes and pipes in copies without ZFS",
+            "push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them",
+        ],
+    ),
+    ("0.1.2", &["`node power`", "`stop.order`", "`node wake` without `--mac`"]),
+];
 
 /// Functions that wait for the upgrade of some nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -78,7 +81,7 @@ mod tests {
             let missing = missing_upgrades(names.into_iter().zip(versions).collect());
             missing.iter().flat_map(|it| &it.nodes).map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(missing(["0.1.0", "0.1.0", "0.1.1"]), ["ben", "cy"]);
-        assert!(missing(["0.1.1", "0.1.2", "1.0.0"]).is_empty());
+        assert_eq!(missing(["0.1.0", "0.1.1", "0.1.2"]), ["cy", "ben", "cy"]);
+        assert!(missing(["0.1.2", "0.1.3", "1.0.0"]).is_empty());
     }
 }

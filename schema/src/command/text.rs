@@ -35,6 +35,9 @@ impl fmt::Display for Command {
             Self::GrantColdStartGrace { node, .. } => {
                 write!(f, "wait for node {node} to return after a cold start")
             }
+            Self::ReportPower { node, supply, .. } => write!(f, "node {node} is on {supply}"),
+            Self::SuspendGrain { grain } => write!(f, "suspend grain {grain}"),
+            Self::ResumeGrain { grain } => write!(f, "resume grain {grain}"),
             Self::RecoverCluster { generation, node } => {
                 write!(f, "recover the cluster from node {node} as generation {generation}")
             }

@@ -2,7 +2,7 @@
 
 use scrap_schema::command::{AssignCause, Command, NewNode, RestartTarget};
 use scrap_schema::id::{Epoch, NodeId};
-use scrap_schema::node::ChildDatasets;
+use scrap_schema::node::{ChildDatasets, PowerSupply};
 use scrap_schema::operation::{OperationBlocker, Phase, Summary, Work};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::unit::{Bytes, Span};
@@ -218,6 +218,14 @@ pub(crate) fn of_maintenance() -> Vec<Command> {
         unhealthy(RestartTarget::Grain),
         Command::SetMaintenance { grain: GRAIN, until: Some(AT), by: Some("kim".to_owned()) },
         Command::SetMaintenance { grain: GRAIN, until: None, by: None },
+        Command::ReportPower {
+            node: NodeId(2),
+            supply: PowerSupply::LowBattery,
+            runtime: Some(Span::from_secs(120)),
+            drain: OPERATION,
+        },
+        Command::SuspendGrain { grain: GRAIN },
+        Command::ResumeGrain { grain: GRAIN },
     ]
 }
 

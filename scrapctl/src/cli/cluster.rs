@@ -1,9 +1,9 @@
 //! Arguments of the commands that work on nodes, on policies and on the whole cluster.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
-use scrap_schema::node::NodeRole;
+use scrap_schema::node::{MacAddress, NodeRole};
 use scrap_schema::unit::Span;
 
 use super::{ListArgs, WaitArgs};
@@ -45,6 +45,14 @@ pub(crate) enum NodeCommand {
     ConfirmOff(ConfirmOffArgs),
     /// Check whether the device that can cut the power of a node responds; changes nothing
     FenceTest(NodeArgs),
+    /// Report what the UPS of a node reports; for NUT and other UPS software
+    ///
+    /// A node on battery is drained after 30 seconds. If no node has mains power, the grains stop in the order of their
+    /// `stop.order` before the first battery is empty, and start in reverse order when power is back. SCRAP switches no
+    /// machine off: run `lowbatt` before the shutdown.
+    Power(PowerArgs),
+    /// Switch a node on with a Wake-on-LAN packet, which another node sends
+    Wake(WakeArgs),
     /// Remove an empty node from the cluster
     #[command(alias = "delete")]
     Rm(NodeRmArgs),
@@ -96,6 +104,45 @@ pub(crate) struct ConfirmOffArgs {
     /// Only show what would happen to each of its grains, and what would be lost
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+/// Arguments of `node power`.
+#[derive(Debug, Args)]
+pub(crate) struct PowerArgs {
+    /// What the UPS reports
+    pub(crate) event: PowerEvent,
+    /// Name of the node; by default this machine
+    #[arg(add = ArgValueCandidates::new(complete::nodes))]
+    pub(crate) node: Option<Name>,
+    /// How long the battery lasts from now, such as `1200s`. Without it, grains stop after 30 seconds if no node has
+    /// mains power
+    #[arg(long, value_name = "TIME")]
+    pub(crate) runtime: Option<Span>,
+    /// With `lowbatt`: return immediately
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+}
+
+/// The events of a UPS, as NUT names them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum PowerEvent {
+    /// Mains power has failed
+    Onbatt,
+    /// Mains power is back
+    Online,
+    /// The node is about to shut down. Waits until the grains have moved, or have stopped and sent their last state;
+    /// at most until one minute before the battery is empty, or two minutes without `--runtime`
+    Lowbatt,
+}
+
+/// Arguments of `node wake`.
+#[derive(Debug, Args)]
+pub(crate) struct WakeArgs {
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+    /// MAC address of the interface that wakes the machine, if it is not the one that `node info` shows
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) mac: Option<MacAddress>,
 }
 
 /// Arguments of `node rm`.

@@ -4,7 +4,7 @@ use scrap_schema::api::{ConfirmOffBody, DrainBody, DryRun, FenceTest, NodeView, 
 use scrap_schema::id::Name;
 
 use super::names::Noun;
-use super::{Ctx, grain, logs, show, token};
+use super::{Ctx, grain, logs, power, show, token};
 use crate::cli::{ConfirmOffArgs, DrainArgs, ListArgs, NodeCommand, NodeRenameArgs, NodeRmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -30,6 +30,8 @@ pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<(), CommandFa
         }
         NodeCommand::ConfirmOff(args) => confirm_off(ctx, &args).await,
         NodeCommand::FenceTest(args) => fence_test(ctx, &args.node).await,
+        NodeCommand::Power(args) => power::report(ctx, &args).await,
+        NodeCommand::Wake(args) => power::wake(ctx, &args).await,
         NodeCommand::Rm(args) => rm(ctx, &args).await,
     }
 }

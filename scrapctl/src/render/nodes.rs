@@ -60,6 +60,12 @@ fn requested_state(node: &NodeView) -> &'static str {
 
 fn state_text(node: &NodeView) -> (String, Tone) {
     let ((word, tone), wish) = (state(node.status.state), requested_state(node));
+    let supply = match node.status.battery.filter(|_| node.status.state == NodeState::Online) {
+        Some(battery) if battery.low => " low-battery",
+        Some(_) => " on-battery",
+        None => "",
+    };
+    let wish = format!("{supply}{wish}");
     let tone = if wish.is_empty() || tone != Tone::Good { tone } else { Tone::Warn };
     (format!("{word}{wish}"), tone)
 }
@@ -102,6 +108,28 @@ fn row(node: &NodeView, theme: Theme) -> Vec<Cell> {
     ]
 }
 
+/// Adds how a node is switched off and on, and its battery.
+fn power_fields(node: &NodeView, clock: &LocalClock, mut field: impl FnMut(&str, &str)) {
+    if let Some(fence) = &node.spec.fence {
+        let FenceSpec { program, timeout, .. } = fence;
+        field(
+            "power",
+            &format!(
+                "cut by {program} within {timeout}; test it with: scrapctl node fence-test {}",
+                node.metadata.name
+            ),
+        );
+    }
+    if let Some(battery) = node.status.battery {
+        let left = battery.empty_at.map(|empty_at| empty_at.since(clock.now).rounded());
+        let left = left.map_or_else(String::new, |left| format!(", about {left} left"));
+        field("battery", &format!("in use for {}{left}", clock.now.since(battery.since).rounded()));
+    }
+    if let Some(mac) = node.status.facts.mac {
+        field("mac", &mac.to_string());
+    }
+}
+
 /// Returns all details of a node.
 pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String {
     let (word, tone) = state_text(node);
@@ -123,16 +151,7 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     if let Some(created) = node.metadata.created {
         field("member for", &clock.now.since(created).rounded());
     }
-    if let Some(fence) = &node.spec.fence {
-        let FenceSpec { program, timeout, .. } = fence;
-        field(
-            "power",
-            &format!(
-                "cut by {program} within {timeout}; test it with: scrapctl node fence-test {}",
-                node.metadata.name
-            ),
-        );
-    }
+    power_fields(node, clock, &mut field);
     if let Some(confirmed_by) = &status.off {
         field("off", &format!("confirmed by {}", clean(&confirmed_by.to_string())));
     }

@@ -197,10 +197,13 @@ pub(crate) fn node(of: &str) -> NodeView {
         runtimes: BTreeSet::from([RuntimeKind::Process]),
         network: None,
         second_networks: BTreeSet::new(),
+        mac: None,
         version: "0.1.0".to_owned(),
     };
     let usage = NodeUsage { cpu: MilliCpu(300), memory: Bytes(2 << 30), disk: Bytes(41 << 30) };
     let status = NodeStatus {
+        battery: None,
+        shutdown_waits_for: Vec::new(),
         state: NodeState::Online,
         role: NodeRole::Data,
         raft: "voter".to_owned(),

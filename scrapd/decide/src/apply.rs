@@ -6,6 +6,7 @@
 mod allocations;
 mod arm;
 mod audit;
+mod battery;
 mod change;
 mod child_datasets;
 mod facts;
@@ -124,6 +125,11 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         | Command::GrantColdStartGrace { .. }
         | Command::Disarm { .. }
         | Command::Arm { .. } => power::apply(change, command),
+        Command::ReportPower { node, supply, runtime, drain } => {
+            battery::report(change, *node, *supply, *runtime, *drain)
+        }
+        Command::SuspendGrain { grain } => battery::suspend(change, *grain),
+        Command::ResumeGrain { grain } => battery::resume(change, *grain),
         Command::RecoverCluster { generation, node } => recover::apply(change, *generation, *node),
         Command::PutSecret { .. } | Command::DeleteSecret { .. } => secrets::apply(change, command),
         Command::AppendAuditEntries { node, notes } => Ok(audit::note(change, *node, notes)),

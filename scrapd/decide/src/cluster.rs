@@ -252,7 +252,18 @@ impl Cluster {
     pub fn lacks_facts(&self, node: NodeId, boot: BootId, facts: &NodeFacts) -> bool {
         let is_registered = |node: &&Node| node.boot == Some(boot) && node.liveness.is_online();
         let node = self.nodes.get(&node).filter(is_registered);
-        node.is_some_and(|node| node.facts != *facts) && self.all_run(DaemonVersion::V0_1_1)
+        node.is_some_and(|node| node.facts != self.storable_facts(facts))
+            && self.all_run(DaemonVersion::V0_1_1)
+    }
+
+    /// Returns the part of these facts that all members store.
+    pub(crate) fn storable_facts(&self, facts: &NodeFacts) -> NodeFacts {
+        let mut facts = facts.clone();
+        if !self.all_run(DaemonVersion::V0_1_1) {
+            facts.second_networks.clear();
+        }
+        facts.mac = facts.mac.filter(|_| self.all_run(DaemonVersion::V0_1_2));
+        facts
     }
 
     /// Returns the nodes of the present generation whose daemon has started at least once. All of them except workers

@@ -248,6 +248,7 @@ pub(crate) fn new_node(number: u64, role: NodeRole) -> NewNode {
             runtimes: BTreeSet::from([RuntimeKind::Process]),
             network: None,
             second_networks: BTreeSet::new(),
+            mac: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         },
     }

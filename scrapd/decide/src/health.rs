@@ -5,6 +5,7 @@
 
 mod apply_notes;
 mod arm;
+mod battery;
 mod child_datasets;
 mod cluster;
 mod conditions;
@@ -19,6 +20,7 @@ mod text;
 
 pub use apply_notes::apply_notes;
 pub use arm::{arming, disarmed, disarming};
+pub use battery::shutdown_waits_for;
 pub use cluster::{ClusterStatus, cluster_status};
 pub use conditions::conditions;
 pub use copies::lacks_only_nodes;

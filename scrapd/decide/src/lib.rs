@@ -44,6 +44,7 @@ pub mod snapshot_choice;
 pub mod voters;
 
 mod arm;
+mod battery;
 mod drain;
 mod fail_over;
 mod host;

@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::command::Command;
-use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
+use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::node::{CopyReport, GrainReport, NodeUsage, PoolFacts, Renewal};
-use scrap_schema::operation::Phase;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::unit::{Bytes, Span};
@@ -18,9 +17,11 @@ use crate::mutant::{self, Mutant};
 
 mod fencing;
 mod not_ready;
+mod timers;
 
 pub use fencing::FencingAttempt;
 pub use not_ready::NotReadyReport;
+pub use timers::TimerKey;
 
 /// The reports that this leader has received, and the durations that it has measured.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -91,29 +92,6 @@ pub struct NodeReport {
     pub full: bool,
     /// Its reports about grains.
     pub grains: BTreeMap<GrainId, GrainReport>,
-}
-
-/// A condition whose duration matters for a decision.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TimerKey {
-    /// This start of a node is online.
-    Online(NodeId, BootId),
-    /// The countdown of a node is at this step.
-    Tick(NodeId, u32),
-    /// An operation is in this phase.
-    Phase(OperationId, Phase),
-    /// The data of a grain is copied to its next owner while the grain runs.
-    PreCopy(GrainId),
-    /// A grain has a new owner and has not answered there yet.
-    Starting(GrainId),
-    /// The owner of a grain is not online.
-    Ownerless(GrainId),
-    /// A node is suspected, fenced or shut down.
-    Silent(NodeId),
-    /// The target of a migration receives no data.
-    CopyFails(GrainId),
-    /// The cluster waits for a node after all nodes were off.
-    Awaited(NodeId),
 }
 
 /// Returns the registration that a command suspects.
@@ -311,6 +289,7 @@ impl Observed {
                 keep(TimerKey::Ownerless(grain.id));
             }
         }
+        timers::power_timers(cluster).into_iter().for_each(keep);
         self.timers = timers;
     }
 

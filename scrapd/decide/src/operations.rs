@@ -124,6 +124,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
 
 fn start_end(view: PlannerInput<'_>, grain: &Grain, owner: String) -> End {
     match (grain.should_run(), grain.started) {
+        (false, _) if grain.is_wanted() => End::Waits(Some(BlockedReason::PowerFailure)),
         (false, _) => End::Failed("it was stopped again".to_owned()),
         // `plan_cluster` reports the reason.
         (true, _) if grain.stage == Stage::Unplaced => End::Waits(None),
@@ -194,6 +195,9 @@ fn is_failing(view: PlannerInput<'_>, grain: &Grain) -> bool {
 
 /// Returns why a grain does not answer yet, with the problem that its owner reports.
 pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain, owner: String) -> BlockedReason {
+    if grain.suspended.is_some() {
+        return BlockedReason::PowerFailure;
+    }
     if let Some(waits) = missing_template(view, grain, &owner) {
         return waits;
     }
@@ -246,7 +250,7 @@ fn is_surely_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
 }
 
 /// Returns whether the grain is committed as stopped and its owner reports no process of it.
-fn is_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
+pub(crate) fn is_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
     let Some(owner) = grain.owner else { return true };
     let has_reported = view.observed.nodes.get(&owner).is_some_and(|report| report.full);
     let runs = view.observed.report(owner, grain.id).is_some_and(|report| report.run.is_some());

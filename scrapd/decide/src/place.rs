@@ -64,6 +64,8 @@ pub enum Unfit {
     NotOnline,
     /// The node is being drained, or was drained and not undrained since.
     Draining,
+    /// The node runs on its battery.
+    OnBattery,
     /// The node is cordoned and takes nothing new.
     Cordoned,
     /// The role of the node does not permit it.
@@ -104,6 +106,7 @@ impl fmt::Display for Unfit {
         match self {
             Self::NotOnline => f.write_str("is not online"),
             Self::Draining => f.write_str("is draining"),
+            Self::OnBattery => f.write_str("runs on its battery"),
             Self::Cordoned => f.write_str("is cordoned"),
             Self::Role => f.write_str("has a role that does not allow it"),
             Self::Template => f.write_str("cannot run this template"),
@@ -306,6 +309,9 @@ fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> V
     }
     if node.drain.is_some() {
         unfit.push(Unfit::Draining);
+    }
+    if node.battery.is_some() && wanted.purpose == PlacementPurpose::Run {
+        unfit.push(Unfit::OnBattery);
     }
     if node.spec.cordoned && !candidate.has_data(wanted) {
         unfit.push(Unfit::Cordoned);

@@ -15,7 +15,7 @@ use crate::observed::Observed;
 use crate::place::{Loads, PlacementPurpose, PlacementRequest};
 use crate::rules::may_run;
 use crate::{
-    arm, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
+    arm, battery, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
     stalled_operations,
 };
 
@@ -32,6 +32,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
     lease::plan_fencing(cluster, observed, now, &mut plan);
     power::decide(view, &mut plan);
     arm::decide(view, &mut plan);
+    battery::decide(view, &mut plan);
     operations::finish(view, &mut plan);
     orphans::plan_discards(view, &mut plan);
     let mut loads = Loads::of(cluster, observed, None);

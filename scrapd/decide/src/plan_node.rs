@@ -32,6 +32,7 @@ pub use crate::host::{
     HostFacts, OrphanFacts, RunFacts, StopReason,
 };
 pub use crate::replicate::OrphanAction;
+pub use crate::rules::stop_duration;
 pub use at_rest::{accepts_files_at_rest, has_present_data};
 pub use failed_start::has_failed_after_move;
 pub use holds::hold_tag;

@@ -40,8 +40,7 @@ pub fn is_on_behalf_of_user(command: &Command) -> bool {
 /// # Errors
 /// Returns a refusal with the name of a node whose daemon is too old.
 pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
-    let outdated = cluster.outdated_member(DaemonVersion::V0_1_1);
-    match outdated.filter(|_| is_unknown_to_first_release(command)) {
+    match first_version_with(command).and_then(|version| cluster.outdated_member(version)) {
         None => Ok(()),
         Some(node) => {
             Err(Refusal::NodeUnfit { node: node.name.to_string(), why: IS_OUTDATED.to_owned() })
@@ -49,32 +48,42 @@ pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refu
     }
 }
 
-/// Returns whether version 0.1.0 cannot decode a command.
+/// Returns the first version that can decode a command; `None`: every version can.
 #[expect(clippy::wildcard_enum_match_arm, reason = "version 0.1.0 has all other commands")]
-fn is_unknown_to_first_release(command: &Command) -> bool {
+fn first_version_with(command: &Command) -> Option<DaemonVersion> {
     match command {
+        Command::ReportPower { .. }
+        | Command::SuspendGrain { .. }
+        | Command::ResumeGrain { .. } => Some(DaemonVersion::V0_1_2),
         Command::SetMaintenance { .. }
         | Command::RenameNode { .. }
         | Command::RenameGrain { .. }
-        | Command::RemoveSnapshot { .. } => true,
+        | Command::RemoveSnapshot { .. } => Some(DaemonVersion::V0_1_1),
         Command::CreateGrain { text, .. } | Command::StartOperation { text: Some(text), .. } => {
-            is_too_new(&text.spec)
+            first_version_with_spec(&text.spec)
         }
-        Command::UpdateGrain { spec, .. } => is_too_new(spec),
-        Command::Apply { items, .. } => items.iter().any(|item| {
-            let ApplyItem::Grain { text, .. } = item else { return false };
-            is_too_new(&text.spec)
-        }),
-        _ => false,
+        Command::UpdateGrain { spec, .. } => first_version_with_spec(spec),
+        Command::Apply { items, .. } => {
+            let of_item = |item: &ApplyItem| {
+                let ApplyItem::Grain { text, .. } = item else { return None };
+                first_version_with_spec(&text.spec)
+            };
+            items.iter().filter_map(of_item).max()
+        }
+        _ => None,
     }
 }
 
-/// Returns whether a grain has settings that version 0.1.0 does not support.
-fn is_too_new(spec: &GrainSpec) -> bool {
+/// Returns the first version that supports all settings of a grain; `None`: every version does.
+fn first_version_with_spec(spec: &GrainSpec) -> Option<DaemonVersion> {
+    if spec.stop.order != 0 {
+        return Some(DaemonVersion::V0_1_2);
+    }
     let mut probes = spec.health.iter().flat_map(Health::each);
-    spec.second_network.is_some()
+    let is_new = spec.second_network.is_some()
         || spec.resources.ids.is_some()
-        || probes.any(|probe| matches!(probe, Probe::Listen(_)) || probe.restarts().is_some())
+        || probes.any(|probe| matches!(probe, Probe::Listen(_)) || probe.restarts().is_some());
+    is_new.then_some(DaemonVersion::V0_1_1)
 }
 
 /// Returns whether a node that does not vote may propose this command. Every node receives the reports of guards, so a
@@ -122,6 +131,9 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::GrantColdStartGrace { .. }
         | Command::Disarm { .. }
         | Command::Arm { .. }
+        | Command::ReportPower { .. }
+        | Command::SuspendGrain { .. }
+        | Command::ResumeGrain { .. }
         | Command::RecoverCluster { .. }
         | Command::PutPolicy { .. }
         | Command::DeletePolicy { .. }
@@ -263,6 +275,8 @@ mod tests {
             (true, create(&|spec| spec.resources.ids = Some(1_000_000))),
             (true, Command::SetMaintenance { grain: WEB, until: Some(Timestamp(7)), by: None }),
             (true, Command::RemoveSnapshot { grain: WEB, snapshot: Guid(7) }),
+            (true, create(&|spec| spec.stop.order = 1)),
+            (true, Command::SuspendGrain { grain: WEB }),
             (true, rename_grain),
             (true, rename_node),
         ];

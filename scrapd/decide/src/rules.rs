@@ -1,6 +1,7 @@
 //! Small rules about the replicated state that `apply` and the planners share. So `apply` accepts what the leader has
 //! decided with the same rule.
 
+mod battery;
 mod child_datasets;
 mod failover;
 mod labels;
@@ -9,6 +10,8 @@ mod orphans;
 mod restart;
 mod templates;
 
+pub use battery::stop_duration;
+pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
 pub use failover::too_many_nodes_silent;
 pub(crate) use failover::{

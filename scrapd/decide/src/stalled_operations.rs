@@ -140,7 +140,9 @@ fn suggested_command(
         | BlockedReason::LossTooLarge { .. } => {
             format!("{} --dry-run", FailoverOptions::with(work).command(cluster, target))
         }
+        BlockedReason::PowerFailure | BlockedReason::StartOrder => "scrapctl status".to_owned(),
         BlockedReason::OwnerSilent { owner }
+        | BlockedReason::OwnerWithoutPower { owner, .. }
         | BlockedReason::OwnerAwaited { owner, .. }
         | BlockedReason::NoCopy { owner }
         | BlockedReason::Stopping { owner }

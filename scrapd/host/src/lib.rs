@@ -36,4 +36,5 @@ mod terminal;
 #[cfg(target_os = "linux")]
 mod tmpfs;
 pub mod users;
+pub mod wake;
 pub mod zfs;

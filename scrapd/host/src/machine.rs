@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use scrap_schema::node::MacAddress;
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 /// Properties of a machine. They do not change while it runs.
@@ -149,6 +150,39 @@ pub fn ipv4_addresses(interface: &str) -> io::Result<Option<Vec<Ipv4Addr>>> {
 #[cfg(not(target_os = "linux"))]
 pub fn ipv4_addresses(_: &str) -> io::Result<Option<Vec<Ipv4Addr>>> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Returns the network interface that has this address.
+#[cfg(target_os = "linux")]
+pub(crate) fn interface_with(wanted: IpAddr) -> Option<String> {
+    let found = nix::ifaddrs::getifaddrs().ok()?.find(|found| {
+        let address = found.address.as_ref();
+        let v4 = address.and_then(|it| it.as_sockaddr_in()).map(|it| IpAddr::V4(it.ip()));
+        let v6 = address.and_then(|it| it.as_sockaddr_in6()).map(|it| IpAddr::V6(it.ip()));
+        // The loopback interface has a whole network.
+        v4.or(v6).is_some_and(|it| it == wanted || it.is_loopback() && wanted.is_loopback())
+    });
+    found.map(|found| found.interface_name)
+}
+
+/// Returns the hardware address of an Ethernet interface.
+#[cfg(target_os = "linux")]
+pub(crate) fn mac_address(interface: &str) -> Option<MacAddress> {
+    let links = nix::ifaddrs::getifaddrs().ok()?.filter(|found| found.interface_name == interface);
+    let mut links = links.filter_map(|found| found.address?.as_link_addr().copied());
+    links.find(|link| link.hatype() == nix::libc::ARPHRD_ETHER)?.addr().map(MacAddress)
+}
+
+/// Not supported on this operating system.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn interface_with(_: IpAddr) -> Option<String> {
+    None
+}
+
+/// Not supported on this operating system.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn mac_address(_: &str) -> Option<MacAddress> {
+    None
 }
 
 fn read_meminfo(name: &str) -> io::Result<Bytes> {

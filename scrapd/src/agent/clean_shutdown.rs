@@ -1,9 +1,10 @@
 //! Prepares the clean shutdown of this node: stops its grains, and sends their last states to other nodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::plan_node::{HostAction, last_states, unsaved};
+use scrap_decide::plan_node::{HostAction, last_states, stop_duration, unsaved};
 use scrap_host::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::id::GrainId;
@@ -21,12 +22,11 @@ const LAST_STATES: Duration = Duration::from_secs(120);
 /// Returns the time that stopping all grains and sending their last states may take.
 #[must_use]
 pub fn shutdown_time(local: &LocalNode) -> Duration {
-    let longest = local.consensus.read(|cluster| {
-        let owned = cluster.grains.values().filter(|grain| grain.owner == Some(local.me));
-        owned.map(|grain| grain.spec.stop.timeout.ms()).max().unwrap_or(0)
+    let stops = local.consensus.read(|cluster| {
+        stop_duration(cluster.grains.values().filter(|grain| grain.owner == Some(local.me)))
     });
     // Doubled, because the storage needs time before and after.
-    Duration::from_millis(longest) + LAST_STATES * 2
+    Duration::from_millis(stops.ms()) + LAST_STATES * 2
 }
 
 /// Takes snapshots of the last states of this node's grains, which must be stopped, and sends them. Returns when each
@@ -125,8 +125,8 @@ async fn report_last_states(local: &LocalNode) {
     }
 }
 
-/// Stops every grain and verifies that it has stopped. Returns whether all are stopped. For a daemon whose grains must
-/// end with it.
+/// Stops every grain, by its `stop.order`, and verifies that it has stopped. Returns whether all are stopped. For a
+/// daemon whose grains must end with it.
 pub async fn stop_everything(local: &LocalNode) -> bool {
     let listing = match local.host.runtime.list().await {
         Ok(listing) => listing,
@@ -142,14 +142,16 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
     let listed = listing.instances.iter().map(|instance| instance.grain);
     // Stopping can still determine the state of these grains.
     let unclear = listing.unclear.iter().map(|error| error.grain);
-    let stops = listed.chain(unclear).map(|grain| {
-        let grace = local.consensus.read(|cluster| {
-            let grain = cluster.grains.get(&grain);
-            grain.map_or(Span::from_secs(5), |grain| grain.spec.stop.timeout)
-        });
-        execute::stop_and_verify(local, grain, grace)
-    });
-    let stopped = futures_util::future::join_all(stops).await;
+    let mut by_order: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+    for grain in listed.chain(unclear) {
+        let stop = local.consensus.read(|it| Some(it.grains.get(&grain)?.spec.stop.clone()));
+        let (order, grace) = stop.map_or((0, Span::from_secs(5)), |it| (it.order, it.timeout));
+        by_order.entry(order).or_default().push(execute::stop_and_verify(local, grain, grace));
+    }
+    let mut stopped = Vec::new();
+    for stops in by_order.into_values() {
+        stopped.extend(futures_util::future::join_all(stops).await);
+    }
     let all = stopped.iter().all(Result::is_ok);
     for error in stopped.into_iter().filter_map(Result::err) {
         warn!(error = crate::logging::chain(&error), "cannot stop a grain");

@@ -57,7 +57,7 @@ pub(super) fn show(api: &Api, name: &str) -> ApiResult {
     })
 }
 
-fn find_node_id(api: &Api, name: &str) -> ApiResult<NodeId> {
+pub(super) fn find_node_id(api: &Api, name: &str) -> ApiResult<NodeId> {
     api.read(|cluster| find_node(cluster, name).map(|node| node.id))
 }
 

@@ -67,7 +67,9 @@ fn least_role(method: &str, path: &str) -> usize {
         "GET" if INTEGRATION_PATHS.contains(&path) => 1,
         "GET" if path == "/v1/orphans/{id}/diff" || path == "/v1/secrets" => 4,
         "GET" if ["/v1/tokens", "/v1/audit", "/v1/nodes/{name}/logs"].contains(&path) => ADMIN,
+        "GET" if path == "/v1/invitation" => ADMIN,
         "GET" => 2,
+        "POST" if ["power", "wake"].contains(&last) => 4,
         "POST" if path == "/v1/place" => 2,
         "DELETE" if path == "/v1/operations/{id}" => 3,
         _ if ADMINS.iter().any(|prefix| path.starts_with(prefix)) => ADMIN,
@@ -171,7 +173,8 @@ async fn invitation_only_allows_join() {
     let invitation = lab.post("/v1/tokens", &invitation).await.ok(201).json();
     let invitation = invitation["bearer"].as_str().unwrap();
     for (method, path) in operations() {
-        let may = least_role(&method, &path) == 0 || (&*method, &*path) == ("POST", "/v1/nodes");
+        let for_joining = [("POST", "/v1/nodes"), ("GET", "/v1/invitation")];
+        let may = least_role(&method, &path) == 0 || for_joining.contains(&(&*method, &*path));
         let filled = path.replace("{name}", "web").replace("{id}", "nothing");
         let (status, output) =
             send_as_client(&lab.nodes[0], &method, &filled, Some(invitation)).await;

@@ -33,6 +33,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("POST", "/v1/nodes/{name}/rename"),
     ("POST", "/v1/nodes/{name}/cordon"), ("POST", "/v1/nodes/{name}/uncordon"),
     ("POST", "/v1/nodes/{name}/confirm-off"), ("POST", "/v1/nodes/{name}/fence-test"),
+    ("POST", "/v1/nodes/{name}/power"), ("POST", "/v1/nodes/{name}/wake"), ("GET", "/v1/invitation"),
     ("GET", "/v1/policies"), ("GET", "/v1/policies/{name}"), ("PUT", "/v1/policies/{name}"), ("DELETE", "/v1/policies/{name}"),
     ("GET", "/v1/operations"), ("GET", "/v1/operations/{id}"), ("DELETE", "/v1/operations/{id}"),
     ("GET", "/v1/events"), ("POST", "/v1/apply"),

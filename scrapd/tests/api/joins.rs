@@ -100,3 +100,13 @@ async fn machine_with_an_older_version_than_all_nodes_cannot_join() {
     assert_eq!((status, &refused["code"]), (409, &json!("wrong-state")), "{refused}");
     assert_eq!(lab.nodes[0].daemon.consensus.read(|cluster| cluster.nodes.len()), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invited_machine_can_read_its_name_and_role() {
+    let lab = Lab::one().await;
+    let token = invite(&lab, "door", json!({"role": "witness", "name": "pi"}), "1h").await;
+    let (status, body) =
+        crate::access::send_as_client(&lab.nodes[0], "GET", "/v1/invitation", Some(&token)).await;
+    let expected = json!({"name": "pi", "role": "witness", "zfs": false, "containers": false});
+    assert_eq!((status, serde_json::from_str::<Value>(&body).unwrap()), (200, expected));
+}

@@ -226,6 +226,7 @@ fn new_node(node: &Node) -> NewNode {
             runtimes: [RuntimeKind::Process].into(),
             network: None,
             second_networks: BTreeSet::new(),
+            mac: None,
             version: "0".to_owned(),
         },
     }

@@ -190,6 +190,7 @@ pub fn machine(name: &Name, setting: &NodeSetting, apply: Span) -> SimMachine {
         runtimes: setting.runtimes.iter().copied().chain([RuntimeKind::Process]).collect(),
         network: setting.runtimes.contains(&RuntimeKind::Lxc).then(|| "lan0".to_owned()),
         second_networks: setting.second_networks.clone(),
+        mac: None,
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     SimMachine {

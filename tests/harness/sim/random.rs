@@ -83,6 +83,8 @@ pub enum HistoryKind {
     Members,
     /// Many grains, and one failover after another. Not part of [`HistoryKind::ALL`].
     Dense,
+    /// Nodes on batteries, together with everyday faults. Not part of [`HistoryKind::ALL`].
+    Battery,
 }
 
 impl HistoryKind {
@@ -101,6 +103,7 @@ impl HistoryKind {
             Self::Power => "power",
             Self::Members => "members",
             Self::Dense => "dense",
+            Self::Battery => "battery",
         }
     }
 
@@ -122,6 +125,7 @@ impl HistoryKind {
                 harder(fault::power(), 8..30, conditions.boxed())
             }
             Self::Dense => dense(),
+            Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -131,7 +135,7 @@ impl std::str::FromStr for HistoryKind {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let all = Self::ALL.into_iter().chain([Self::Dense]);
+        let all = Self::ALL.into_iter().chain([Self::Dense, Self::Battery]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))
     }
@@ -404,6 +408,7 @@ fn end_all_faults(sim: &mut Sim) -> Result<()> {
         if sim.now == healed + LEADS_WITHIN_MS {
             ensure!(sim.leader().is_some(), "there is no leader 10 s after the end of all faults");
             arm_all(sim);
+            sim.restore_mains_power();
         }
         // A fence agent that was started before the end of the faults can still cut the power.
         if (sim.now - healed).is_multiple_of(5_000) && sim.now < healed + POWERED_WITHIN_MS {
@@ -435,6 +440,8 @@ fn check_recovered(sim: &Sim) -> Result<()> {
     let has_reason =
         |subject: Subject| reasons.waiting.keys().any(|(waiting, _)| *waiting == subject);
     for grain in sim.committed.grains.values() {
+        let is_forgotten = grain.suspended.is_some() && !has_reason(Subject::Grain(grain.id));
+        ensure!(!is_forgotten, "grain {} is still suspended without a reason", grain.name);
         if !grain.should_run() {
             continue;
         }

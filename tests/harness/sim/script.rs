@@ -89,7 +89,10 @@ impl Sim {
     /// Runs a command of a script, without its time.
     pub(super) fn run_command(&mut self, text: &str) -> Result<()> {
         let parts: Vec<&str> = text.split_whitespace().collect();
-        if self.run_fault_command(&parts)? || self.run_name_command(&parts)? {
+        if self.run_fault_command(&parts)?
+            || self.run_name_command(&parts)?
+            || self.run_battery_command(&parts)?
+        {
             return Ok(());
         }
         match parts.as_slice() {
@@ -387,7 +390,11 @@ impl Sim {
     }
 
     /// Changes the spec of a grain.
-    fn change_spec(&mut self, grain: &str, change: impl FnOnce(&mut GrainSpec)) -> Result<()> {
+    pub(super) fn change_spec(
+        &mut self,
+        grain: &str,
+        change: impl FnOnce(&mut GrainSpec),
+    ) -> Result<()> {
         let id = self.grain(grain)?;
         let Grain { labels, annotations, mut spec, .. } = self.committed.grains[&id].clone();
         change(&mut spec);

@@ -158,6 +158,11 @@ fn quorum_report_shows_different_versions() {
             deleting single snapshots
             extended attributes and pipes in copies without ZFS
             push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them
+
+          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.2:
+            `node power`
+            `stop.order`
+            `node wake` without `--mac`
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

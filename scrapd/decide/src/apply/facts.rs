@@ -27,8 +27,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         Command::GrainStarted { grain, epoch, at, seen } => {
             record_start(change, *grain, *epoch, *at, *seen)
         }
-        Command::GrainStopped { grain, epoch, seen, .. } => {
-            record_stop(change, *grain, *epoch, *seen)
+        Command::GrainStopped { grain, epoch, at, seen } => {
+            record_stop(change, *grain, *epoch, *at, *seen)
         }
         Command::GrainReleased { grain, epoch, operation, last, stopping, quiesced } => {
             record_release(change, *grain, *epoch, (*operation, *quiesced), last, *stopping)
@@ -249,6 +249,7 @@ fn record_stop(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
+    at: Timestamp,
     seen: Option<u64>,
 ) -> Result<Outcome, Refusal> {
     let grain = owned_in(change, id, epoch)?;
@@ -266,6 +267,7 @@ fn record_stop(
     let grain = change.grain_mut(id)?;
     grain.clear_run_state();
     grain.health_error = None;
+    grain.suspended = grain.suspended.and(Some(at));
     if restarting {
         grain.stage = Stage::Stable;
     }

@@ -72,6 +72,7 @@ pub(super) fn insert(
         health_error: None,
         health_restart: None,
         maintenance: None,
+        suspended: None,
         epoch_rejection: EpochRejection::No,
         changed_at: change.index,
     };

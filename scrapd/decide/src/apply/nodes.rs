@@ -12,7 +12,7 @@ use self::liveness::{advance_countdown, confirm_stopped, fence, leave, suspect};
 pub use self::remove::removal_refusals;
 use self::remove::remove;
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{DaemonVersion, Liveness, Outcome};
+use crate::cluster::{Liveness, Outcome};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
@@ -96,6 +96,8 @@ fn register(
     node.off = None;
     if !start.again {
         node.registered = index;
+        // After a boot, a UPS reports only that power has failed, but not that it is there.
+        node.battery = None;
     }
     node.since = index;
     node.cold_start_since = None;
@@ -103,9 +105,8 @@ fn register(
     node.addresses = addresses.clone();
     node.facts = facts.clone();
     let name = node.name.clone();
-    if !change.cluster.all_run(DaemonVersion::V0_1_1) {
-        change.node_mut(id)?.facts.second_networks.clear();
-    }
+    // The new version of this node counts already.
+    change.node_mut(id)?.facts = change.cluster.storable_facts(facts);
     // A new member can change whether grains need a lease: they do when there should be three voters.
     if is_new {
         change.mark_leases_changed();
@@ -135,7 +136,7 @@ fn complete_facts(
     if !change.cluster.lacks_facts(id, boot, facts) {
         return Ok(Outcome::Unchanged);
     }
-    change.node_mut(id)?.facts = facts.clone();
+    change.node_mut(id)?.facts = change.cluster.storable_facts(facts);
     Ok(Outcome::Done)
 }
 

@@ -161,6 +161,9 @@ pub struct Grain {
     /// Set during maintenance of the grain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
+    /// Set while the grain must not run because of a power failure: the time of this decision, and then of its stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Timestamp>,
     /// Log index of the last entry that changed the grain or its orphans. [`crate::apply`] rejects a report from a node
     /// that had not applied this entry when it read the state.
     #[serde(default)]
@@ -360,6 +363,12 @@ impl Grain {
     /// Returns whether the grain should run now.
     #[must_use]
     pub fn should_run(&self) -> bool {
+        self.is_wanted() && self.suspended.is_none()
+    }
+
+    /// Returns whether its users want the grain to run.
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
         self.spec.running && self.trashed_until.is_none()
     }
 

@@ -2,7 +2,7 @@
 
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, Name, NodeId, OperationId};
-use scrap_schema::node::{Addresses, NodeFacts, NodeRole};
+use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeRole};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,12 @@ pub struct Node {
     pub cold_start_since: Option<Timestamp>,
     /// The drain that empties or has emptied the node, until it is undrained.
     pub drain: Option<OperationId>,
+    /// The battery on which the node runs; `None` again when its daemon starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub battery: Option<Battery>,
+    /// The id of the drain that the leader begins or has begun because of the battery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub battery_drain: Option<OperationId>,
     /// Log index of the last change by a user.
     pub modified: u64,
     /// When it became a member.

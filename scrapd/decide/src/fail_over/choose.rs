@@ -84,9 +84,10 @@ fn freshest_copy(
     let score = |node: NodeId| {
         ranking.fit.iter().find(|candidate| candidate.node == node).map(|candidate| candidate.score)
     };
-    // A node that is being drained takes the grain if it has the newest data.
+    // A node that is being drained or runs on its battery takes the grain if it has the newest data.
     let drains = |node: NodeId| {
-        ranking.unfit.get(&node).is_some_and(|reasons| *reasons == [Unfit::Draining])
+        let is_leaving = |reason: &Unfit| matches!(reason, Unfit::Draining | Unfit::OnBattery);
+        ranking.unfit.get(&node).is_some_and(|reasons| reasons.iter().all(is_leaving))
     };
     let usable = copies.iter().filter(|copy| to.is_none_or(|to| to == copy.node));
     let usable = usable.filter(|copy| score(copy.node).is_some() || drains(copy.node));

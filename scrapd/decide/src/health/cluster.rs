@@ -80,7 +80,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
         reasons: reasons.into_iter().map(|reason| reason.text).collect(),
         nodes_online: known.then_some(online),
         grains_running: known.then_some(running),
-        grains_wanted: grains.iter().filter(|(grain, _)| grain.should_run()).count(),
+        grains_wanted: grains.iter().filter(|(grain, _)| grain.is_wanted()).count(),
         grains: grains.len(),
         worst_lag: worst_lag(input, &grains),
     }
@@ -136,6 +136,9 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Reason
         let text =
             format!("the leader was just elected; waiting for reports from {}", names(&unanswered));
         add(ClusterHealth::Degraded, text);
+    }
+    for (health, text) in super::battery::reasons(input) {
+        add(health, text);
     }
     for (owner, lost) in lost_by_owner(grains) {
         add(ClusterHealth::Critical, unavailable_owner(input, owner, &lost));

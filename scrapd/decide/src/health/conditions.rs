@@ -82,6 +82,9 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
         }
         GrainState::Unhealthy => (Some(false), "Unhealthy", unhealthy_reason(input, grain)),
         GrainState::Stopping => (Some(false), "Stopping", format!("{owner} is stopping it")),
+        GrainState::Stopped if grain.is_wanted() => {
+            (Some(false), "Suspended", BlockedReason::PowerFailure.to_string())
+        }
         GrainState::Stopped => {
             let killed = input.owner_report(grain).is_some_and(|report| report.killed);
             let how = if killed { "; it did not stop in time and was killed" } else { "" };

@@ -73,8 +73,11 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::CannotCutPower { .. }
         | BlockedReason::Disarmed { .. }
         | BlockedReason::Unhealthy { .. }
+        | BlockedReason::PowerFailure
         | BlockedReason::TooFewCopies { .. } => true,
         BlockedReason::Countdown { .. }
+        | BlockedReason::OwnerWithoutPower { .. }
+        | BlockedReason::StartOrder
         | BlockedReason::CutsPower { .. }
         | BlockedReason::OwnerSilent { .. }
         | BlockedReason::FailoverDelay { .. }

@@ -123,6 +123,12 @@ pub enum BlockedReason {
     CopyFetches { node: String, template: String },
     /// The storage of the copy's node accepts no data.
     CopyStopped { node: String, why: String },
+    /// The grain is suspended until mains power is back.
+    PowerFailure,
+    /// Mains power is back, but not for the owner of a suspended grain.
+    OwnerWithoutPower { owner: String, left: Span },
+    /// A suspended grain starts after those with a higher `stop.order`.
+    StartOrder,
     /// The health checks fail.
     Unhealthy { owner: String, why: String },
     /// There are fewer copies than the policy requires.
@@ -171,6 +177,9 @@ impl BlockedReason {
             Self::NoTemplate { .. } => "no-template",
             Self::CopyFetches { .. } => "copy-fetches",
             Self::CopyStopped { .. } => "copy-stopped",
+            Self::PowerFailure => "power-failure",
+            Self::OwnerWithoutPower { .. } => "owner-without-power",
+            Self::StartOrder => "start-order",
             Self::Unhealthy { .. } => "unwell",
             Self::TooFewCopies { .. } => "too-few-copies",
         }

@@ -13,6 +13,19 @@ use crate::rules::{failover_of, missing_label_hint, no_place_hint, uncopied_data
 const FIVE_MINUTES: Span = Span::from_secs(5 * 60);
 const HOUR: Span = Span::from_secs(60 * 60);
 
+/// Returns how to report that a node has mains power, if its UPS has not done so.
+fn report_mains(node: &str) -> String {
+    format!("if mains power is back: scrapctl node power online {node}")
+}
+
+/// Returns what to do about a node that has not come back from a power failure.
+fn bring_back(cluster: &Cluster, name: &str) -> String {
+    match cluster.members().any(|node| node.name.as_str() == name && node.liveness.is_online()) {
+        true => report_mains(name),
+        false => format!("to switch node {name} on: scrapctl node wake {name}"),
+    }
+}
+
 impl Blocked {
     /// Returns the options of the failover that an operator has requested for this grain.
     fn failover_options(&self, cluster: &Cluster) -> FailoverOptions {
@@ -80,12 +93,10 @@ impl Blocked {
     #[must_use]
     pub fn hint(&self, cluster: &Cluster) -> Option<String> {
         let name = self.command_argument(cluster);
+        let named = |name: &str| cluster.grains.values().find(|it| it.name.as_str() == name);
         match &self.reason {
             BlockedReason::NoPlace { .. } => Some(no_place_hint(cluster, self.grain(cluster)?)),
-            BlockedReason::NoPlaceFor { grain, .. } => {
-                let grain = cluster.grains.values().find(|it| it.name.as_str() == grain);
-                Some(no_place_hint(cluster, grain?))
-            }
+            BlockedReason::NoPlaceFor { grain, .. } => Some(no_place_hint(cluster, named(grain)?)),
             BlockedReason::NeedsOperatorConfirmation { owner } => {
                 Some(self.confirmation(cluster, owner))
             }
@@ -125,7 +136,10 @@ impl Blocked {
             BlockedReason::LeavesData { grain, .. } => Some(uncopied_data_hint(&format!(
                 "scrapctl migrate {grain} --leave-child-datasets"
             ))),
+            BlockedReason::PowerFailure => Some(report_mains("NODE")),
+            BlockedReason::OwnerWithoutPower { owner, .. } => Some(bring_back(cluster, owner)),
             BlockedReason::Countdown { .. }
+            | BlockedReason::StartOrder
             | BlockedReason::CutsPower { .. }
             | BlockedReason::OwnerSilent { .. }
             | BlockedReason::PromotionLimit { .. }

@@ -48,6 +48,9 @@ impl fmt::Display for BlockedReason {
                 write!(f, "sending its last {} to {to}", pending.rounded())
             }
             Self::Starting { owner, problem } => write_starting(f, owner, problem.as_deref()),
+            Self::PowerFailure => f.write_str("it is suspended because of a power failure"),
+            Self::OwnerWithoutPower { owner, left } => without_power(f, owner, *left),
+            Self::StartOrder => f.write_str("grains with a higher `stop.order` start first"),
             Self::TooFewCopies { .. }
             | Self::ManualPolicy { .. }
             | Self::OwnerAwaited { .. }
@@ -177,6 +180,11 @@ fn loss_too_large(f: &mut fmt::Formatter<'_>, loss: Span, limit: Span, node: &st
         return write!(f, "has an unknown age, because the clocks of the nodes disagree");
     }
     write!(f, "would lose {} of writes, the limit is {limit}", loss.rounded_up())
+}
+
+fn without_power(f: &mut fmt::Formatter<'_>, owner: &str, left: Span) -> fmt::Result {
+    let left = left.rounded_up();
+    write!(f, "its owner, node {owner}, has {left} more to come back from the power failure")
 }
 
 fn no_place(f: &mut fmt::Formatter<'_>, load: &str, refusals: &str) -> fmt::Result {

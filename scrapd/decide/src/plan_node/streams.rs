@@ -309,12 +309,15 @@ fn check_for_writes(
     // A wall clock that was set back must not stop the replication.
     let is_older =
         |span| context.now.wall < newest.created || context.now.wall.since(newest.created) >= span;
-    let is_due = is_older(every)
-        && (is_older(MAX_SNAPSHOT_AGE)
-            || !replication_is_behind(context, data, receivers, next_home));
+    let suspended_for = suspended_for(context);
+    let is_due = suspended_for.is_some()
+        || is_older(every)
+            && (is_older(MAX_SNAPSHOT_AGE)
+                || !replication_is_behind(context, data, receivers, next_home));
     match data.dirty {
         Some(dirty) if dirty.bytes.0 == 0 => {
-            if context.now.boot.since(dirty.probed) >= every {
+            let age = context.now.boot.since(dirty.probed);
+            if age >= every || suspended_for.is_some_and(|stopped| age > stopped) {
                 actions.push(HostAction::MeasureWrites { grain });
             }
         }
@@ -322,6 +325,15 @@ fn check_for_writes(
         None if is_due => actions.push(HostAction::MeasureWrites { grain }),
         Some(_) | None => (),
     }
+}
+
+/// Returns for how long a suspended grain has been stopped. Its last state is sent without waiting for the interval. The
+/// margin ensures that the leader sees a check after the reported stop, although two clocks measure the times.
+fn suspended_for(context: GrainContext<'_>) -> Option<Span> {
+    const MARGIN: Span = Span::from_ms(100);
+    let settled = context.grain.suspended? + MARGIN;
+    let is_stopped = !context.is_alive() && context.grain.started.is_none();
+    (is_stopped && context.now.wall >= settled).then(|| context.now.wall.since(settled))
 }
 
 /// Takes a snapshot every hour if anything was written, while no node can receive a copy.

@@ -21,6 +21,10 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let nodes = nodes
         .map(|node| sample([("node", node.name.as_str())], u8::from(input.is_online(node.id))));
     metrics.add("scrap_node_up", Gauge, "Whether the node renews its lease", nodes);
+    let nodes = input.cluster.nodes.values();
+    let nodes =
+        nodes.map(|node| sample([("node", node.name.as_str())], u8::from(node.battery.is_some())));
+    metrics.add("scrap_node_on_battery", Gauge, "Whether the node runs on its battery", nodes);
     let voters = input.raft.voters.iter().filter(|voter| input.is_online(**voter)).count();
     metrics.add("scrap_raft_voters_up", Gauge, "Number of online voters", [sample([], voters)]);
     let grains = input.cluster.grains.values().filter(|grain| grain.trashed_until.is_none());

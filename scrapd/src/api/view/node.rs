@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::cluster::Node;
+use scrap_decide::health::shutdown_waits_for;
 use scrap_decide::health::{ViewInput, node_state};
 use scrap_decide::place::loads;
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
@@ -67,6 +68,8 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         silent_ms: silent.map(Span::ms),
         off: node.off.as_ref().map(|off| off.by.clone()),
         draining: node.drain.is_some(),
+        battery: node.battery,
+        shutdown_waits_for: shutdown_waits_for(input, node),
         grains: owned_grains(input, node.id),
         copies: replicated_grains(input, node.id),
     }

@@ -4,6 +4,8 @@ use proptest::prelude::*;
 
 use super::{Case, POLICIES};
 
+const UPS_EVENTS: [&str; 5] = ["online", "online", "onbatt", "onbatt 4m", "lowbatt"];
+
 /// A fault or an operator request. Numbers are taken modulo the number of nodes, grains or policies.
 #[derive(Debug, Clone)]
 pub enum SimFault {
@@ -109,6 +111,10 @@ pub enum SimFault {
     Purge(usize),
     /// `orphan`: promotes, forks or discards an orphan.
     Orphan(usize, usize),
+    /// The UPS of a node, or of all nodes, reports one of [`UPS_EVENTS`].
+    Ups(Option<usize>, usize),
+    /// A grain gets another `stop.order`.
+    StopOrder(usize, i32),
 }
 
 /// Returns the faults of one way to lose a node, and the faults that end it.
@@ -274,6 +280,17 @@ pub(super) fn members() -> impl Strategy<Value = SimFault> {
     ]
 }
 
+/// Generates power failures of nodes with a UPS.
+pub(super) fn battery() -> impl Strategy<Value = SimFault> {
+    prop_oneof![
+        6 => (prop::option::of(n()), n()).prop_map(|(a, event)| SimFault::Ups(a, event)),
+        2 => (n(), -1..2_i32).prop_map(|(g, order)| SimFault::StopOrder(g, order)),
+        1 => n().prop_map(SimFault::Shutdown),
+        1 => prop::bool::weighted(0.3).prop_map(SimFault::Blackout),
+        8 => mild(),
+    ]
+}
+
 impl Case {
     /// Returns the script command that splits the nodes by the bits of a number.
     fn partition(&self, bits: usize) -> String {
@@ -299,11 +316,7 @@ impl Case {
             SimFault::LosePower(a) => format!("lose-power {}", n(a)),
             SimFault::Blackout(true) => "kill-all".to_owned(),
             SimFault::Blackout(false) => "start-all".to_owned(),
-            SimFault::Pause(a, part, seconds) => {
-                let parts = ["daemon", "daemon", "daemon", "daemon", "keepers", "guard", "all"];
-                let part = parts.get(*part).copied().unwrap_or("all");
-                format!("pause {} {part} {seconds}s", n(a))
-            }
+            SimFault::Pause(a, part, seconds) => self.pause_command(*a, *part, *seconds),
             SimFault::Network(a, state) => format!("network {} {}", n(a), on(state)),
             SimFault::Partition(bits) => self.partition(*bits),
             SimFault::DropFrom(a, b, works) => {
@@ -341,7 +354,9 @@ impl Case {
             SimFault::Drain(a) => format!("drain {}", n(a)),
             SimFault::CancelDrain(a) => format!("cancel {}", n(a)),
             SimFault::Undrain(a) => format!("undrain {}", n(a)),
-            SimFault::Stop(_)
+            SimFault::Ups(a, event) => self.ups_command(*a, *event),
+            SimFault::StopOrder(..)
+            | SimFault::Stop(_)
             | SimFault::Run(_)
             | SimFault::Restart(_)
             | SimFault::Failover(_)
@@ -360,11 +375,23 @@ impl Case {
     }
 
     /// Returns the script command of an operator request.
+    fn ups_command(&self, node: Option<usize>, event: usize) -> String {
+        let node = node.map_or_else(|| "all".to_owned(), |at| self.node(at));
+        format!("ups {node} {}", UPS_EVENTS[event])
+    }
+
+    fn pause_command(&self, node: usize, part: usize, seconds: u64) -> String {
+        let parts = ["daemon", "daemon", "daemon", "daemon", "keepers", "guard", "all"];
+        let part = parts.get(part).copied().unwrap_or("all");
+        format!("pause {} {part} {seconds}s", self.node(node))
+    }
+
     fn operator_command(&self, fault: &SimFault) -> String {
         let (n, g) = (|at: &usize| self.node(*at), |at: &usize| self.grain(*at));
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other faults concern no grain")]
         match fault {
             SimFault::Stop(a) => format!("stop {}", g(a)),
+            SimFault::StopOrder(a, order) => format!("stop-order {} {order}", g(a)),
             SimFault::Run(a) => format!("run {}", g(a)),
             SimFault::Restart(a) => format!("restart {}", g(a)),
             SimFault::Failover(a) => format!("failover {} accept-loss=1h", g(a)),

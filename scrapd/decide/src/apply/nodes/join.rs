@@ -3,6 +3,7 @@
 use scrap_schema::command::NewNode;
 use scrap_schema::event::{Severity, Topic};
 use scrap_schema::id::{ClusterId, Name, NodeId};
+use scrap_schema::node::NodeFacts;
 use scrap_schema::spec::{NodeSpec, Policy};
 use scrap_schema::timing::Timing;
 
@@ -99,7 +100,8 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
         spec: NodeSpec::default(),
         worker: false,
         addresses: new.addresses.clone(),
-        facts: new.facts.clone(),
+        // Older members do not store this address, so the registration adds it.
+        facts: NodeFacts { mac: None, ..new.facts.clone() },
         boot: None,
         seal: None,
         liveness: Liveness::Joining,
@@ -109,6 +111,8 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
         since: 0,
         cold_start_since: None,
         drain: None,
+        battery: None,
+        battery_drain: None,
         modified: change.index,
         created: change.at,
         generation,

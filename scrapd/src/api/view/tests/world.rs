@@ -54,6 +54,7 @@ pub(super) fn new_node(name: &str) -> NewNode {
         runtimes: [RuntimeKind::Process].into(),
         network: None,
         second_networks: BTreeSet::new(),
+        mac: None,
         version: "0".into(),
     };
     let addresses = Addresses { api: format!("{name}:1"), peer: format!("{name}:2") };
