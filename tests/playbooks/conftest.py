@@ -15,8 +15,8 @@ if TYPE_CHECKING:
 EXEC = 'case $* in *" exec "*) while [ "$1" != -- ]; do shift; done; shift; exec "$@";; esac'
 
 
-@pytest.fixture(scope="session", autouse=True)
-def _collection() -> None:
+def pytest_configure() -> None:
+    """Let Ansible load the collection before a test imports it as an ordinary package."""
     init_plugin_loader()
 
 

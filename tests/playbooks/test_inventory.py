@@ -74,3 +74,17 @@ def test_failure_names_its_cause(
     """The message of scrapctl is shown."""
     read(scrapctl("echo 'error: no node answers' >&2; exit 6"), tmp_path)
     assert "no node answers" in " ".join(capsys.readouterr().err.split())
+
+
+def test_optional_inventory_ignores_only_a_missing_cluster(
+    scrapctl: Callable[[str], Scrapctl],
+    tmp_path: Path,
+    capsys: Any,  # noqa: ANN401
+) -> None:
+    """A cluster that does not answer stays an error."""
+    missing = scrapctl("echo 'error: no cluster is configured' >&2; exit 2")
+    read(missing, tmp_path, optional=True)
+    read(missing, tmp_path, optional=True, scrapctl_path=str(tmp_path / "none"))
+    assert capsys.readouterr().err == ""
+    read(scrapctl("echo 'error: no majority' >&2; exit 6"), tmp_path, optional=True)
+    assert "no majority" in " ".join(capsys.readouterr().err.split())

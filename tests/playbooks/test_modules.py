@@ -83,3 +83,16 @@ def test_info_returns_a_critical_cluster(scrapctl: Callable[[str], Scrapctl]) ->
     assert run("info", fake, gather=["cluster"])["cluster"] == {"health": "critical"}
     denied = run("info", scrapctl("echo 'error: denied' >&2; exit 4"), gather=["nodes"])
     assert (denied["failed"], denied["msg"]) == (True, "error: denied")
+
+
+def test_wait_names_the_conditions_that_do_not_hold(scrapctl: Callable[[str], Scrapctl]) -> None:
+    """A degraded cluster is enough unless the option `healthy` is set."""
+    fake = scrapctl(prints({"leader": "ada", "health": "degraded", "reasons": ["ben is gone"]}))
+    assert "failed" not in run("wait", fake, timeout=0)
+    assert "degraded; ben is gone" in run("wait", fake, healthy=True, timeout=0)["msg"]
+
+
+def test_token_is_not_created_in_check_mode(scrapctl: Callable[[str], Scrapctl]) -> None:
+    """The previous token stays valid."""
+    result = run("token", scrapctl("exit 1"), name="a", role="viewer", _ansible_check_mode=True)
+    assert (result["changed"], result["bearer"]) == (True, "")

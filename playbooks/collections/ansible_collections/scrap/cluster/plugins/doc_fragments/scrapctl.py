@@ -6,7 +6,7 @@ from __future__ import annotations
 OPTIONS = r"""
 options:
   scrapctl_path:
-    description: Path of C(scrapctl). By default, it is searched in C(PATH).
+    description: Path of C(scrapctl). By default, it is searched in C(PATH), and then in C(~/.local/bin).
     type: str{path_sources}
   server:
     description:

@@ -16,6 +16,13 @@ options:
     description: The name of this plugin.
     required: true
     choices: [scrap.cluster.grains]
+  optional:
+    description:
+      - Whether the inventory is empty, instead of an error, if this machine has no C(scrapctl) or no cluster is
+        configured. For playbooks that create the cluster.
+      - A cluster that does not answer is always an error.
+    type: bool
+    default: false
 extends_documentation_fragment:
   - constructed
   - inventory_cache
@@ -50,6 +57,8 @@ if TYPE_CHECKING:
 
 #: Options that the connection to a grain needs, too.
 SHARED = {"scrapctl_path": "scrapctl_path", "server": "scrap_server", "context": "scrap_context"}
+#: The beginning of the error of a scrapctl that has neither a context nor a local node.
+NO_CLUSTER = "error: no cluster is configured"
 
 
 class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
@@ -96,8 +105,12 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
                 text=True,
             ).stdout
         except OSError as error:
+            if isinstance(error, FileNotFoundError) and self.get_option("optional"):
+                return {"_meta": {"hostvars": {}}}
             raise AnsibleParserError(f"cannot run scrapctl: {error}") from error
         except subprocess.CalledProcessError as error:
+            if error.stderr.startswith(NO_CLUSTER) and self.get_option("optional"):
+                return {"_meta": {"hostvars": {}}}
             raise AnsibleParserError(
                 f"cannot read the inventory: {error.stderr.strip()}"
             ) from error

@@ -15,7 +15,7 @@ options:
     description: What to return. A token for the grains of one user can only read V(grains).
     type: list
     elements: str
-    choices: [cluster, nodes, grains]
+    choices: [cluster, nodes, grains, templates, authority]
     default: [cluster, nodes, grains]
 extends_documentation_fragment:
   - scrap.cluster.scrapctl
@@ -54,12 +54,27 @@ grains:
   returned: if requested
   type: list
   elements: dict
+templates:
+  description: Templates, as C(scrapctl -o json template ls) prints them.
+  returned: if requested
+  type: list
+  elements: dict
+authority:
+  description: The certificate of the cluster, in the format PEM.
+  returned: if requested
+  type: str
 """
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.scrap.cluster.plugins.module_utils import scrapctl
 
-COMMANDS = {"cluster": ["status"], "nodes": ["node", "ls"], "grains": ["ls"]}
+COMMANDS = {
+    "cluster": ["status"],
+    "nodes": ["node", "ls"],
+    "grains": ["ls"],
+    "templates": ["template", "ls"],
+    "authority": ["api", "get", "/v1/authority"],
+}
 
 
 def main() -> None:
@@ -70,7 +85,7 @@ def main() -> None:
                 "type": "list",
                 "elements": "str",
                 "choices": list(COMMANDS),
-                "default": list(COMMANDS),
+                "default": ["cluster", "nodes", "grains"],
             },
             **scrapctl.OPTIONS,
         },
@@ -78,9 +93,10 @@ def main() -> None:
     )
     found = {}
     for part in module.params["gather"]:
-        status, found[part], errors = scrapctl.run(module, *COMMANDS[part])
+        run = scrapctl.run_for_text if part == "authority" else scrapctl.run
+        status, found[part], errors = run(module, *COMMANDS[part])
         # `status` also fails if the cluster is in a critical state.
-        if status != 0 and found[part] is None:
+        if status != 0 and not found[part]:
             module.fail_json(msg=errors, rc=status)
     module.exit_json(**found)
 
