@@ -1,0 +1,2 @@
+---
+join_recipe_packages: [mmdebstrap, zstd, ca-certificates]

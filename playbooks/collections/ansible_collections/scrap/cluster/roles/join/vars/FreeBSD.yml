@@ -1,0 +1,3 @@
+---
+# The recipes build Linux systems.
+join_recipe_packages: []

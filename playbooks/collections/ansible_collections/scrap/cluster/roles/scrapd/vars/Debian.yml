@@ -1,0 +1,5 @@
+---
+scrapd_data_dir: /var/lib/scrap
+scrapd_run_dir: /run/scrap
+scrapd_system_formats: [deb, archive]
+scrapd_container_packages: [lxc, lxcfs, apparmor, uidmap, nftables, iproute2]

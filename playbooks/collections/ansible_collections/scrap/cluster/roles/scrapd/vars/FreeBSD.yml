@@ -1,0 +1,5 @@
+---
+scrapd_data_dir: /var/db/scrap
+scrapd_run_dir: /var/run/scrap
+scrapd_system_formats: [archive]
+scrapd_container_packages: []

@@ -1,0 +1,15 @@
+---
+# meta/argument_specs.yml describes the variables.
+zpool_name: "{{ scrap_pool | default('tank') }}"
+zpool_disks: []
+zpool_layout: mirror
+zpool_properties:
+  ashift: 12
+zpool_dataset_properties:
+  atime: "off"
+  compression: "on"
+  mountpoint: none
+# The second package keeps the headers up to date, such as linux-headers-amd64 for the kernel 6.1.0-37-amd64.
+zpool_headers:
+  - linux-headers-{{ ansible_facts.kernel }}
+  - linux-headers-{{ ansible_facts.kernel | regex_replace('^[0-9.]+(-[0-9]+|[+][^-]+)-', '') }}

@@ -1,0 +1,3 @@
+---
+# ZFS is part of the base system.
+zpool_packages: []
