@@ -1,0 +1,10 @@
+---
+galaxy_info:
+  author: The SCRAP authors
+  description: Mail with Postfix, Dovecot and Rspamd
+  license: MIT OR Apache-2.0
+  min_ansible_version: "2.16"
+  platforms:
+    - name: Debian
+      versions: [bookworm]
+dependencies: []
