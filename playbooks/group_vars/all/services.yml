@@ -1,0 +1,28 @@
+---
+# Your services. Remove the `#` from the lines that you need, and replace their values. docs/services.md describes them.
+# A user without a `password` gets a random one. Encrypt your own passwords with `ansible-vault encrypt_string`.
+
+# The services that site.yml and grains.yml set up, such as [caldav, mail]. caldav.yml and the others ignore this list.
+scrap_services: []
+
+# caldav_users:
+#   - name: ana
+#   - name: ben
+
+# mail_domains: [example.org]
+# mail_users:
+#   - name: ana@example.org
+# mail_aliases:
+#   info@example.org: [ana@example.org]
+
+# xmpp_domain: example.org
+# xmpp_users:
+#   - name: ana
+
+# git_keys:
+#   - "{{ lookup('ansible.builtin.file', '~/.ssh/id_ed25519.pub') }}"
+# git_repositories: [notes]
+
+# blog_source: /home/ana/site/public
+
+# tasks_users: [ana]
