@@ -31,6 +31,7 @@ mod keyed_semaphore;
 mod leader_routing;
 mod left_out;
 pub(crate) mod limits;
+mod linger;
 mod login;
 mod logs;
 mod maintenance;

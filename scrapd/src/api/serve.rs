@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection_limit::{ClientKey, ConnectionLimiter, ConnectionSlot};
 use super::limits::client_prefix;
+use super::linger;
 use super::stream_guard::StreamGuard;
 use crate::config::ConnectionLimits;
 use crate::trust::{Caller, ClusterTlsAcceptor};
@@ -240,16 +241,47 @@ impl Connection {
     ) {
         let router = self.router.layer(Extension(caller)).layer(Extension(self.slot.clone()));
         let service = TowerToHyperService::new(router);
+        let (stream, discard_input) = linger::lend(stream);
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(Duration::from_millis(self.connection_limits.head_within.ms()))
             .max_header_size(usize::try_from(self.connection_limits.head.0).unwrap_or(usize::MAX))
             .serve_connection(TokioIo::new(stream), service);
+        let served = async {
+            match self.watcher.watch(connection).await {
+                Ok(()) => discard_input.await,
+                Err(error) => tracing::debug!(%error, "connection failed"),
+            }
+        };
         tokio::select! {
-            ended = self.watcher.watch(connection) => if let Err(error) = ended {
-                tracing::debug!(%error, "connection failed");
-            },
+            () = served => (),
             () = self.slot.evicted() => tracing::debug!("connection evicted: the limit for connections is reached"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn client_can_send_after_the_end_of_the_response() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        let listener =
+            ApiListener::Local(UnixListener::bind(&path).unwrap(), ConnectionLimits::default());
+        let router = Router::new().fallback(async || "done");
+        tokio::spawn(serve(listener, router, CancellationToken::new()));
+
+        let mut client = UnixStream::connect(&path).await.unwrap();
+        let head = "POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 100000000\r\n\r\n";
+        client.write_all(head.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("done"), "{response}");
+        // More than the buffer of the socket takes.
+        client.write_all(&vec![0; 1 << 20]).await.unwrap();
     }
 }
