@@ -1,12 +1,12 @@
 ---
-# meta/argument_specs.yml describes the variables.
+# meta/argument_specs.yml describes the variables. Ansible validates them also in runs with --tags that gather no facts.
 scrapd_packages: "{{ scrap_packages | default(playbook_dir ~ '/../target/packages') }}"
 scrapd_version: "{{ scrap_version | default('') }}"
 scrapd_name: "{{ scrap_name | default(inventory_hostname_short) }}"
 scrapd_role: "{{ scrap_role | default('data') }}"
 scrapd_datasets: "{{ scrap_datasets | default('zfs') }}"
 scrapd_dataset: "{{ scrap_pool | default('tank') }}/scrap"
-scrapd_runtime: "{{ 'lxc' if ansible_facts.system == 'Linux' else 'process' }}"
+scrapd_runtime: "{{ 'lxc' if ansible_facts.system | default('') == 'Linux' else 'process' }}"
 scrapd_format: auto
 scrapd_address: "{{ ansible_facts.default_ipv4.address | default('') }}"
 scrapd_uplink: "{{ ansible_facts.default_ipv4.interface | default('') }}"
