@@ -1,0 +1,10 @@
+---
+galaxy_info:
+  author: The SCRAP authors
+  description: Reports power failures from Network UPS Tools to the cluster
+  license: MIT OR Apache-2.0
+  min_ansible_version: "2.16"
+  platforms:
+    - name: Debian
+      versions: [bookworm]
+dependencies: []
