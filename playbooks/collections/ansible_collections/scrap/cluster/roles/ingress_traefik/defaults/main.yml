@@ -1,0 +1,11 @@
+---
+# meta/argument_specs.yml describes the variables. Ansible validates them also in runs with --tags that gather no facts.
+ingress_traefik_routes: []
+ingress_traefik_program: ""
+ingress_traefik_url: ""
+ingress_traefik_checksum: ""
+ingress_traefik_acme_email: ""
+# On FreeBSD, the user of Traefik cannot open ports below 1024.
+ingress_traefik_http_port: "{{ 8080 if ansible_facts.os_family | default('') == 'FreeBSD' else 80 }}"
+ingress_traefik_https_port: "{{ 8443 if ansible_facts.os_family | default('') == 'FreeBSD' else 443 }}"
+ingress_traefik_config: {}

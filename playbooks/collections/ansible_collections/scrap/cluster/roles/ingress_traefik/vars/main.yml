@@ -1,0 +1,33 @@
+---
+ingress_traefik_http_config:
+  global: {checkNewVersion: false, sendAnonymousUsage: false}
+  log: {level: INFO}
+  entryPoints:
+    web:
+      address: ":{{ ingress_traefik_http_port }}"
+  providers:
+    file:
+      directory: "{{ ingress_traefik_config_dir }}/routes"
+      watch: true
+
+ingress_traefik_https_config:
+  entryPoints:
+    web:
+      http:
+        redirections:
+          entryPoint: {to: ":443", scheme: https}
+    websecure:
+      address: ":{{ ingress_traefik_https_port }}"
+      http:
+        tls: {certResolver: acme}
+  certificatesResolvers:
+    acme:
+      acme:
+        email: "{{ ingress_traefik_acme_email }}"
+        storage: "{{ ingress_traefik_state_dir }}/acme.json"
+        httpChallenge: {entryPoint: web}
+
+# Check mode has not installed the service.
+ingress_traefik_is_missing: >-
+  {{ ansible_check_mode and (ingress_traefik_user is changed or ingress_traefik_package is changed
+  or ingress_traefik_service is changed) }}
