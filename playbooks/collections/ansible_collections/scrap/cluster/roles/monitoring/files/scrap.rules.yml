@@ -1,0 +1,94 @@
+---
+# Written by the Ansible role scrap.cluster.monitoring. docs/metrics.md describes the metrics.
+groups:
+  - name: scrap
+    rules:
+      - alert: ScrapWithoutLeader
+        expr: absent(scrap_cluster_health)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster has no leader, or Prometheus cannot read its metrics. Run `scrapctl status` on a node.
+
+      - alert: ScrapCritical
+        expr: max(scrap_cluster_health{state="critical"}) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: A grain that should run does not, or is not healthy. Run `scrapctl status`.
+
+      - alert: ScrapDegraded
+        expr: max(scrap_cluster_health{state="degraded"}) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster needs attention. Run `scrapctl status`.
+
+      - alert: ScrapNodeDown
+        expr: max by (node) (scrap_node_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} is not online.
+
+      - alert: ScrapNodeOnBattery
+        expr: max by (node) (scrap_node_on_battery) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} runs on its battery.
+
+      - alert: ScrapFailoverBlocked
+        expr: max by (grain, reason) (scrap_failovers_blocked) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Grain {{ $labels.grain }} is down and needs an operator ({{ $labels.reason }}).
+
+      - alert: ScrapFailover
+        expr: time() - max by (grain) (scrap_failover_last_timestamp_seconds) < 600
+        labels: {severity: warning}
+        annotations:
+          summary: Grain {{ $labels.grain }} was started from a copy. Run `scrapctl events --topic failover`.
+
+      - alert: ScrapCopyTooOld
+        expr: >-
+          time() - max by (grain, node) (scrap_replica_last_snapshot_timestamp_seconds)
+          > on (grain) group_left max by (grain) (scrap_policy_alert_after_seconds)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The copy of {{ $labels.grain }} on {{ $labels.node }} is older than its policy allows.
+
+      - alert: ScrapPoolUnhealthy
+        expr: scrap_pool_health{state="online"} == 0 or scrap_pool_errors > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The storage of node {{ $labels.node }} has errors. Run `zpool status` there.
+
+      - alert: ScrapPoolAlmostFull
+        expr: scrap_pool_free_bytes / scrap_pool_size_bytes < 0.15
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Less than 15 % of the storage of node {{ $labels.node }} is free.
+
+      - alert: ScrapGrainDiskAlmostFull
+        expr: scrap_grain_disk_used_bytes / scrap_grain_disk_quota_bytes > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Grain {{ $labels.grain }} uses more than 90 % of `resources.disk`.
+
+      - alert: ScrapTargetDown
+        expr: up{job=~"scrap|node"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot read the job {{ $labels.job }} from {{ $labels.instance }}.
+
+      - alert: ScrapRootFileSystemAlmostFull
+        expr: node_filesystem_avail_bytes{job="node", mountpoint="/"} / node_filesystem_size_bytes < 0.1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Less than 10 % of the root file system of {{ $labels.instance }} is free.

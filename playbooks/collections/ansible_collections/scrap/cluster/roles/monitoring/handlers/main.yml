@@ -1,0 +1,5 @@
+---
+- name: Restart Prometheus
+  ansible.builtin.service:
+    name: prometheus
+    state: restarted

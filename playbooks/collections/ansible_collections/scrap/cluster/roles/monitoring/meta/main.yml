@@ -1,0 +1,10 @@
+---
+galaxy_info:
+  author: The SCRAP authors
+  description: Collects the metrics of a cluster with Prometheus
+  license: MIT OR Apache-2.0
+  min_ansible_version: "2.16"
+  platforms:
+    - name: Debian
+      versions: [bookworm]
+dependencies: []
