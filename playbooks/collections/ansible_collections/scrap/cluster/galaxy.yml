@@ -1,11 +1,11 @@
 ---
 namespace: scrap
 name: cluster
-version: 0.1.1
+version: 0.1.2
 readme: README.md
 authors:
   - The SCRAP authors
-description: Manage SCRAP clusters, and configure the services in their grains
+description: Install and manage SCRAP clusters, and configure the services in their grains
 license:
   - MIT
   - Apache-2.0
