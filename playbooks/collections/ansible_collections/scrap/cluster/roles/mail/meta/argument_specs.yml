@@ -60,7 +60,7 @@ argument_specs:
         default: ""
         no_log: true
       mail_relay_authority:
-        description: Certificate to trust for the relay host instead of the public authorities, as the text of a PEM file.
+        description: Certificate to trust for the relay host instead of public authorities, as the text of a PEM file.
         type: str
         default: ""
       mail_postfix_settings:

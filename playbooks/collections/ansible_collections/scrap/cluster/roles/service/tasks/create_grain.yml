@@ -18,7 +18,8 @@
     service_existing: >-
       {{ service_cluster.grains | map(attribute='metadata') | selectattr('name', '==', service_name) | list }}
     service_configured: >-
-      {{ service_manifest | combine({'metadata': {'annotations': {service_annotation: service_role}}}, recursive=true) }}
+      {{ service_manifest
+      | combine({'metadata': {'annotations': {service_annotation: service_role}}}, recursive=true) }}
     service_unconfigured: >-
       {{ service_manifest
       | combine({'spec': service_manifest.spec | dict2items | rejectattr('key', '==', 'health') | items2dict}) }}
