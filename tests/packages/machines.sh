@@ -68,7 +68,13 @@ rejected() {
   [ "$status" = "$2" ] || failed "\`$3\` ended on $1 with status $status, not $2"
 }
 
-eventually() { wait_until 90 "$2" try "$@" || failed "\`$2\` still fails on $1"; }
+eventually() {
+  local end=$((SECONDS + 120))
+  until try "$@"; do
+    [ "$SECONDS" -lt "$end" ] || failed "\`$2\` still fails on $1"
+    sleep 0.5
+  done
+}
 
 printed() { [[ $output == *"$1"* ]] || failed "the output does not contain \`$1\`"; }
 

@@ -40,7 +40,7 @@ replaces_daemon() {
 }
 
 test_contents() {
-  local arch tree program emulator
+  local arch tree program emulator status
   step 'checksums match'
   output=$(cd "$PACKAGES" && sha256sum --check SHA256SUMS 2>&1) || failed 'sha256sum failed'
   for arch in $ARCHES; do
@@ -53,13 +53,16 @@ test_contents() {
     for program in "$tree"/bin/*; do
       ! readelf --program-headers "$program" | grep -q INTERP || failed "$program needs libraries"
     done
-    for program in scrapd scrapctl scrap-demo scrap-guestbook; do
+    for program in scrapd scrapctl scrap-demo; do
       output=$("$emulator" "$tree/bin/$program" --help 2>&1) || failed "$program does not start"
     done
-    for program in scrap-keeper scrap-guard; do
-      output=$("$emulator" "$tree/bin/$program" --help 2>&1 </dev/null) || true
-      printed "$program"
-    done
+    # These programs have no help. They reject the argument.
+    output=$("$emulator" "$tree/bin/scrap-keeper" --help 2>&1 </dev/null) && status=0 || status=$?
+    equal "$status" 2
+    output=$("$emulator" "$tree/bin/scrap-guard" --help 2>&1 </dev/null) || true
+    printed 'cannot open the shared state'
+    output=$(env -u PORT "$emulator" "$tree/bin/scrap-guestbook" 2>&1) || true
+    printed 'PORT is missing'
     output=$("$emulator" "$tree/bin/scrapd" check-config "$tree/share/scrap/scrapd.toml" 2>&1) ||
       failed 'the commented configuration is not valid'
     output=$(grep -rl "$PACKAGES" "$tree/share" "$tree/usr/share") && failed 'files contain a path of the build'
@@ -122,6 +125,10 @@ debian_upgrades() {
   replaces_daemon "$UPGRADE"
   equal "$(grep -c 'scrapd started' <<<"$output")" 1
   not_printed 'scrapd init'
+
+  step 'another build with the same version replaces the daemon, too'
+  on ada 'apt-get install -y --reinstall /packages/newer.deb'
+  printed 'scrapd was restarted'
 
   step 'an invalid configuration does not stop the daemon'
   on ada 'cp /etc/scrap/scrapd.toml /root && echo "misspelt = 1" >>/etc/scrap/scrapd.toml'
@@ -289,10 +296,13 @@ systemd_runs_container() {
   step 'these commands start a node that runs a container from an installed recipe'
   output=$first_steps
   run_printed_commands ada
+  # The command for the network is that of the README.
+  on ada "$(grep -A 1 'kind: Network' README.md | sed 's/192\.168\.1\./10.99.0./g')"
   on ada 'mkdir -p files/etc/service/notes && printf "#!/bin/sh\nexec sleep 7777\n" >files/etc/service/notes/run &&
     chmod +x files/etc/service/notes/run &&
     scrapctl template import busybox "$(/usr/share/scrap/recipes/busybox --overlay files)" &&
-    scrapctl launch busybox web && scrapctl exec web -- sh -c "echo precious >/root/note"'
+    scrapctl launch busybox web --network grains --health-port 80 &&
+    scrapctl exec web -- sh -c "echo precious >/root/note"'
   eventually ada "$GRAIN_PID"
 
   step 'an upgrade restarts the unit, and the container keeps running'
