@@ -130,7 +130,10 @@ test-cross: tools ## Run the unit tests of the static programs, for ARM in an em
 	@tests/packages/cross $(ARCHES)
 
 test-roles: build packages ## As root: set up nodes and services in labs with the roles of the Ansible collection
+	@./.ci/tools platform
+	@./.ci/tools role-tests
 	@tests/roles/nodes
+	@tests/roles/nodes --datasets dir machines site
 	@tests/roles/services
 
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
