@@ -262,12 +262,13 @@ root_dataset() {
     sub(/\/(grains|orphans|templates|views|incoming|trash)(\/.*)?$/, "", $1); print $1; exit }' /proc/self/mounts)"
 }
 
+# zfs-fuse unmounts in the background, so its first attempt to destroy a mounted dataset can fail.
 keep_datasets() {
   dataset=$(root_dataset)
   [ -n "$dataset" ] || return 0
   keep "the data of grains in the ZFS dataset $dataset" \
     "zfs list -H -o userrefs,name -t snapshot -r $(quote "$dataset") | grep -v ^0 | cut -f 2 | xargs -r -n 1 zfs release scrap:held
-  zfs destroy -r $(quote "$dataset")"
+  for try in 1 2 3 4 5; do zfs destroy -r $(quote "$dataset") && break; sleep 1; done"
 }
 
 # Deletes the identity and the databases. Selects them by name, because the directory can contain other files.
