@@ -40,7 +40,7 @@ use crate::datasets::scan_datasets;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 use crate::{execute, grain_network};
-use actions::{ROUND, plan, run_action, take_snapshots};
+use actions::{plan, run_action, sleep_until_next_round, take_snapshots};
 use measure::{list_runs, measure};
 
 pub(crate) use child_datasets::refresh_child_datasets;
@@ -52,7 +52,7 @@ pub use renew::{Renewer, renewals};
 
 /// Shortest pause after a round, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(2);
-/// Shortest time between two listings of what runs. It is less than two rounds, so that every second round lists.
+/// Shortest time between two listings of what runs. It is less than the long pause between two rounds.
 const LIST_INTERVAL: Span = Span::from_ms(900);
 /// Interval in which the agent measures the resources that are used.
 const MEASURE_EVERY: Span = Span::from_secs(15);
@@ -149,7 +149,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     starts.is_empty()
 }
 
-/// Returns when the state or the facts have changed, or after [`ROUND`] at the latest.
+/// Returns when the state or the facts have changed, or when the next round is due.
 async fn wait_for_next_round(
     local: &LocalNode,
     changes: &mut watch::Receiver<u64>,
@@ -157,7 +157,7 @@ async fn wait_for_next_round(
 ) {
     let settled = Instant::now() + SETTLE;
     tokio::select! {
-        () = clock::sleep_aligned(ROUND) => (),
+        () = sleep_until_next_round(local) => (),
         _ = changes.changed() => (),
         () = local.agent.news.notified() => (),
         () = shutdown.cancelled() => (),
@@ -179,7 +179,7 @@ pub async fn renew_deadlines_only(local: Arc<LocalNode>, shutdown: CancellationT
             run_action(local.clone(), action).await;
         }
         tokio::select! {
-            () = clock::sleep_aligned(ROUND) => (),
+            () = sleep_until_next_round(&local) => (),
             () = local.agent.news.notified() => (),
             () = shutdown.cancelled() => (),
         }

@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream;
 use scrap_decide::freshness::confirmations;
 use scrap_decide::observed::Observed;
+use scrap_decide::pace::leader_pause;
 use scrap_decide::plan_cluster::{Blocked, plan_cluster};
 use scrap_decide::power::FencingRequest;
 use scrap_decide::{lease, voters};
@@ -35,8 +36,8 @@ pub use state::LeaderState;
 
 /// Maximum number of concurrent proposals in one round.
 const PROPOSALS_AT_ONCE: usize = 64;
-/// Longest pause between two rounds.
-const ROUND: Duration = Duration::from_millis(500);
+/// Pause after a majority has not confirmed a new leadership.
+const RETRY: Duration = Duration::from_millis(500);
 /// Shortest pause between two rounds, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(5);
 /// Interval in which the leader checks the membership of the consensus.
@@ -116,7 +117,7 @@ pub async fn run(
         let began = consensus.read(|cluster| cluster.index);
         if consensus.confirm_leadership().await.is_err() {
             tokio::select! {
-                () = tokio::time::sleep(ROUND) => continue,
+                () = tokio::time::sleep(RETRY) => continue,
                 () = shutdown.cancelled() => return,
             }
         }
@@ -170,7 +171,7 @@ async fn plan_while_leading(
             }
         }
         changes.mark_unchanged();
-        let (plan, fencing_requests) = plan(consensus, memory);
+        let (plan, fencing_requests, pause) = plan(consensus, memory);
         fencer.start_fencing(fencing_requests);
         log_blocked(consensus, memory, &mut previous);
         let plans = !plan.is_empty();
@@ -178,7 +179,7 @@ async fn plan_while_leading(
         // can stay so for hours.
         let busy = propose(consensus, memory, plan).await && plans;
         let settled = Instant::now() + SETTLE;
-        let pause = if busy { 2 * SETTLE } else { clock::until_multiple(ROUND) };
+        let pause = if busy { 2 * SETTLE } else { clock::until_multiple(pause) };
         tokio::select! {
             () = tokio::time::sleep(pause) => (),
             _ = changes.changed() => (),
@@ -192,15 +193,20 @@ async fn plan_while_leading(
     }
 }
 
-fn plan(consensus: &Consensus, memory: &LeaderState) -> (Vec<Command>, Vec<FencingRequest>) {
+/// Returns the commands and the power cuts of this round, and the pause until the next one.
+fn plan(
+    consensus: &Consensus,
+    memory: &LeaderState,
+) -> (Vec<Command>, Vec<FencingRequest>, Duration) {
     let now = clock::now();
     consensus.read(|cluster| {
         memory.change(|leader_memory| {
             leader_memory.observed.refresh(cluster, now);
             let plan = plan_cluster(cluster, &leader_memory.observed, now);
+            let pause = leader_pause(cluster, &leader_memory.observed, &plan, now.boot);
             leader_memory.waiting = plan.waiting;
             leader_memory.observed.record_decided(&plan.commands);
-            (plan.commands, plan.cuts)
+            (plan.commands, plan.cuts, Duration::from_millis(pause.ms()))
         })
     })
 }

@@ -31,6 +31,7 @@ pub mod lease;
 pub mod migrate;
 pub mod mutant;
 pub mod observed;
+pub mod pace;
 pub mod place;
 pub mod plan_cluster;
 pub mod plan_node;

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::pace::agent_pause;
 use scrap_decide::plan_node::{ActionFailure, ActionLock, HostAction, plan_node};
 use scrap_host::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
@@ -18,8 +19,14 @@ use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 
-/// Longest pause between two rounds.
-pub(super) const ROUND: Duration = Duration::from_millis(500);
+/// Waits until the next round is due.
+pub(super) fn sleep_until_next_round(local: &LocalNode) -> tokio::time::Sleep {
+    let now = clock::boot_time();
+    let pause = local.consensus.read(|cluster| {
+        local.agent.with(|state| agent_pause(local.me, cluster, &state.facts, now))
+    });
+    clock::sleep_aligned(Duration::from_millis(pause.ms()))
+}
 
 /// Plans the actions of this round and returns those that `is_selected` accepts. Takes their locks.
 pub(super) fn plan(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::pace::SHORT_PAUSE;
 use scrap_decide::plan_node::{HostAction, last_states, stop_duration, unsaved};
 use scrap_host::clock;
 use scrap_host::runtime::Runtime;
@@ -11,7 +12,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tracing::{info, warn};
 
-use super::actions::{ROUND, plan, run_action, take_snapshots};
+use super::actions::{plan, run_action, take_snapshots};
 use super::report;
 use crate::execute;
 use crate::local_node::LocalNode;
@@ -75,7 +76,7 @@ async fn save_all(local: &Arc<LocalNode>, last: &[HostAction]) {
             tokio::spawn(run_action(local.clone(), action));
         }
         tokio::select! {
-            () = tokio::time::sleep(ROUND) => (),
+            () = tokio::time::sleep(Duration::from_millis(SHORT_PAUSE.ms())) => (),
             // A refused snapshot is retried only after a pause.
             () = local.agent.news.notified(), if is_frozen => (),
         }
@@ -115,7 +116,7 @@ async fn report_last_states(local: &LocalNode) {
     let reported = async {
         while granted().is_none_or(|granted| granted < since) {
             tokio::select! {
-                () = tokio::time::sleep(ROUND) => (),
+                () = tokio::time::sleep(Duration::from_millis(SHORT_PAUSE.ms())) => (),
                 () = local.agent.news.notified() => (),
             }
         }

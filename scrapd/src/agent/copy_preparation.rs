@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use scrap_decide::cluster::Grain;
 use scrap_host::clock;
@@ -15,12 +14,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
+use super::actions::sleep_until_next_round;
 use crate::agent_state::prepared_copies::{Preparation, PreparedCopies};
 use crate::local_node::LocalNode;
 use crate::logging::chain;
-
-/// Interval in which the node checks whether a copy has received data.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts to prepare copies.
 pub(super) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &CancellationToken) {
@@ -90,7 +87,7 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
             local.agent.wake();
         }
         tokio::select! {
-            () = clock::sleep_aligned(CHECK_INTERVAL) => (),
+            () = sleep_until_next_round(&local) => (),
             () = shutdown.cancelled() => return,
         }
     }

@@ -21,13 +21,16 @@ use crate::local_node::LocalNode;
 const GONE: &str =
     "its dataset is missing: put it back under its name, and the grain starts automatically";
 
-/// Updates the reports of all grains, and then wakes the renewals, because the leader may wait for a change.
+/// Updates the reports of all grains, and then wakes the renewals if the leader may wait for a change.
 pub(super) fn refresh(local: &LocalNode) {
     // The lock of the replicated state always comes before the one of the agent.
-    local.consensus.read(|cluster| {
+    let has_operations = local.consensus.read(|cluster| {
         local.agent.with(|state| state.reports = Some(all_reports(local.me, cluster, state)));
+        cluster.grains.values().any(|grain| grain.operation.is_some())
     });
-    local.agent.reports_updated.notify_one();
+    if has_operations {
+        local.agent.reports_updated.notify_one();
+    }
 }
 
 /// Returns the reports of all grains that have data here or soon get a copy, run here, or are owned by this node.

@@ -4,6 +4,7 @@ use std::sync::Weak;
 
 use axum::http::{HeaderMap, HeaderValue};
 use futures_util::future::join_all;
+use scrap_host::clock;
 
 use super::consensus::{Consensus, ConsensusInner};
 use super::wire;
@@ -15,7 +16,7 @@ pub(super) async fn notify_stale_nodes(inner: Weak<ConsensusInner>) {
         let Some(pause) = inner.upgrade().map(|inner| inner.settings.timers.silence()) else {
             return;
         };
-        tokio::time::sleep(pause).await;
+        clock::sleep_aligned(pause).await;
         let Some(peers) = inner.upgrade().map(|inner| inner.peers.clone()) else { return };
         join_all(peers.stale_nodes().into_iter().map(|node| peers.hello(node))).await;
     }
