@@ -204,11 +204,12 @@ async fn clone_dataset(
     let options = grain_dataset_options(local, grain);
     let create = async {
         host.datasets.clone_from(from, snapshot, grain, epoch, options).await?;
-        if matches!(from, DatasetId::Template(_)) {
-            // Prepare the data before the start. The start finishes this work if it is interrupted.
-            run::prepare(local, grain).await?;
+        if !matches!(from, DatasetId::Template(_)) {
+            return read_dataset(host, grain).await;
         }
-        read_dataset(host, grain).await
+        // Prepare the data before the start. The start finishes this work if it is interrupted.
+        let (prepared, read) = tokio::join!(run::prepare(local, grain), read_dataset(host, grain));
+        prepared.and(read)
     };
     let (created, ()) = tokio::join!(create, check_address_early(local, grain));
     created

@@ -33,6 +33,11 @@ const EVERY_WITHOUT_COPIES: Span = Span::from_secs(60 * 60);
 
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let Some(data) = context.data else { return };
+    // The first copy would compete with the first start of a container for the disk.
+    let is_new_system = context.grain.is_new() && context.grain.spec.template.is_system();
+    if is_new_system && context.is_being_started(actions) {
+        return;
+    }
     if context.holds_head() {
         let (receivers, offline): (Vec<NodeId>, Vec<NodeId>) =
             context.grain.each_receiver().partition(|node| is_online(context, *node));

@@ -24,7 +24,12 @@ impl ZfsBackend {
         options: DatasetOptions,
     ) -> Result<()> {
         let begun = self.lock(from).await;
-        let source = self.get_existing(from).await?;
+        let guard = if id == from { None } else { Some(self.lock(id).await) };
+        // In parallel, because a new grain waits for this. The answer about `incoming` is cached.
+        let incoming = self.names.incoming(id);
+        let (source, existing, _) =
+            tokio::join!(self.get_existing(from), self.find(id), self.dataset_exists(&incoming));
+        let source = source?;
         let snap = source.find_snapshot(guid)?;
         let mut limits = option_properties(options)?;
         limits.extend(role_properties(DatasetRole::Owner, epoch));
@@ -32,8 +37,7 @@ impl ZfsBackend {
         // being sent.
         let cloned = self.is_template_snapshot(&snap.full);
         let begun = cloned.then_some(begun);
-        let guard = if id == from && cloned { None } else { Some(self.lock(id).await) };
-        if self.find(id).await?.is_some() {
+        if existing?.is_some() {
             return Err(Cause::Exists);
         }
         self.stop_receives(id).await?;

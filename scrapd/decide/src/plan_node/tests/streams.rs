@@ -54,6 +54,18 @@ fn owner_replicates_at_its_interval() {
     assert_eq!(orders(&world, 1, &host), [name]);
 }
 
+#[test]
+fn first_snapshot_of_a_new_container_follows_its_start() {
+    let mut world = TestCluster::web(&[2]);
+    let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+    (grain.started, grain.spec.template) = (None, "debian".parse().unwrap());
+    let mut host = host(&world, 1_000);
+    host.data.insert(WEB, head("", 1));
+    assert_eq!(orders(&world, 1, &host), ["start web, epoch 1"]);
+    host.runs.insert(WEB, running(1, true));
+    assert!(orders(&world, 1, &host).iter().any(|order| order.starts_with("snapshot web")));
+}
+
 /// Returns whether an owner with three snapshots, the newest 15 s old, takes another one after `later` milliseconds, if
 /// its copies have these snapshots.
 fn takes_snapshot(
