@@ -65,8 +65,10 @@ fn main() -> anyhow::Result<ExitCode> {
 /// Starts a lab and runs one measurement. Returns `false` if no lab can be started.
 #[cfg(target_os = "linux")]
 async fn measure(name: &str) -> anyhow::Result<bool> {
+    use scrap_schema::api::TemplateView;
+    use scrap_tests::cluster::wait_for;
     use scrap_tests::platform::web_site::{NETWORK, WebServer, policy};
-    use scrap_tests::platform::{LabSpec, skip_reason, start_or_skip, template};
+    use scrap_tests::platform::{LabSpec, NAMES, SOON, skip_reason, start_or_skip, template};
 
     let kinds: &[WebServer] = match name {
         "many" => &[WebServer::Busybox],
@@ -85,6 +87,12 @@ async fn measure(name: &str) -> anyhow::Result<bool> {
     for (kind, file) in kinds.iter().zip(&files) {
         lab.import(*kind, file).await?;
     }
+    // Nodes fetch templates slowly in the background, which would disturb the measurement.
+    wait_for(20 * SOON, "all nodes have the templates", async || {
+        let templates: Vec<TemplateView> = lab.api.get("/v1/templates").await?;
+        Ok(templates.iter().all(|it| it.status.nodes.len() == NAMES.len()).then_some(()))
+    })
+    .await?;
     let copies = u32::from(name != "many" && name != "stream");
     lab.apply(&format!("{NETWORK}---\n{}", policy(copies))).await?;
     match name {
