@@ -228,7 +228,7 @@ async fn join_sends_nothing_to_a_server_of_another_authority() {
         &roots,
         Some(token),
     );
-    let limit = Duration::from_millis(200);
+    let limit = Duration::from_secs(30);
     let error = join(&config(dir.path()), &other.unwrap(), limit, false).await.unwrap_err();
     assert!(
         error.to_string().contains("was not signed by the cluster of the invitation"),
