@@ -97,7 +97,9 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFa
         expires.rounded(),
         role.word()
     ));
-    ctx.print.out(&format!("echo {} | scrapd join -\n", created.pass))?;
+    // Scripts append options to the command, and start the daemon in their own way.
+    let start = if ctx.settings.environment.stdout_tty { " && service scrapd start" } else { "" };
+    ctx.print.out(&format!("echo {} | scrapd join -{start}\n", created.pass))?;
     ctx.print.note(
         "\nif the machine was a node before, use `scrapd join --again -`: it keeps the data of its grains",
     );
