@@ -19,13 +19,7 @@ options:
     default: [cluster, nodes, grains]
 extends_documentation_fragment:
   - scrap.cluster.scrapctl
-attributes:
-  check_mode:
-    description: The module never changes anything.
-    support: full
-  diff_mode:
-    description: The module never changes anything.
-    support: none
+  - scrap.cluster.read_only
 """
 
 EXAMPLES = r"""

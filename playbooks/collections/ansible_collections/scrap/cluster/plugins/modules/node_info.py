@@ -11,13 +11,8 @@ description:
   - Reads files, so it also works without C(scrapd) and without a majority. Needs root.
 author:
   - The SCRAP authors (@scrap)
-attributes:
-  check_mode:
-    description: The module never changes anything.
-    support: full
-  diff_mode:
-    description: The module never changes anything.
-    support: none
+extends_documentation_fragment:
+  - scrap.cluster.read_only
 """
 
 EXAMPLES = r"""

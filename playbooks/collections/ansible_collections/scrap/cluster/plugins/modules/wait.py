@@ -35,13 +35,7 @@ options:
     default: 300
 extends_documentation_fragment:
   - scrap.cluster.scrapctl
-attributes:
-  check_mode:
-    description: The module never changes anything.
-    support: full
-  diff_mode:
-    description: The module never changes anything.
-    support: none
+  - scrap.cluster.read_only
 """
 
 EXAMPLES = r"""
