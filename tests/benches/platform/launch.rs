@@ -33,6 +33,7 @@ pub(crate) async fn launch(lab: &Lab) -> anyhow::Result<()> {
             plain.push(plain::clone(lab, &name).await?.as_secs_f64() * 1000.0);
             // Three nodes that replicate twenty grains every second would keep two cores busy.
             lab.ctl(&["rm", "--purge", "--yes", &name]).await?;
+            wait_until_removed(lab).await?;
         }
         println!(
             "{kind:?}: from the request to the API until the first HTTP response: median {:.0} ms; \
@@ -42,6 +43,19 @@ pub(crate) async fn launch(lab: &Lab) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Waits until no node has data of a grain. The nodes remove them after the request was answered.
+async fn wait_until_removed(lab: &Lab) -> anyhow::Result<()> {
+    wait_for(SOON, "the nodes have removed the grain", async || {
+        let mut names = String::new();
+        for node in NAMES {
+            names +=
+                &lab.sh(node, &format!("zfs list -H -r -o name {}", lab.dataset(node))).await?;
+        }
+        Ok((!names.contains("/grains/") && !names.contains("/trash/")).then_some(()))
+    })
+    .await
 }
 
 /// Returns the space that the datasets of all nodes use.
