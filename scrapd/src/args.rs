@@ -75,6 +75,10 @@ pub struct MachineOptions {
     /// new cluster are ordinary programs in ordinary directories, for evaluation
     #[arg(long, value_name = "DATASET")]
     pub dataset: Option<String>,
+    /// Run grains as containers even without --dataset. Their snapshots are slow and not atomic then, so this is for
+    /// evaluation
+    #[arg(long)]
+    pub containers: bool,
 }
 
 /// Arguments of `scrapd init`.

@@ -55,11 +55,12 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
     if is_missing && path == Path::new(DEFAULT_PATH) {
         return Ok(true);
     }
-    let MachineOptions { name, interface, dataset } = options;
+    let MachineOptions { name, interface, dataset, containers } = options;
     let given = [
         name.as_ref().map(|_| "--name"),
         interface.as_ref().map(|_| "--interface"),
         dataset.as_ref().map(|_| "--dataset"),
+        containers.then_some("--containers"),
     ];
     let Some(option) = given.into_iter().flatten().next() else { return Ok(false) };
     let path = path.display();
@@ -91,7 +92,7 @@ pub(super) async fn create(
         false => None,
     };
     let containers = invitation.map_or(dataset.is_some(), |invitation| invitation.containers);
-    let containers = containers && role == NodeRole::Data;
+    let containers = (containers || options.containers) && role == NodeRole::Data;
     let settings = Settings { name, role, interface, dataset, containers };
     write(Path::new(DEFAULT_PATH), &settings.text())?;
     Ok(CreatedConfig(Some(settings)))
