@@ -102,6 +102,7 @@ test: tools ## Run the tests that every change needs (with cargo-nextest if it i
 	fi; tests=$$?; \
 	wait $$background; background=$$?; cat target/test-background.log; \
 	[ $$tests = 0 ] && [ $$background = 0 ]
+	@tests/molecule/run
 	@$(MAKE) platform PLATFORM=story
 
 # One step after the other, because two installations of packages at the same time fail.
@@ -118,6 +119,7 @@ test-all: tools test-playbooks ## Run all tests, before a release: several hours
 	else \
 		$(CARGO) test --workspace --no-fail-fast; \
 	fi
+	@tests/molecule/run
 	@CARGO="$(CARGO)" tests/clients/run
 	@CARGO="$(CARGO)" tests/login/run
 	@CARGO="$(CARGO)" tests/upgrade/run
@@ -206,7 +208,7 @@ verify: tools ## Check format, lints, tests and documentation, without changing 
 	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* \
 		$$(grep -rlE '^(#!.*sh$$|# shellcheck shell)' --exclude='*.md' --exclude='*.j2' scrapd/package tests/packages tests/roles playbooks) \
 		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
-		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run; \
+		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run tests/molecule/run; \
 	else echo "SKIPPED: shellcheck of the shell scripts (shellcheck is not installed)"; fi
 
 fix: ## Format the code and apply the automatic fixes of clippy

@@ -1,0 +1,2 @@
+---
+plugin: scrap.cluster.grains
