@@ -55,8 +55,10 @@ test_settings() {
   server=$(web_server)
   inventory settings <<<'scrap_machines: {vars: {scrapd_config: {limits: {requests: 500}}}}'
   changes settings "$playbook"
-  expect 'the order of restarts and waits' \
-    "$(grep -A 1 -E '^TASK .*(Restart the daemon|Wait until the node)' "$LOG" | grep -oE '^[a-z]+: \[[a-z]+\]' | xargs)" \
+  # The nodes can come in any order, but each is online before the next one restarts.
+  expect 'the restarts, each with the following wait' \
+    "$(grep -A 1 -E '^TASK .*(Restart the daemon|Wait until the node)' "$LOG" | grep -oE '^[a-z]+: \[[a-z]+\]' |
+      paste - - | sort | xargs)" \
     'changed: [ada] ok: [ada] changed: [ben] ok: [ben] changed: [cleo] ok: [cleo]'
   expect 'the web server after the restarts' "$(web_server)" "$server"
 }
