@@ -15,6 +15,7 @@
     scrap.cluster.apply: "{{ service_client }}"
   vars:
     service_name: "{{ service_manifest.metadata.name }}"
+    service_hosts: "{{ groups.scrap_grains | default([]) | intersect([service_name, service_name ~ '.grain']) }}"
     service_existing: >-
       {{ service_cluster.grains | map(attribute='metadata') | selectattr('name', '==', service_name) | list }}
     service_configured: >-
@@ -49,6 +50,16 @@
     - name: Read the inventory again
       ansible.builtin.meta: refresh_inventory
 
+    # Otherwise the next play would have no host, and the playbook would succeed without a service.
+    - name: Require the grain in the inventory
+      ansible.builtin.fail:
+        msg: >-
+          cannot configure the grain {{ service_name }}: it is not in the inventory of Ansible.
+          hint: run ansible-playbook in {{ playbook_dir }}, or add an inventory with `plugin: scrap.cluster.grains`
+      when:
+        - service_hosts | length == 0
+        - service_existing | length > 0 or not ansible_check_mode
+
     # The name selects the grain, because its clones have the same labels.
     - name: Select the grain for the next play
       ansible.builtin.add_host:
@@ -57,5 +68,5 @@
         service_role: "{{ service_role }}"
         service_final_manifest: "{{ service_configured }}"
         service_client: "{{ service_client }}"
-      loop: "{{ groups.scrap_grains | default([]) | intersect([service_name, service_name ~ '.grain']) }}"
+      loop: "{{ service_hosts }}"
       changed_when: false
