@@ -6,7 +6,7 @@ metadata:
   labels: {app: caldav, service: caldav}
 spec:
   template: debian
-  resources: {cpu: 1, memory: 512MiB, disk: 4GiB}
+  resources: {cpu: 0.5, memory: 512MiB, disk: 4GiB}
   network: {name: grains}
   ingress:
     - {port: 5232}

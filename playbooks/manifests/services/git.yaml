@@ -6,7 +6,7 @@ metadata:
   labels: {app: git, service: git}
 spec:
   template: debian
-  resources: {cpu: 1, memory: 512MiB, disk: 10GiB}
+  resources: {cpu: 0.5, memory: 512MiB, disk: 10GiB}
   network: {name: grains}
   ingress:
     - {port: 22}

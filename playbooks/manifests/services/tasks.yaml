@@ -6,7 +6,7 @@ metadata:
   labels: {app: tasks, service: tasks}
 spec:
   template: debian
-  resources: {cpu: 1, memory: 512MiB, disk: 2GiB}
+  resources: {cpu: 0.5, memory: 512MiB, disk: 2GiB}
   network: {name: grains}
   ingress:
     - {port: 53589}

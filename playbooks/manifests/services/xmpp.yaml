@@ -6,7 +6,7 @@ metadata:
   labels: {app: xmpp, service: xmpp}
 spec:
   template: debian
-  resources: {cpu: 1, memory: 512MiB, disk: 4GiB}
+  resources: {cpu: 0.5, memory: 512MiB, disk: 4GiB}
   network: {name: grains}
   ingress:
     - {port: 5222}     # clients

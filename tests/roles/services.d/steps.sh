@@ -72,12 +72,8 @@ play_check() {
   [ -z "$written" ] || die "check mode has changed files in the grain $1: $written"
 }
 
-# Moves a grain between two nodes, so that only its first move copies all files.
-move() {
-  local target=ben
-  [ "$(status_of "$1" node)" != ben ] || target=cleo
-  LIMIT=600 ctl migrate "$1" --to "$target" >/dev/null
-}
+# The cluster chooses the target, because a small node has no room for all grains.
+move() { LIMIT=600 ctl migrate "$1" >/dev/null; }
 
 has_ended() { ! start_time "$1" >/dev/null; }
 
@@ -146,6 +142,9 @@ test_selection() {
   expect 'the example' 'Hello from hello' client curl -fsS "http://$(status_of hello address)/"
   play_unchanged grains default
   play_rejected "$1" 'a grain without the label' "{$1_manifest: {metadata: {name: hello}}}"
+  refused 'a run without the inventory' 'it is not in the inventory' \
+    client env "ANSIBLE_COLLECTIONS_PATH=$ROOT/playbooks/collections" PYTHONDONTWRITEBYTECODE=1 \
+    "$ANSIBLE/ansible-playbook" --extra-vars "@$PARTS/variables.yml" "$ROOT/playbooks/$1.yml" </dev/null
   ctl rm hello >/dev/null
   [ "$(ctl -o name ls)" = "$before" ] || die "grains.yml has created other grains: $(ctl -o name ls)"
 }
