@@ -71,7 +71,9 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
         ),
         false => usage(
             format!("`{option}` is for a new configuration, but `{path}` exists"),
-            format!("change the setting in this file, and omit `{option}`"),
+            format!(
+                "`scrapctl status` shows whether this machine is a node already. If it is not, change the setting in this file, and omit `{option}`"
+            ),
         ),
     })
 }

@@ -7,6 +7,8 @@ use super::ApiError;
 
 /// Creates a failure for a grain that `is` in a state which does not permit the request.
 pub(super) fn wrong_state(detail: String, name: &str, is: &str) -> ApiError {
+    // The stored text means the target of a migration. Users take it for the node on which they work.
+    let detail = detail.replace("already on this node", "already on the target node");
     let (code, hint) = match is {
         "in the trash" => (Code::WrongState, format!("restore it: `scrapctl undelete {name}`")),
         "not in the trash" => (Code::InUse, format!("remove it first: `scrapctl rm {name}`")),
