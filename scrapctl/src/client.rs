@@ -254,7 +254,7 @@ impl ApiClient {
             (Some(_), _, _) => return None,
         };
         let hint = "on a node of the cluster, `scrapctl token create NAME` prints the command to run here. \
-                    To make this machine a node, see `scrapd init --help` or `scrapd join --help`. \
+                    To set up a node here, see `scrapd init --help` or `scrapd join --help`. \
                     To use a demo on this machine, first run the `export` command that `scrap-demo up` has printed";
         Some(CommandFailure::Usage { message, hint: Some(hint.to_owned()) })
     }
