@@ -3,7 +3,6 @@
 pub mod trust;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, Query, RawQuery, State};
@@ -20,7 +19,6 @@ use scrap_host::runtime::RuntimeCause;
 use scrap_schema::id::{GrainId, NodeId, TemplateId};
 use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
-use tokio::time::Instant;
 
 use crate::agent::refresh_child_datasets;
 use crate::leader::{self, LeaderState};
@@ -36,10 +34,6 @@ use crate::{grain_log, secrets, snapshots};
 const RENEWAL_MAX: usize = 16 << 20;
 /// Maximum size of the reason why a node is not ready.
 const REASON_MAX: usize = 16 << 10;
-/// Time for which a query about a copy waits for a demotion. It is shorter than the time limit of the caller.
-const DEMOTION_WITHIN: Duration = Duration::from_secs(3);
-/// Interval in which it checks the dataset.
-const DEMOTION_CHECK: Duration = Duration::from_millis(25);
 
 /// Returns the routes for other nodes, except those of the consensus and of certificates.
 pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
@@ -117,7 +111,6 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
         Ok(grain) => grain,
         Err(response) => return *response,
     };
-    wait_for_demotion(&local, grain).await;
     let copy: Result<Vec<Guid>, &str> =
         local.agent.with(|state| match state.facts.data.get(&grain) {
             // The first stream can be an increment from a template that this node has.
@@ -134,22 +127,6 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
     match copy {
         Ok(snapshots) => Json(snapshots).into_response(),
         Err(why) => refusal(StatusCode::CONFLICT, why.to_owned()),
-    }
-}
-
-/// Waits for a limited time while this node has the writable dataset of an earlier epoch. The new owner of a migrated
-/// grain asks for the copy before this node has converted the dataset.
-async fn wait_for_demotion(local: &LocalNode, grain: GrainId) {
-    let is_pending = || {
-        let epoch = local.consensus.read(|cluster| cluster.grains.get(&grain).map(|it| it.epoch));
-        local.agent.with(|state| {
-            let data = state.facts.data.get(&grain);
-            data.is_some_and(|data| data.role == DatasetRole::Owner && Some(data.epoch) < epoch)
-        })
-    };
-    let limit = Instant::now() + DEMOTION_WITHIN;
-    while is_pending() && Instant::now() < limit {
-        tokio::time::sleep(DEMOTION_CHECK).await;
     }
 }
 

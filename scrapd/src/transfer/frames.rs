@@ -39,9 +39,8 @@ pub(super) async fn write_frames(
             if (&mut from).take(room as u64).read_buf(&mut payload).await? == 0 {
                 break;
             }
-            // Data from a slow source is sent without waiting for a full frame. The first bytes are sent at once, so
-            // that the receiver starts its tools while those of the sender start.
-            if payload.len() >= FRAME_MAX / 4 || trailer.bytes == 0 {
+            // Data from a slow source is sent without waiting for a full frame.
+            if payload.len() >= FRAME_MAX / 4 {
                 break;
             }
         }

@@ -12,8 +12,6 @@ use crate::replicate::{OrphanAction, orphan_snapshot_name};
 
 /// Time within which the leader commits that an owner is offline, or that it has lost its data.
 const LOSS_KNOWN_AFTER: Span = Span::from_secs(45);
-/// Time after the stop of a migrating grain for which its former owner postpones the demotion.
-const START_FIRST_FOR: Span = Span::from_ms(1_500);
 
 /// Handles data of a grain that another node owns: a copy, or the writable dataset of a former owner.
 pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
@@ -29,7 +27,6 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
         // The data is of the present epoch, and the owner is online. It stays unchanged until the grain is in a later
         // epoch.
         DatasetRole::Owner if data.epoch == context.grain.epoch => (),
-        DatasetRole::Owner if is_starting_elsewhere(context) => (),
         DatasetRole::Owner => demote_old_head(context, data, actions),
         DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
             // If the history does not show whether a copy has diverged, its owner compares the snapshots.
@@ -49,14 +46,6 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
             }
         }
     }
-}
-
-/// Returns whether the grain has just stopped here, and does not answer on its new owner yet. The demotion would delay
-/// the start if both nodes share processors or disks, as virtual machines do.
-fn is_starting_elsewhere(context: GrainContext<'_>) -> bool {
-    let stopped = context.run.and_then(|run| run.stopped);
-    matches!(context.grain.stage, Stage::Starting { .. })
-        && stopped.is_some_and(|stopped| context.now.boot.since(stopped) < START_FIRST_FOR)
 }
 
 /// Returns whether a writable dataset may be the newest data that is left. Either its owner is stale, or the owner is

@@ -1,7 +1,7 @@
 //! Table tests of datasets: creation, promotion, demotion, orphans and removal.
 
 use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
+use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::operation::Work;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
@@ -10,7 +10,7 @@ use super::{head, host, orders, running, standby};
 use crate::cluster::{EpochRejection, Grain, Stage};
 use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::plan_node::{
-    ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts, RunFacts, accepts_files_at_rest,
+    ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts, accepts_files_at_rest,
 };
 
 /// Creates the second epoch of the grain, on n2, from this snapshot.
@@ -91,24 +91,6 @@ fn old_head_becomes_a_copy_or_an_orphan() {
     }
     host.runs.insert(WEB, running(1, true));
     assert_eq!(orders(&world, 1, &host), ["stop web: it has another owner"]);
-}
-
-#[test]
-fn former_owner_postpones_the_demotion_briefly_while_a_migrated_grain_starts() {
-    let mut world = second_epoch("1.5");
-    let starting =
-        Stage::Starting { from: NodeId(1), operation: OperationId(7), stopping: Timestamp(0) };
-    let mut host = host(&world, 1_000);
-    host.data.insert(WEB, head("1.4 1.5", 1));
-    for (stage, stopped_ms_ago, waits) in
-        [(&starting, 1_499, true), (&starting, 1_500, false), (&Stage::Stable, 0, false)]
-    {
-        world.cluster.grains.get_mut(&WEB).unwrap().stage = stage.clone();
-        let stopped = Some(BootTime(world.now.boot.0 - stopped_ms_ago));
-        host.runs.insert(WEB, RunFacts { epoch: Epoch(1), stopped, ..RunFacts::default() });
-        let expected = if waits { vec![] } else { vec!["measure the writes of web"] };
-        assert_eq!(orders(&world, 1, &host), expected, "{stage:?} {stopped_ms_ago}");
-    }
 }
 
 #[test]
