@@ -15,8 +15,8 @@ async fn non_voter_cannot_claim_leadership() {
     let leader = lab.leader().await;
     lab.start(4).await;
     lab.nodes[&leader].consensus.set_members(ids([1, 2, 3]), lab.peer_addresses()).await.unwrap();
-    assert_eq!(lab.leader().await, leader);
-    let term = lab.nodes[&leader].consensus.leadership().borrow().term;
+    // The voters can elect another leader at any time, but they never reach this term.
+    let claimed_term = 1_000_000;
     let claimant = &lab.nodes[&NodeId(4)].consensus;
     let option = || RPCOption::new(LIMIT);
     for node in 1..=3 {
@@ -24,20 +24,24 @@ async fn non_voter_cannot_claim_leadership() {
         let mut way = claimant.inner.peers.clone().new_client(node, &BasicNode::new(address)).await;
         // As if the node had been elected. `openraft` itself does not verify this.
         let entries = AppendEntriesRequest {
-            vote: Vote::new_committed(term + 10, 4),
+            vote: Vote::new_committed(claimed_term, 4),
             prev_log_id: None,
             entries: Vec::new(),
             leader_commit: None,
         };
         let appended = way.append_entries(entries, option()).await.unwrap_err().to_string();
-        let vote = VoteRequest::new(Vote::new(term + 10, 4), None);
+        let vote = VoteRequest::new(Vote::new(claimed_term, 4), None);
         let elected = way.vote(vote, option()).await.unwrap_err().to_string();
         for refused in [appended, elected] {
             assert!(refused.contains("the sender is not a voter"), "{refused}");
         }
     }
-    change(&lab.nodes[&leader].consensus, put_policy("gold", 1)).await;
-    assert_eq!(lab.nodes[&leader].consensus.leadership().borrow().term, term);
+    let done = change(&lab.nodes[&lab.leader().await].consensus, put_policy("gold", 1)).await;
+    lab.agree_at(done.index).await;
+    for node in lab.nodes.values() {
+        let term = node.consensus.leadership().borrow().term;
+        assert!(term < claimed_term, "{term}");
+    }
 }
 
 /// A node returns after the voters have changed to nodes that are not in its log, and one of those leads.
