@@ -16,6 +16,7 @@ use crate::spec::{Labels, NodeSpec, Policy};
 use crate::time::Timestamp;
 use crate::unit::Bytes;
 
+mod backups;
 mod bodies;
 mod file_mode;
 mod grains;
@@ -30,6 +31,11 @@ mod tokens;
 mod trash;
 mod upgrade;
 
+pub use backups::{
+    BackupBody, BackupDiscardBody, BackupRestoreBody, BackupSeriesView, BackupStatus,
+    BackupSummary, GrainTime, KeptBackup, RecoverBody, RecoverPoolsBody, RecoveredGrain,
+    RecoveryKeyBody, RecoveryView, SimulationView, TargetStatus, TargetView,
+};
 pub use bodies::{
     ApplyAction, ApplyResult, ApplyView, CandidateView, CloneBody, ConfirmOffBody, DiscardBody,
     DrainBody, DryRun, FailoverBody, FenceTest, FieldChange, ForkBody, MigrateBody, PlacementView,
@@ -157,6 +163,9 @@ pub struct ClusterView {
     /// Grains that need a lease and do not run under it yet. They do not fail over automatically.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub arming: Vec<Name>,
+    /// Age of the backups and restore tests. Absent in responses of older versions.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub backups: Option<BackupSummary>,
 }
 
 /// An action that the leader has postponed, with the reason.

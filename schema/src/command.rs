@@ -17,10 +17,12 @@ use crate::time::Timestamp;
 use crate::timing::Timing;
 use crate::unit::{Bytes, Span};
 
+mod backup;
 mod causes;
 mod items;
 mod text;
 
+pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord};
 pub use causes::{AssignCause, RestartTarget};
 pub use items::{ApplyItem, GrainDefinition};
 
@@ -443,9 +445,18 @@ pub enum Command {
     TemplateReplicaRemoved { template: TemplateId, node: NodeId },
     /// Removes a template that no grain was created from, with its data on every node.
     RemoveTemplate { template: TemplateId, if_index: Option<u64> },
+    // --- backups
+    /// Changes a backup target, its catalog, or the work on it.
+    Backup(Box<BackupCommand>),
     // --- reports of `scrap-guard`
     /// Confirms that nothing that needs the lease runs on an unresponsive node, and that nothing will start there under
     /// this registration.
     #[serde(rename = "attest-node")]
     ConfirmNodeStopped { node: NodeId, boot: BootId },
+}
+
+impl From<BackupCommand> for Command {
+    fn from(command: BackupCommand) -> Self {
+        Self::Backup(Box::new(command))
+    }
 }

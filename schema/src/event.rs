@@ -45,6 +45,8 @@ pub enum Topic {
     Network,
     /// A template.
     Template,
+    /// Backups, restore tests and their targets.
+    Backup,
 }
 
 /// An event.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::id::Name;
 use crate::problem::FieldError;
 use crate::spec::{
-    GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, bad_key, validate_labels,
+    GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, TargetSpec, bad_key, validate_labels,
 };
 use crate::strict::{
     Decoded, DocumentStream, FAULTS_MAX, KeyName, PathSegment, SourceTree, SourceValue,
@@ -33,9 +33,7 @@ pub use write::ManifestForm;
 /// The only version of the format.
 pub const API_VERSION: &str = "scrap/v1";
 
-const KINDS: [&str; 4] = ["Grain", "Policy", "Node", "Network"];
-/// Kinds that are planned, but not supported by this version.
-const LATER_KINDS: [&str; 1] = ["BackupTarget"];
+const KINDS: [&str; 5] = ["Grain", "Policy", "Node", "Network", "BackupTarget"];
 /// A kind of the API that cannot be written as a manifest, because its data has to be imported.
 const IMPORTED_KIND: &str = "Template";
 const KEYS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
@@ -61,12 +59,14 @@ pub struct Manifest {
 pub enum ManifestKind {
     /// A user's service.
     Grain(GrainSpec),
-    /// Rules for the copies, the failover and the snapshots of a class of grains.
+    /// Rules for the copies, the failover, the snapshots and the backups of a class of grains.
     Policy(Policy),
     /// Settings of a node.
     Node(NodeSpec),
     /// Address pools for grains.
     Network(NetworkSpec),
+    /// Storage for backups.
+    Target(TargetSpec),
 }
 
 /// Name, labels and annotations of an object.
@@ -93,6 +93,7 @@ impl ManifestKind {
             Self::Policy(_) => "Policy",
             Self::Node(_) => "Node",
             Self::Network(_) => "Network",
+            Self::Target(_) => "BackupTarget",
         }
     }
 }
@@ -110,6 +111,7 @@ impl Serialize for Manifest {
             ManifestKind::Policy(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Node(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Network(spec) => document.serialize_field("spec", spec)?,
+            ManifestKind::Target(spec) => document.serialize_field("spec", spec)?,
         }
         document.end()
     }
@@ -240,6 +242,7 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
             "Node" if tree.entry("spec").is_none() => Some(ManifestKind::Node(NodeSpec::default())),
             "Node" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Node),
             "Network" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Network),
+            "BackupTarget" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Target),
             _ => None,
         },
         _ => None,
@@ -315,10 +318,6 @@ fn check_word(tree: &SourceTree, key: &str, allowed: &[&str]) -> Option<FieldErr
     };
     if allowed.contains(&written.as_str()) {
         return None;
-    }
-    if key == "kind" && LATER_KINDS.contains(&written.as_str()) {
-        let detail = format!("the kind `{written}` is known but not supported by this version");
-        return Some(FieldError::new(at, detail).with_hint(format!("supported: {}", list(words))));
     }
     if key == "kind" && written == IMPORTED_KIND {
         let fault = FieldError::new(at, "a template cannot be defined in a manifest");

@@ -406,6 +406,9 @@ pub struct GrainReport {
     /// What the node knows about the downtime of a migration from or to it.
     #[serde(default, skip_serializing_if = "MigrationFacts::is_empty")]
     pub migration: MigrationFacts,
+    /// While a backup is being restored: how much of it has arrived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<Bytes>,
 }
 
 /// A dataset, as its node reports it.

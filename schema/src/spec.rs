@@ -8,18 +8,25 @@ use crate::fence::FenceSpec;
 use crate::id::Name;
 use crate::unit::{Bytes, MilliCpu, Span};
 
+mod backup;
 mod check;
 mod env;
 mod health;
 mod network;
+mod target;
 mod template;
 
+pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
 pub use check::{validate_labels, validate_program};
 pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, ServiceCheck, TcpCheck};
 pub use network::{
     Cidr, Egress, GrainNetwork, Ingress, InvalidAddress, NetworkSpec, Peers, Ports, Protocol,
     Range, number,
+};
+pub use target::{
+    RemovableDisk, RemovableTarget, Repository, ResticTarget, SshLogin, TargetCredentials,
+    TargetSpec, ZfsTarget,
 };
 pub use template::{PROCESS, Template};
 
@@ -84,6 +91,9 @@ pub struct GrainSpec {
     /// Name of the policy that protects the grain.
     #[serde(rename = "protect", default = "default_policy")]
     pub policy: Name,
+    /// How the grain is prepared for a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<GrainBackup>,
     /// Requirements and preferences for the node of the grain.
     #[serde(rename = "place", default, skip_serializing_if = "Placement::is_empty")]
     pub placement: Placement,
@@ -260,7 +270,7 @@ impl Default for Stop {
     }
 }
 
-/// Rules for the copies, the failover and the snapshots of a class of grains.
+/// Rules for the copies, the failover, the snapshots and the backups of a class of grains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Policy {
@@ -270,6 +280,9 @@ pub struct Policy {
     pub failover: Failover,
     /// Which replication snapshots are kept.
     pub snapshots: SnapshotRetention,
+    /// Backups to storage outside of the cluster. By default none are made.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupPolicy>,
 }
 
 impl Default for Policy {
@@ -384,6 +397,7 @@ impl Policy {
                 max_data_loss: Span::from_secs(60),
             },
             snapshots: SnapshotRetention::default(),
+            backup: None,
         }
     }
 
@@ -403,6 +417,7 @@ impl Policy {
                 max_data_loss: Span::from_secs(3600),
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
+            backup: None,
         };
         let prompt = Self {
             replicate: Self::standard().replicate,
@@ -412,6 +427,7 @@ impl Policy {
                 max_data_loss: Span::from_secs(300),
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
+            backup: None,
         };
         let named = [("relaxed", relaxed), ("standard", Self::standard()), ("prompt", prompt)];
         named.into_iter().filter_map(|(name, policy)| Some((name.parse().ok()?, policy))).collect()

@@ -21,6 +21,14 @@ impl Timestamp {
     pub fn since(self, earlier: Self) -> Span {
         Span::from_ms(self.0.saturating_sub(earlier.0).max(0).unsigned_abs())
     }
+
+    /// Returns the number of months from the year 0 until this moment, in UTC.
+    #[must_use]
+    pub fn months(self) -> i64 {
+        let date = |moment| jiff::tz::Offset::UTC.to_datetime(moment).date();
+        let date = jiff::Timestamp::from_millisecond(self.0).map(date);
+        date.map_or(0, |date| i64::from(date.year()) * 12 + i64::from(date.month()) - 1)
+    }
 }
 
 impl Add<Span> for Timestamp {

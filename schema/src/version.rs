@@ -9,6 +9,8 @@ impl DaemonVersion {
     pub const V0_1_1: Self = Self(0, 1, 1);
     /// The third release.
     pub const V0_1_2: Self = Self(0, 1, 2);
+    /// The fourth release.
+    pub const V0_1_3: Self = Self(0, 1, 3);
 
     /// Parses `1.2.3` and ignores anything after it.
     #[must_use]

@@ -4,6 +4,8 @@
 //! of command gets new lines, which `UPDATE_EXPECT=1` adds. A new field gets a default, because old lines lack it.
 #![expect(clippy::unwrap_used, reason = "these are helpers of tests")]
 
+#[path = "commands/backups.rs"]
+mod backups;
 #[path = "commands/grains.rs"]
 mod grains;
 #[path = "commands/nodes.rs"]
@@ -17,6 +19,7 @@ use std::collections::BTreeSet;
 
 use scrap_schema::command::{Command, IdempotencyKey, Proposal};
 
+use crate::backups::of_backups;
 use crate::grains::{
     of_facts, of_maintenance, of_names, of_operations, of_orphans, of_owners, of_reports,
 };
@@ -108,13 +111,14 @@ kinds! {
     TemplateReplicaRemoved "template-lost"
     RemoveTemplate "remove-template"
     ConfirmNodeStopped "attest-node"
+    Backup "backup"
 }
 
 fn samples() -> Vec<Proposal> {
     let key = IdempotencyKey { key: "k".to_owned(), fingerprint: "f00".to_owned() };
     let power = of_power();
     let all = [of_nodes(), of_people(), of_operations(), of_owners(), of_facts(), of_systems()];
-    [all.concat(), power, of_orphans(), of_reports(), of_maintenance(), of_names()]
+    [all.concat(), power, of_orphans(), of_reports(), of_maintenance(), of_names(), of_backups()]
         .concat()
         .into_iter()
         .enumerate()

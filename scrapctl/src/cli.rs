@@ -1,6 +1,7 @@
 //! Defines the command line as clap types. Contains no defaults from the environment, no I/O and no decisions.
 
 mod access;
+mod backup;
 mod cluster;
 mod context;
 mod grain;
@@ -16,6 +17,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use scrap_schema::unit::Span;
 
 pub(crate) use access::*;
+pub(crate) use backup::*;
 pub(crate) use cluster::*;
 pub(crate) use context::*;
 pub(crate) use grain::*;
@@ -244,12 +246,18 @@ pub(crate) enum ScrapctlCommand {
     Restore(RestoreArgs),
     /// Create a new grain from the data of another one
     Clone(CloneArgs),
+    /// Make, list and restore backups on storage outside of the cluster
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Manage backup targets: restic repositories, removable disks and other ZFS machines
+    #[command(subcommand)]
+    Target(TargetCommand),
     /// Show the voters, the versions and the effect of one more failure; disable and enable automatic failover
     Cluster(ClusterArgs),
     /// Manage nodes, the machines of the cluster
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Manage policies for copies and failover
+    /// Manage policies for copies, failover and backups
     #[command(subcommand)]
     Policy(PolicyCommand),
     /// Manage templates, the base images of grains

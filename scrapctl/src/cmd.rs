@@ -3,6 +3,7 @@
 
 pub(crate) mod api;
 pub(crate) mod audit;
+mod backup;
 mod changed_grain;
 pub(crate) mod cluster;
 mod context;
@@ -32,6 +33,7 @@ pub(crate) mod shell;
 pub(crate) mod show;
 pub(crate) mod snapshots;
 pub(crate) mod status;
+mod target;
 pub(crate) mod template;
 pub(crate) mod terminal;
 pub(crate) mod token;
@@ -194,6 +196,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Files(args) => snapshots::files(ctx, &args).await,
         ScrapctlCommand::Restore(args) => grain_content::restore(ctx, &args).await,
         ScrapctlCommand::Clone(args) => grain_content::clone(ctx, args).await,
+        ScrapctlCommand::Backup(command) => backup::run(ctx, command).await,
+        ScrapctlCommand::Target(command) => target::run(ctx, command).await,
         ScrapctlCommand::Cluster(args) => cluster::run(ctx, args.command).await,
         ScrapctlCommand::Node(command) => node::run(ctx, command).await,
         ScrapctlCommand::Policy(command) => policy::run(ctx, command).await,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap_complete::CompletionCandidate;
 use scrap_schema::api::{
     GrainView, NetworkView, NodeView, OperationView, PolicyView, SecretView, SnapshotView,
-    SnapshotsView, TemplateView, TokenView,
+    SnapshotsView, TargetView, TemplateView, TokenView,
 };
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -52,6 +52,11 @@ pub(crate) fn networks() -> Vec<CompletionCandidate> {
     candidates(list::<NetworkView>("networks").into_iter().map(|it| it.metadata.name.to_string()))
 }
 
+/// Returns the names of all backup targets.
+pub(crate) fn backup_targets() -> Vec<CompletionCandidate> {
+    candidates(list::<TargetView>("targets").into_iter().map(|it| it.metadata.name.to_string()))
+}
+
 /// Returns the names of all templates.
 pub(crate) fn templates() -> Vec<CompletionCandidate> {
     candidates(list::<TemplateView>("templates").into_iter().map(|it| it.metadata.name.to_string()))
@@ -74,7 +79,7 @@ pub(crate) fn operations() -> Vec<CompletionCandidate> {
 
 /// Returns the names of all objects that have a manifest.
 pub(crate) fn objects() -> Vec<CompletionCandidate> {
-    [grains(), nodes(), policies(), networks()].into_iter().flatten().collect()
+    [grains(), nodes(), policies(), networks(), backup_targets()].into_iter().flatten().collect()
 }
 
 /// Returns the targets of `wait`.

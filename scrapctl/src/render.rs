@@ -3,6 +3,7 @@
 //! Text from the cluster is not trusted: [`text::clean`] escapes it before it is printed.
 
 pub(crate) mod audit;
+pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod events;
 pub(crate) mod failure;
@@ -21,6 +22,7 @@ pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod snapshots;
 pub(crate) mod status;
+pub(crate) mod targets;
 pub(crate) mod templates;
 pub(crate) mod text;
 pub(crate) mod tokens;

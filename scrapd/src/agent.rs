@@ -39,7 +39,7 @@ use crate::agent_state::update::Update;
 use crate::datasets::scan_datasets;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
-use crate::{execute, grain_network};
+use crate::{backup, execute, grain_network};
 use actions::{plan, run_action, sleep_until_next_round, take_snapshots};
 use measure::{list_runs, measure};
 
@@ -99,6 +99,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
     copy_preparation::start(&local, &tasks, &shutdown);
+    tasks.spawn(backup::run(local.clone(), shutdown.clone()));
     while !shutdown.is_cancelled() {
         let now = clock::now();
         // In its own task, because a keeper that answers slowly must not delay the new deadlines of the other grains.

@@ -51,6 +51,8 @@ pub struct AgentState {
     pub disk: Bytes,
     /// Streams to copies, in progress and completed.
     pub streams: BTreeMap<(GrainId, NodeId), CopyStreams>,
+    /// For each grain whose backup is being restored: how much of it has arrived.
+    pub restored: BTreeMap<GrainId, Bytes>,
     /// Problems with the network of this node's grains.
     pub(crate) network: Vec<String>,
     /// For each grain, until when measurements have found no writes after a snapshot.

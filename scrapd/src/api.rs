@@ -10,6 +10,8 @@ mod arm;
 mod audit;
 mod authentication;
 mod authorization;
+mod backup_files;
+mod backups;
 mod battery;
 mod changes;
 mod child_datasets;
@@ -50,6 +52,7 @@ mod policies;
 mod power;
 mod principal;
 mod proxy;
+mod recovery;
 mod request_log;
 mod secrets;
 mod selector;
@@ -60,6 +63,7 @@ mod snapshot_removal;
 mod snapshots;
 mod state;
 mod stream_guard;
+mod targets;
 mod templates;
 mod terminal;
 mod tokens;
@@ -168,6 +172,9 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(templates::import))
         .add(ADMIN, routes!(power::fence_test))
         .add(OPERATOR, routes!(battery::wake))
+        .add(OPERATOR, routes!(backup_files::files))
+        .add(OPERATOR, routes!(backup_files::download))
+        .add(ADMIN, routes!(recovery::from_target))
         .router
 }
 
@@ -238,6 +245,25 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Owner), routes!(operations::cancel))
         .add(RequiredRole::Some(Role::Viewer), routes!(events::events))
         .add(OPERATOR, routes!(apply::apply))
+        .router
+        .merge(backup_routes())
+}
+
+/// Returns the endpoints for backups that the leader handles.
+fn backup_routes() -> OpenApiRouter<Api> {
+    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
+    router
+        .add(VIEWER, routes!(targets::list))
+        .add(VIEWER, routes!(targets::get))
+        .add(ADMIN, routes!(targets::put, targets::delete))
+        .add(ADMIN, routes!(targets::unlock))
+        .add(VIEWER, routes!(backups::list))
+        .add(OPERATOR, routes!(backups::request))
+        .add(OPERATOR, routes!(backups::restore))
+        .add(ADMIN, routes!(backups::discard))
+        .add(VIEWER, routes!(backups::simulation))
+        .add(ADMIN, routes!(recovery::get_key, recovery::put_key))
+        .add(ADMIN, routes!(recovery::from_pools))
         .router
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use scrap_schema::id::Name;
+use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Preset;
 use scrap_schema::unit::Span;
 
@@ -31,7 +32,10 @@ pub enum DaemonCommand {
     /// Creates /etc/scrap/scrapd.toml if it does not exist, with the name and the role of the invitation, and with the
     /// kind of storage that the cluster uses.
     Join(Join),
-    /// Recover the cluster from this node after a majority of its voters is lost for good
+    /// Recover from the loss of a majority of the voters, or of the whole cluster
+    ///
+    /// Without --from and --from-pools, this node becomes the only voter of its cluster, and its daemon must not run.
+    /// With them, it must be a running node of a new cluster, which gets the grains of the lost one.
     Recover(Recover),
     /// Run the daemon until SIGTERM or SIGINT; a second signal ends it immediately
     Run(Run),
@@ -141,6 +145,19 @@ pub struct Recover {
     /// Continue although no survivor has `ca.key`: all secrets of grains are lost and have to be set again
     #[arg(long)]
     pub new_authority: bool,
+    /// Restore a lost cluster from one of its backup targets: the location of a restic repository, such as /mnt/backup
+    /// or sftp:USER@HOST:/PATH, or a file with the manifest of the target
+    #[arg(long, value_name = "TARGET", conflicts_with_all = ["show", "survivor", "confirm", "new_authority"])]
+    pub from: Option<String>,
+    /// File with the recovery key of the lost cluster [default: read it from stdin]
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub key_file: Option<PathBuf>,
+    /// Use the newest backups until this time, such as 2026-11-20T14:00:00Z
+    #[arg(long, value_name = "TIME", requires = "from")]
+    pub at: Option<Timestamp>,
+    /// Restore a lost cluster from the datasets on the nodes of this one. Prints only a preview without --confirm
+    #[arg(long, conflicts_with_all = ["from", "show", "survivor", "new_authority"])]
+    pub from_pools: bool,
 }
 
 /// Arguments of `scrapd run`.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use scrap_host::any::{AnyDatasets, AnyRuntime};
+use scrap_host::backup::BackupDirs;
 use scrap_host::datasets::{Cause, DatasetError, Datasets as _};
 use scrap_host::dir::DirDatasets;
 use scrap_host::guard::{AnyGuard, GuardError};
@@ -291,6 +292,7 @@ fn classify_error(error: anyhow::Error) -> OpenFailure {
 
 /// Opens the backends that the configuration names.
 async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
+    let backups = BackupDirs::of(&config.run_dir, &config.data_dir);
     if config.role == NodeRole::Witness {
         // A witness only votes. It needs no storage, no containers and no keeper, regardless of `[host]`.
         let datasets = AnyDatasets::Mem(MemDatasets::new(std::process::id().into()));
@@ -300,13 +302,14 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
             runtime: AnyRuntime::Mem(MemRuntime::new()),
             net: AnyNet::Off,
             guard: AnyGuard::Off,
+            backups,
         });
     }
     // In parallel, because the lease of the previous daemon expires meanwhile.
     let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
     let (datasets, runtime) = (datasets?, runtime?);
     let (net, guard) = (net(config)?, guard(config, timing).await?);
-    Ok(Host { secrets: SecretsDir::of(&config.run_dir), datasets, runtime, net, guard })
+    Ok(Host { secrets: SecretsDir::of(&config.run_dir), datasets, runtime, net, guard, backups })
 }
 
 async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod first_config;
+mod lost_cluster;
 mod manual;
 
 use std::io::Write as _;
@@ -21,7 +22,7 @@ use crate::config::{BadConfig, Config};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::identity::{IdentityError, NodeIdentity};
 use crate::setup::{self, CommandRefusal, START_COMMAND};
-use crate::trust::TrustError;
+use crate::trust::{Files, TrustError};
 use crate::{demo, logging, run};
 
 use crate::stdout::print_line;
@@ -160,6 +161,12 @@ async fn init(args: Init) -> anyhow::Result<()> {
     print_line(format!(
         "lease timeouts: {numbers}, which cannot be changed later; an unresponsive node is fenced after {fenced}"
     ));
+    if let Some(key) = Files::of(&config.data_dir).recovery_key(None)? {
+        print_line(format!("recovery key: {}", key.reveal()));
+        print_line(
+            "keep it outside of the cluster: without it, no backup can be restored after all nodes are lost",
+        );
+    }
     print_line(format!("start the node with {START_COMMAND}"));
     Ok(())
 }
@@ -203,6 +210,9 @@ fn invitation(text: &str) -> anyhow::Result<ConnectionString> {
 }
 
 async fn recover(args: Recover) -> anyhow::Result<()> {
+    if args.from.is_some() || args.from_pools {
+        return lost_cluster::recover(args).await;
+    }
     let config = load(&args.config)?;
     let Recover { show, survivor: others, dry_run, confirm, new_authority, .. } = args;
     let options = setup::RecoverOptions { show, others, dry_run, confirm, new_authority };

@@ -19,6 +19,7 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Bytes;
 
 use crate::agent_state::update::{ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use crate::backup::load::load;
 use crate::datasets::{hold_snapshot, orphan_facts, preserve_as_orphan, read_dataset, set_role};
 use crate::grain_network::check_address_early;
 use crate::local_node::{Host, LocalNode};
@@ -107,6 +108,7 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         HostAction::Restore { grain, operation, snapshot } => {
             restore_snapshot(host, grain, operation, snapshot).await
         }
+        HostAction::LoadBackup { grain, epoch, before } => load(local, grain, epoch, before).await,
         HostAction::Snapshot { grain, name } => {
             let taken = snapshots(local, vec![SnapshotRequest { grain, name }]).await;
             taken.into_iter().next().map_or_else(|| Ok(Vec::new()), |(_, result)| result)

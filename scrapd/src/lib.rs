@@ -20,6 +20,7 @@ pub mod api;
 pub mod args;
 pub mod audit_buffer;
 mod backends;
+pub mod backup;
 pub mod certificates;
 pub mod cli;
 pub mod config;

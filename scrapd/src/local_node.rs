@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_host::any::{AnyDatasets, AnyRuntime};
+use scrap_host::backup::BackupDirs;
 use scrap_host::guard::AnyGuard;
 use scrap_host::net::AnyNet;
 use scrap_host::secrets::SecretsDir;
@@ -30,6 +31,8 @@ pub struct Host {
     pub net: AnyNet,
     /// The guard, which kills grains that run longer than their lease.
     pub guard: AnyGuard,
+    /// The folders for work on backup targets.
+    pub backups: BackupDirs,
 }
 
 /// The node on which this daemon runs.

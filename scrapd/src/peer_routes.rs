@@ -1,5 +1,6 @@
 //! The routes for lease renewals, queries about copies, streams, templates and secrets.
 
+mod backups;
 pub mod trust;
 
 use std::sync::Arc;
@@ -51,6 +52,9 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
         .route("/peer/templates/{template}", get(template))
         .route("/peer/secrets/{grain}/{known}", get(secrets_of))
         .route("/peer/logs/{grain}", get(log_of))
+        .route("/peer/targets/{target}/{known}", get(backups::target_keys))
+        .route("/peer/lock-owner", post(backups::lock_owner))
+        .route("/peer/found-datasets", get(backups::found_datasets))
         .layer(Extension(leader))
         .layer(cluster_guard)
         .with_state(local)

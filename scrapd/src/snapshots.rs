@@ -142,17 +142,27 @@ pub async fn with_files<T: Send + 'static>(
 ) -> Result<T, ReadError> {
     // In its own task, so that the view is also removed if the client disconnects.
     let reading = tokio::spawn(async move {
-        let (used, views) = (local.agent.use_snapshot(grain, guid), local.agent.views(grain));
-        let shared = views.lock.read().await;
-        let result = read(&local, grain, guid, work).await;
-        let is_first = views.keep(used);
-        drop(shared);
-        if is_first {
-            tokio::spawn(remove_views(local, grain, views));
-        }
-        result
+        with_views(&local, grain, guid, read(&local, grain, guid, work)).await
     });
     reading.await.unwrap_or_else(|error| Err(ReadError::File(io::Error::other(error))))
+}
+
+/// Runs work that creates a view of a snapshot, and removes the view later. The result must be awaited to its end.
+pub(crate) async fn with_views<T>(
+    local: &Arc<LocalNode>,
+    grain: GrainId,
+    guid: Guid,
+    work: impl Future<Output = T>,
+) -> T {
+    let (used, views) = (local.agent.use_snapshot(grain, guid), local.agent.views(grain));
+    let shared = views.lock.read().await;
+    let result = work.await;
+    let is_first = views.keep(used);
+    drop(shared);
+    if is_first {
+        tokio::spawn(remove_views(local.clone(), grain, views));
+    }
+    result
 }
 
 async fn read<T: Send + 'static>(

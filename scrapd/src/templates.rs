@@ -145,24 +145,41 @@ pub async fn import(
     let work = tokio::spawn(async move {
         // The lock keeps the agent from treating the unfinished template as one that an operator has created.
         let _lock = local.agent.reserve(ActionLock::Template(template));
-        let sealed = store_archive(&local, template, archive).await;
-        let reported = match sealed {
-            Ok(sealed) => report_template(&local, template, import, sealed).await,
-            Err(error) => Err(RegisterError::Surely(error)),
-        };
-        match reported {
-            Ok(()) => Ok(template),
-            Err(RegisterError::Perhaps(error)) => Err(error),
-            Err(RegisterError::Surely(error)) => {
-                let left = local.host.datasets.destroy(DatasetId::Template(template)).await;
-                if let Err(left) = left {
-                    tracing::warn!(%template, error = chain(&left), "cannot remove an incomplete template");
-                }
-                Err(error)
-            }
-        }
+        let stored = store_archive(&local, template, archive).await;
+        let arch = stored.as_ref().ok().cloned().flatten().or(import.arch);
+        let import = Import { arch, ..import };
+        seal_and_add(&local, template, import, stored.map(drop)).await.map(|()| template)
     });
     work.await.unwrap_or_else(|error| Err(ImportError::Failed { source: error.into() }))
+}
+
+/// Seals a template whose files are written, and adds it to the cluster. Removes it if that or the writing has failed.
+/// The caller must hold the lock of the template.
+pub(crate) async fn seal_and_add(
+    local: &LocalNode,
+    template: TemplateId,
+    import: Import,
+    written: Result<(), ImportError>,
+) -> Result<(), ImportError> {
+    let datasets = &local.host.datasets;
+    let sealed = async {
+        written?;
+        Ok(datasets.seal_template(template, clock::wall()).await?.guid)
+    };
+    let reported = match sealed.await {
+        Ok(guid) => report_template(local, template, import, guid).await,
+        Err(error) => Err(RegisterError::Surely(error)),
+    };
+    match reported {
+        Ok(()) => Ok(()),
+        Err(RegisterError::Perhaps(error)) => Err(error),
+        Err(RegisterError::Surely(error)) => {
+            if let Err(left) = datasets.destroy(DatasetId::Template(template)).await {
+                tracing::warn!(%template, error = chain(&left), "cannot remove an incomplete template");
+            }
+            Err(error)
+        }
+    }
 }
 
 /// Why the cluster did not add a template.
@@ -173,17 +190,12 @@ enum RegisterError {
     Perhaps(ImportError),
 }
 
-/// A template that was just sealed.
-struct SealedTemplate {
-    guid: Guid,
-    arch: Option<String>,
-}
-
+/// Writes the files of a template. Returns the architecture of its programs.
 async fn store_archive(
     local: &LocalNode,
     template: TemplateId,
     archive: BodyDataStream,
-) -> Result<SealedTemplate, ImportError> {
+) -> Result<Option<String>, ImportError> {
     let datasets = &local.host.datasets;
     let tree = datasets.begin_template(template).await?.join(SYSTEM);
     let arch = unpack(tree.clone(), archive).await?;
@@ -194,8 +206,7 @@ async fn store_archive(
             cause => ImportError::Failed { source: cause.into() },
         })?;
     }
-    let sealed = datasets.seal_template(template, clock::wall()).await?;
-    Ok(SealedTemplate { guid: sealed.guid, arch })
+    Ok(arch)
 }
 
 /// Unpacks an archive on a blocking thread. Returns the architecture of its programs.
@@ -231,7 +242,7 @@ async fn report_template(
     local: &LocalNode,
     template: TemplateId,
     import: Import,
-    sealed: SealedTemplate,
+    guid: Guid,
 ) -> Result<(), RegisterError> {
     let dataset = local.host.datasets.get(DatasetId::Template(template)).await;
     let dataset = dataset.map_err(|error| RegisterError::Surely(error.into()))?;
@@ -239,9 +250,9 @@ async fn report_template(
     let command = Command::AddTemplate {
         template,
         name: import.name,
-        guid: sealed.guid,
+        guid,
         size: dataset.map(|dataset| dataset.used).unwrap_or_default(),
-        arch: sealed.arch.or(import.arch).unwrap_or_else(machine_arch),
+        arch: import.arch.unwrap_or_else(machine_arch),
         os: std::env::consts::OS.to_owned(),
         description: import.description,
         node: local.me,
@@ -249,7 +260,7 @@ async fn report_template(
     let proposal = Proposal { by: Some(import.by), ..Proposal::own(clock::wall(), command) };
     // The agent must have a record of the template before the cluster has one. Otherwise it would immediately report
     // the template as missing here.
-    local.agent.with(|state| state.apply_update(Update::Template(template, Some(sealed.guid))));
+    local.agent.with(|state| state.apply_update(Update::Template(template, Some(guid))));
     match local.consensus.propose(proposal).await {
         Ok(committed) => match committed.outcome {
             Ok(_) => {

@@ -9,6 +9,7 @@ mod caller;
 mod error;
 mod files;
 mod name;
+mod recovery;
 mod seal;
 mod tls;
 mod verifier;
@@ -18,6 +19,7 @@ pub use caller::Caller;
 pub use error::TrustError;
 pub(crate) use files::AUTHORITY_KEY;
 pub use files::{Files, NodeKey, is_trust_file};
+pub use recovery::RecoveryKey;
 pub use seal::SecretCipher;
 pub use tls::{ClusterTlsAcceptor, Trust, certified_generation, certified_node, feed, since_1970};
 

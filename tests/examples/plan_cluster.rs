@@ -103,6 +103,7 @@ fn fastest_run(mut work: impl FnMut() -> usize) -> (Duration, usize) {
 fn world() -> (Cluster, Observed) {
     let mut cluster = Cluster::default();
     cluster.identity = Some(Identity {
+        recovery_key: None,
         id: ClusterId(1),
         name: name("big"),
         timing: Timing::default(),
@@ -185,6 +186,7 @@ fn member(id: u64) -> Node {
 
 fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
     Grain {
+        backups: Default::default(),
         id: GrainId(u128::from(id) + 1),
         name: name(&format!("g{id}")),
         former_names: BTreeSet::new(),
@@ -231,6 +233,7 @@ fn spec(id: u64) -> GrainSpec {
     let apart = Labels::from([("app".to_owned(), format!("a{}", id + 1))]);
     let apart_from = if id.is_multiple_of(100) { vec![apart] } else { Vec::new() };
     GrainSpec {
+        backup: None,
         template: Template::Process,
         command: vec!["serve".to_owned()],
         env: BTreeMap::new(),
@@ -278,7 +281,7 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
     let (used, dirty) = (Bytes(1 << 20), Bytes(0));
     let data = DataReport { owner, epoch, head, used, live: None, dirty, current_to: None };
     let (data, migration) = (Some(data), MigrationFacts::default());
-    GrainReport { data, run: None, copies, problem: None, killed: false, migration }
+    GrainReport { data, run: None, restored: None, copies, problem: None, killed: false, migration }
 }
 
 fn copy() -> CopyReport {

@@ -4,7 +4,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{HealthRestartView, MaintenanceView, MetadataView, OrphanView, WaitingView};
+use super::{
+    BackupStatus, HealthRestartView, MaintenanceView, MetadataView, OrphanView, WaitingView,
+};
 use crate::id::{Epoch, Name, OperationId};
 use crate::operation::Loss;
 use crate::snapshot::{Guid, Snapshot};
@@ -105,6 +107,9 @@ pub struct GrainStatus {
     pub operation: Option<OperationId>,
     /// Snapshots that operators have requested, and those of the state before a restore.
     pub snapshots: Vec<Snapshot>,
+    /// The backups on each target.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub backups: Vec<BackupStatus>,
     /// Diverged data that nodes have preserved.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub orphans: Vec<OrphanView>,

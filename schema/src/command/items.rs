@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::{GrainId, Name, OperationId};
-use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
+use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, TargetSpec};
 
 /// Definition of a grain, as in its manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +55,13 @@ pub enum ApplyItem {
         /// The new network.
         network: NetworkSpec,
     },
+    /// Creates or changes a backup target.
+    Target {
+        /// Name of the target.
+        name: Name,
+        /// The new target.
+        spec: TargetSpec,
+    },
 }
 
 impl ApplyItem {
@@ -66,6 +73,7 @@ impl ApplyItem {
             Self::Policy { name, .. } => ("Policy", name),
             Self::Node { name, .. } => ("Node", name),
             Self::Network { name, .. } => ("Network", name),
+            Self::Target { name, .. } => ("BackupTarget", name),
         }
     }
 }

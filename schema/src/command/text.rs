@@ -184,6 +184,7 @@ impl fmt::Display for Command {
                 write!(f, "node {node} no longer has template {template}")
             }
             Self::RemoveTemplate { template, .. } => write!(f, "remove template {template}"),
+            Self::Backup(command) => command.fmt(f),
             Self::ConfirmNodeStopped { node, .. } => {
                 write!(f, "scrap-guard confirms that no grain with a lease runs on node {node}")
             }

@@ -11,7 +11,9 @@ use utoipa::ToSchema;
 use utoipa::openapi::{RefOr, Schema};
 
 use super::{API_VERSION, Metadata};
-use crate::spec::{Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy};
+use crate::spec::{
+    Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy, TargetSpec,
+};
 use crate::strict::{KEY_NAMES, KeyName};
 
 mod explain;
@@ -22,7 +24,7 @@ pub use explain::{Explanation, Field, NoSuchPath, explain};
 pub const SCHEMA_ID: &str = "https://docs.scrap.example/schemas/manifest.schema.json";
 
 /// The kinds, each with the type of its spec and a description.
-const KINDS: [(&str, &str, &str); 4] = [
+const KINDS: [(&str, &str, &str); 5] = [
     (
         "Grain",
         "GrainSpec",
@@ -31,7 +33,7 @@ const KINDS: [(&str, &str, &str); 4] = [
     (
         "Policy",
         "Policy",
-        "Rules for a class of grains: its copies, its failover and its snapshots.",
+        "Rules for a class of grains: its copies, its failover, its snapshots and its backups.",
     ),
     (
         "Node",
@@ -42,6 +44,11 @@ const KINDS: [(&str, &str, &str); 4] = [
         "Network",
         "NetworkSpec",
         "Address pools for grains. A grain keeps its addresses on every node.",
+    ),
+    (
+        "BackupTarget",
+        "TargetSpec",
+        "Storage for backups outside of the cluster. Policies name the targets of their grains.",
     ),
 ];
 
@@ -96,6 +103,7 @@ fn schemas() -> BTreeMap<String, Value> {
     add::<Policy>(&mut all);
     add::<NodeSpec>(&mut all);
     add::<NetworkSpec>(&mut all);
+    add::<TargetSpec>(&mut all);
     let json = |schema: &RefOr<Schema>| serde_json::to_value(schema).unwrap_or_default();
     all.iter().map(|(name, schema)| (name.clone(), json(schema))).collect()
 }

@@ -188,7 +188,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "grain.spec.replicas",
         expect![[r#"
             `grain.spec` has no key `replicas`
-              hint: use one of `command`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`"#]],
+              hint: use one of `backup`, `command`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`"#]],
     );
     check_explain(
         "grain.spec.running.always",
@@ -206,7 +206,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "",
         expect![[r#"
             there is no kind ``
-              hint: use one of `grain`, `policy`, `node`, `network`"#]],
+              hint: use one of `grain`, `policy`, `node`, `network`, `backuptarget`"#]],
     );
 }
 

@@ -14,6 +14,7 @@ use crate::spec::{
 use crate::strict::{PathSegment, Validate, pointer, prefix_pointers, truncate};
 use crate::unit::{Bytes, MilliCpu, Span};
 
+mod backup;
 mod health;
 mod network;
 
@@ -66,6 +67,9 @@ impl Validate for GrainSpec {
         if let Some(health) = &self.health {
             faults.extend(prefix_pointers("/health", health.validate()));
             faults.extend(self.services());
+        }
+        if let Some(backup) = &self.backup {
+            faults.extend(prefix_pointers("/backup/preSnapshot", backup.pre_snapshot.validate()));
         }
         faults.extend(prefix_pointers("/place", self.placement.validate()));
         if self.stop.timeout > STOP_TIMEOUT_MAX {
@@ -260,6 +264,7 @@ impl Validate for Policy {
             faults.push(FieldError::new("/failover/maxDataLoss", detail).with_hint(hint));
         }
         faults.extend(prefix_pointers("/snapshots", self.snapshots.validate()));
+        faults.extend(self.backup.iter().flat_map(|it| prefix_pointers("/backup", it.validate())));
         faults
     }
 }

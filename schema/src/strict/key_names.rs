@@ -22,12 +22,18 @@ pub struct KeyName {
 }
 
 /// All keys with two names.
-pub const KEY_NAMES: [KeyName; 5] = [
+pub const KEY_NAMES: [KeyName; 11] = [
     key("GrainSpec", "/spec", "protect", "policy"),
     key("GrainSpec", "/spec", "place", "placement"),
     key("Keep", "/spec/snapshots", "keep-last", "keepLast"),
     key("Keep", "/spec/snapshots", "keep-hourly", "keepHourly"),
     key("Keep", "/spec/snapshots", "keep-daily", "keepDaily"),
+    key("BackupPolicy", "/spec/backup", "keep-last", "keepLast"),
+    key("BackupPolicy", "/spec/backup", "keep-hourly", "keepHourly"),
+    key("BackupPolicy", "/spec/backup", "keep-daily", "keepDaily"),
+    key("BackupPolicy", "/spec/backup", "keep-weekly", "keepWeekly"),
+    key("BackupPolicy", "/spec/backup", "keep-monthly", "keepMonthly"),
+    key("BackupPolicy", "/spec/backup", "keep-yearly", "keepYearly"),
 ];
 
 const fn key(

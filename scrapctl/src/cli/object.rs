@@ -25,6 +25,9 @@ pub(crate) enum ObjectKind {
     /// An address range for grains.
     #[value(alias = "networks", alias = "Network")]
     Network,
+    /// Storage for backups.
+    #[value(alias = "targets", alias = "backuptarget", alias = "BackupTarget")]
+    Target,
 }
 
 /// The files to read manifests from.
@@ -66,7 +69,7 @@ pub(crate) struct DiffArgs {
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// grain, node, policy or network
+    /// grain, node, policy, network or target
     #[arg(value_enum, hide_possible_values = true)]
     pub(crate) kind: ObjectKind,
     /// Name of the object; all objects by default
@@ -82,7 +85,7 @@ pub(crate) struct GetArgs {
 /// Arguments of `edit`.
 #[derive(Debug, Args)]
 pub(crate) struct EditArgs {
-    /// grain, node, policy or network
+    /// grain, node, policy, network or target
     #[arg(value_enum, hide_possible_values = true)]
     pub(crate) kind: ObjectKind,
     /// Name of the object

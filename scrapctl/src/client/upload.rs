@@ -115,6 +115,18 @@ pub(crate) fn queue(first: Vec<u8>, queue: mpsc::Receiver<std::io::Result<Vec<u8
     })
 }
 
+/// Returns a source of the body of a response. All attempts share the response, so only one of them may send its body.
+pub(crate) fn response_once(response: reqwest::Response) -> BodySource {
+    let response = Arc::new(Mutex::new(response));
+    BodySource::new(move || {
+        let pieces = unfold(response.clone(), |response| async move {
+            let piece = response.lock().await.chunk().await.transpose()?;
+            Some((piece, response))
+        });
+        reqwest::Body::wrap_stream(pieces)
+    })
+}
+
 /// Pieces of a body that are created while it is sent.
 type Pieces = mpsc::Receiver<std::io::Result<Vec<u8>>>;
 

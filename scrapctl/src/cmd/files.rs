@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_schema::api::{file_mode, file_type};
+use scrap_schema::id::Name;
 
 use super::Ctx;
 use super::names::Noun;
@@ -84,14 +85,25 @@ pub(crate) async fn pull(ctx: &Ctx, args: PullArgs) -> Result<(), CommandFailure
         .with_total_limit(snapshots::SLOW);
     let opened = ctx.client.open(&call).await;
     let answer = ctx.with_name_hint(opened, &[(Noun::Grain, grain)]).await?;
+    save_download(ctx, answer, (grain, path), args.file, args.no_overwrite).await
+}
+
+/// Writes a downloaded file or folder to `file`, into this folder if it is one, or to stdout if it is `-`.
+pub(super) async fn save_download(
+    ctx: &Ctx,
+    answer: reqwest::Response,
+    (grain, path): (&Name, &str),
+    file: PathBuf,
+    no_overwrite: bool,
+) -> Result<(), CommandFailure> {
     let kind = answer.headers().get("content-type").and_then(|kind| kind.to_str().ok());
     let is_folder = kind == Some("application/x-tar");
     let mode = kind.and_then(|kind| file_mode(kind).ok().flatten());
-    let is_stdout = args.file == Path::new("-");
+    let is_stdout = file == Path::new("-");
     let name = name_of(Path::new(path)).unwrap_or_else(|| grain.to_string());
-    let target = if args.file.is_dir() { args.file.join(name) } else { args.file };
+    let target = if file.is_dir() { file.join(name) } else { file };
     let exists = !is_stdout && target.symlink_metadata().is_ok();
-    if exists && (is_folder || args.no_overwrite) {
+    if exists && (is_folder || no_overwrite) {
         return Err(CommandFailure::Local {
             message: format!("`{}` exists already", target.display()),
             hint: Some("name another target, or remove this one first".to_owned()),

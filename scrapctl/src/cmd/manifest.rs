@@ -109,9 +109,13 @@ pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest, CommandFailure>
     })?;
     match manifest.kind {
         ManifestKind::Grain(_) => Ok(manifest),
-        ManifestKind::Policy(_) | ManifestKind::Node(_) | ManifestKind::Network(_) => Err(
-            CommandFailure::usage(format!("expected a Grain, found a {}", manifest.kind.name())),
-        ),
+        ManifestKind::Policy(_)
+        | ManifestKind::Node(_)
+        | ManifestKind::Network(_)
+        | ManifestKind::Target(_) => Err(CommandFailure::usage(format!(
+            "expected a Grain, found a {}",
+            manifest.kind.name()
+        ))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Adds "did you mean" hints to errors about names that do not exist.
 
 use scrap_schema::api::{
-    GrainView, NetworkView, NodeView, PolicyView, SecretView, TemplateView, TokenView,
+    GrainView, NetworkView, NodeView, PolicyView, SecretView, TargetView, TemplateView, TokenView,
 };
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
@@ -28,6 +28,8 @@ pub(crate) enum Noun {
     Token,
     /// A secret.
     Secret,
+    /// A backup target.
+    Target,
 }
 
 impl Noun {
@@ -41,6 +43,7 @@ impl Noun {
             Self::Template => "templates",
             Self::Token => "tokens",
             Self::Secret => "secrets",
+            Self::Target => "targets",
         }
     }
 
@@ -54,6 +57,7 @@ impl Noun {
             Self::Template => "template",
             Self::Token => "token",
             Self::Secret => "secret",
+            Self::Target => "target",
         }
     }
 
@@ -66,6 +70,7 @@ impl Noun {
             Self::Template => "scrapctl template ls",
             Self::Token => "scrapctl token ls",
             Self::Secret => "scrapctl secret ls",
+            Self::Target => "scrapctl target ls",
         }
     }
 }
@@ -121,6 +126,10 @@ impl Ctx {
             Noun::Node => {
                 let nodes: Vec<NodeView> = self.client.send_for_json(&call).await.ok()?;
                 nodes.into_iter().map(|node| node.metadata.name).collect()
+            }
+            Noun::Target => {
+                let targets: Vec<TargetView> = self.client.send_for_json(&call).await.ok()?;
+                targets.into_iter().map(|target| target.metadata.name).collect()
             }
             Noun::Policy => {
                 let policies: Vec<PolicyView> = self.client.send_for_json(&call).await.ok()?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use scrap_schema::api::{GrainView, MetadataView, NetworkView, NodeView, PolicyView};
+use scrap_schema::api::{GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::schema::{self, Explanation};
 use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
@@ -18,7 +18,7 @@ use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::grid::Grid;
 use crate::render::text::Theme;
-use crate::render::{grains, networks, nodes, policies};
+use crate::render::{grains, networks, nodes, policies, targets};
 
 /// An object that has a manifest.
 trait Object: Serialize + DeserializeOwned {
@@ -67,6 +67,16 @@ impl Object for NetworkView {
     }
 }
 
+impl Object for TargetView {
+    const NOUN: Noun = Noun::Target;
+    fn grid(all: &[Self], theme: Theme) -> Grid {
+        targets::grid(all, theme)
+    }
+    fn manifest(&self) -> Manifest {
+        writable_part(&self.metadata, ManifestKind::Target(self.spec.clone()))
+    }
+}
+
 /// Returns the part of an object that a user can write.
 fn writable_part(view: &MetadataView, kind: ManifestKind) -> Manifest {
     let metadata = Metadata {
@@ -84,6 +94,7 @@ pub(crate) async fn get(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure>
         ObjectKind::Node => get_kind::<NodeView>(ctx, args).await,
         ObjectKind::Policy => get_kind::<PolicyView>(ctx, args).await,
         ObjectKind::Network => get_kind::<NetworkView>(ctx, args).await,
+        ObjectKind::Target => get_kind::<TargetView>(ctx, args).await,
     }
 }
 
@@ -129,6 +140,7 @@ pub(crate) async fn edit(ctx: &Ctx, args: &EditArgs) -> Result<(), CommandFailur
         ObjectKind::Node => edit_kind::<NodeView>(ctx, &args.name).await,
         ObjectKind::Policy => edit_kind::<PolicyView>(ctx, &args.name).await,
         ObjectKind::Network => edit_kind::<NetworkView>(ctx, &args.name).await,
+        ObjectKind::Target => edit_kind::<TargetView>(ctx, &args.name).await,
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) fn topic(topic: Topic) -> &'static str {
         Topic::Policy => "policy",
         Topic::Network => "network",
         Topic::Template => "template",
+        Topic::Backup => "backup",
     }
 }
 

@@ -6,6 +6,7 @@ use scrap_schema::api::{CopyView, GrainState, GrainStatus, GrainView, TRASH_KEPT
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 
+use super::backups;
 use super::grid::{Cell, Column, Grid};
 use super::operations::loss;
 use super::text::{
@@ -227,6 +228,7 @@ pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> Strin
     add_conditions(&mut text, grain, clock, theme);
     add_copies(&mut text, grain, clock, theme);
     add_snapshots(&mut text, &grain.status.snapshots, clock, theme);
+    text.push_str(&backups::of_grain(&grain.status.backups, clock, theme));
     if let Some(restart) = &grain.status.last_health_restart {
         text.push_str(&theme.paint(Tone::Strong, "last restart by a health check"));
         let service = restart.service.as_ref().map(|service| format!("service {}", clean(service)));

@@ -1,7 +1,7 @@
 //! Formats policies as a table and with all details.
 
 use scrap_schema::api::PolicyView;
-use scrap_schema::spec::FailoverMode;
+use scrap_schema::spec::{BackupPolicy, FailoverMode};
 use scrap_schema::unit::Span;
 
 use super::grains::field;
@@ -93,5 +93,19 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
             keep.keep_last, keep.keep_hourly, keep.keep_daily
         ),
     );
+    field("backups", &policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
     text
+}
+
+fn backups(policy: &BackupPolicy) -> String {
+    let targets: Vec<&str> = policy.targets.iter().map(|target| target.as_str()).collect();
+    let keep = policy.keep_rules().into_iter().map(|(rule, count)| format!("{count} {rule}"));
+    let tests = match policy.test_every {
+        Span::ZERO => "no restore tests".to_owned(),
+        every => format!("restore test every {}", every.rounded()),
+    };
+    let (every, at, keep) =
+        (policy.every.rounded(), policy.at, keep.collect::<Vec<_>>().join(", "));
+    let zone = if at.offset == 0 { " UTC" } else { "" };
+    format!("to {} every {every} from {at}{zone}; keeps {keep}; {tests}", targets.join(", "))
 }

@@ -3,6 +3,7 @@
 use scrap_schema::api::{ClusterHealth, ClusterView, LeaseView};
 use scrap_schema::timing::{Preset, Timing};
 
+use super::backups;
 use super::grid::{Cell, Column, Grid};
 use super::text::{LocalClock, Theme, Tone, count, span, waiting};
 
@@ -69,6 +70,7 @@ pub(crate) fn text(
     for notice in &cluster.notices {
         text.push_str(&format!("note: {}\n", clock.localize(notice)));
     }
+    text.extend(cluster.backups.iter().map(|summary| backups::summary(summary, clock)));
     if cluster.orphans > 0 {
         let orphans = count(cluster.orphans, "orphan");
         text.push_str(&format!("{orphans} with diverged data: scrapctl orphan ls\n"));

@@ -98,6 +98,8 @@ fn grain_renders_in_detail() {
           Replicated  yes  1 of 1 copies is fresh
         copies
           bob         9.0 s behind
+        backups
+          none: its policy names no backup target
     "#]]
     .assert_eq(&grains::info(&grain("xmpp"), &clock(), PLAIN));
 }
@@ -137,6 +139,8 @@ fn grain_details_show_failing_conditions() {
           cy          no data yet
         snapshots
           before-upgrade  2026-11-20 23:00:00  000000000000a1b2
+        backups
+          none: its policy names no backup target
         last failover
           2026-11-20 00:00:00  bob → ada, epoch 4: lost at most 12 s of writes between 2026-11-19 23:59:48 and 2026-11-20 00:00:00; at least 180.0 KiB
         waiting: grain mail-alice: bob does not answer
@@ -218,6 +222,7 @@ fn policies_render_as_table_and_in_detail() {
           replicate   2 copies, spread over `zone`, at most 15 s behind; alarm after 2 min
           failover    automatic if the node is unresponsive for 3 min and at most 60 s of writes would be lost
           snapshots   the last 12, one for each of 48 hours and 14 days
+          backups     none
     "#]]
     .assert_eq(&policies::info(&all[0], PLAIN));
     expect![[r#"
@@ -225,6 +230,7 @@ fn policies_render_as_table_and_in_detail() {
           replicate   1 copy, at most 15 s behind; alarm after 2 min
           failover    only manually, with `scrapctl failover GRAIN`
           snapshots   the last 12, one for each of 48 hours and 14 days
+          backups     none
     "#]]
     .assert_eq(&policies::info(&all[1], PLAIN));
 }

@@ -66,6 +66,7 @@ pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
 /// Returns a grain that runs on ada and has a copy on bob.
 pub(crate) fn grain(of: &str) -> GrainView {
     let spec = GrainSpec {
+        backup: None,
         template: Template::Process,
         command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
         env: BTreeMap::new(),
@@ -87,6 +88,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         running: true,
     };
     let status = GrainStatus {
+        backups: Vec::new(),
         state: GrainState::Running,
         node: Some(name("ada")),
         moving_to: None,
@@ -249,6 +251,7 @@ pub(crate) fn policy(of: &str) -> PolicyView {
 
 pub(crate) fn cluster() -> ClusterView {
     ClusterView {
+        backups: None,
         name: name("home"),
         health: ClusterHealth::Healthy,
         reasons: Vec::new(),

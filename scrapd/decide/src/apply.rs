@@ -6,6 +6,7 @@
 mod allocations;
 mod arm;
 mod audit;
+mod backups;
 mod battery;
 mod change;
 mod child_datasets;
@@ -148,6 +149,7 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::RenameNode { .. } | Command::RenameGrain { .. } => names::apply(change, command),
         Command::RemoveSnapshot { grain, snapshot } => snapshots::remove(change, *grain, *snapshot),
         Command::SetMaintenance { .. } => maintenance::apply(change, command),
+        Command::Backup(command) => backups::apply(change, command),
         Command::Apply { .. } => items::apply(change, command),
         Command::StartOperation { .. }
         | Command::CancelOperation { .. }

@@ -21,6 +21,7 @@ use self::node::is_first;
 use crate::mutant::{self, Mutant};
 
 mod addresses;
+mod backups;
 mod grain;
 mod key;
 mod names;
@@ -31,6 +32,9 @@ mod outcome;
 mod stage;
 
 pub use addresses::{AddressPair, GrainAddresses};
+pub use backups::{
+    AttachedDisk, BackupSource, GrainBackups, Job, Series, SeriesKey, TargetState, Task,
+};
 pub(crate) use grain::{EPOCH_HISTORY_MAX, EpochLineage};
 pub use grain::{
     EpochRejection, FailoverRecord, Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance,
@@ -93,6 +97,10 @@ pub struct Cluster {
     pub idempotency_cache: BTreeMap<String, IdempotentResponse>,
     /// Encrypted secrets of grains.
     pub secrets: BTreeMap<Name, SecretState>,
+    /// Backup targets.
+    pub targets: BTreeMap<Name, TargetState>,
+    /// The catalog of backups. The rows are shared, like those of the history.
+    pub series: BTreeMap<SeriesKey, Arc<Series>>,
     /// Audit log by kind, log index and position within the entry. The entries are shared, as those of all history,
     /// because the state is copied for every plan and history is most of it.
     pub audit: BTreeMap<AuditKind, BTreeMap<(u64, u32), Arc<AuditEntry>>>,
@@ -124,6 +132,9 @@ pub struct Identity {
     /// Log index of the last entry that may have changed which grains need a lease.
     #[serde(default)]
     pub leases: u64,
+    /// The encrypted recovery key. `None`: it is derived from the CA key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery_key: Option<String>,
 }
 
 impl Cluster {
@@ -320,6 +331,8 @@ impl Cluster {
         keys.extend(self.orphans.keys().copied().map(Key::Orphan));
         keys.extend(self.tokens.keys().cloned().map(Key::Token));
         keys.extend(self.secrets.keys().cloned().map(Key::Secret));
+        keys.extend(self.targets.keys().cloned().map(Key::Target));
+        keys.extend(self.series.keys().cloned().map(Key::Series));
         keys.extend(self.idempotency_cache.keys().cloned().map(Key::Answer));
         for (kind, entries) in &self.audit {
             keys.extend(entries.keys().map(|(index, place)| Key::Audit(*kind, *index, *place)));

@@ -226,6 +226,8 @@ pub(crate) fn rows(cluster: &Cluster) -> BTreeMap<Key, Value> {
         Key::Orphan(key) => json!(cluster.orphans.get(key)),
         Key::Token(name) => json!(cluster.tokens.get(name)),
         Key::Secret(name) => json!(cluster.secrets.get(name)),
+        Key::Target(name) => json!(cluster.targets.get(name)),
+        Key::Series(key) => json!(cluster.series.get(key).map(Arc::as_ref)),
         Key::Answer(key) => json!(cluster.idempotency_cache.get(key)),
         Key::Audit(kind, index, place) => json!(cluster.audited(*kind, (*index, *place))),
         Key::Event(index, place) => json!(cluster.events.get(&(*index, *place)).map(Arc::as_ref)),
@@ -256,6 +258,7 @@ pub(crate) fn new_node(number: u64, role: NodeRole) -> NewNode {
 
 pub(crate) fn text(name: &str) -> GrainDefinition {
     let spec = GrainSpec {
+        backup: None,
         template: Template::Process,
         command: vec!["serve".to_owned()],
         env: BTreeMap::new(),
@@ -320,6 +323,7 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
     let (used, dirty) = (Bytes(0), Bytes(0));
     let data = DataReport { owner, epoch, head, used, live: None, dirty, current_to: None };
     GrainReport {
+        restored: None,
         data: Some(data),
         run: None,
         copies: BTreeMap::new(),

@@ -5,6 +5,7 @@
 
 mod apply_notes;
 mod arm;
+mod backups;
 mod battery;
 mod child_datasets;
 mod cluster;
@@ -20,6 +21,7 @@ mod text;
 
 pub use apply_notes::apply_notes;
 pub use arm::{arming, disarmed, disarming};
+pub use backups::{backup_series, backup_summary, grain_backups, target_status};
 pub use battery::shutdown_waits_for;
 pub use cluster::{ClusterStatus, cluster_status};
 pub use conditions::conditions;

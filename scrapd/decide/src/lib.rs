@@ -21,6 +21,7 @@
 )]
 
 pub mod apply;
+pub mod backup;
 pub mod check;
 pub mod cluster;
 pub mod freshness;

@@ -12,7 +12,8 @@ use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::observed::TimerKey;
 use crate::orphans;
 use crate::rules::{
-    has_changed_owner, is_owner_confirmed_stopped, missing_label_hint, template_source,
+    awaited_backup, has_changed_owner, is_owner_confirmed_stopped, missing_label_hint,
+    template_source,
 };
 
 /// How long the leader looks for a node for a new grain before the operation fails. All nodes have reported to a new
@@ -107,11 +108,13 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
         Work::Restore { snapshot, .. } => {
             match (grain.stage == Stage::Stable, grain.started.is_some() == grain.should_run()) {
                 (true, true) => {
-                    let snapshot = snapshot_name(grain, *snapshot);
-                    succeeded(format!("grain {} has the data of snapshot {snapshot}", grain.name))
+                    let source = restored_state(grain, *snapshot);
+                    succeeded(format!("grain {} has the data of {source}", grain.name))
                 }
                 (true, false) => waits(starting(view, grain, owner)),
-                (false, _) => waits(BlockedReason::Working { owner }),
+                (false, _) => waits(
+                    loading_backup(view, grain, &owner).unwrap_or(BlockedReason::Working { owner }),
+                ),
             }
         }
         Work::Failover { .. } => failover_end(view, operation, grain, owner),
@@ -198,7 +201,8 @@ pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain, owner: String) -> 
     if grain.suspended.is_some() {
         return BlockedReason::PowerFailure;
     }
-    if let Some(waits) = missing_template(view, grain, &owner) {
+    let backup = loading_backup(view, grain, &owner);
+    if let Some(waits) = backup.or_else(|| missing_template(view, grain, &owner)) {
         return waits;
     }
     if grain.epoch_rejection != EpochRejection::No {
@@ -230,13 +234,30 @@ fn missing_template(view: PlannerInput<'_>, grain: &Grain, owner: &str) -> Optio
     })
 }
 
-/// Returns the name that a user gave the snapshot, or its guid.
-fn snapshot_name(grain: &Grain, guid: Guid) -> String {
+/// Returns the reason to wait if a grain has not received its backup yet.
+fn loading_backup(view: PlannerInput<'_>, grain: &Grain, owner: &str) -> Option<BlockedReason> {
+    let source = awaited_backup(grain)?;
+    let report = grain.owner.and_then(|owner| view.observed.report(owner, grain.id));
+    let (owner, done) = (owner.to_owned(), report.and_then(|report| report.restored));
+    Some(match report.and_then(|report| report.problem.clone()).filter(|_| done.is_none()) {
+        Some(problem) => BlockedReason::Starting { owner, problem: Some(problem) },
+        None => {
+            let (target, size) = (source.target.to_string(), source.backup.size);
+            BlockedReason::LoadingBackup { owner, target, done: done.unwrap_or_default(), size }
+        }
+    })
+}
+
+/// Describes what a restore has restored: a backup, or a snapshot by its name or its guid.
+fn restored_state(grain: &Grain, guid: Guid) -> String {
+    if let Some(source) = &grain.backups.source {
+        return format!("the backup of {} on target {}", source.backup.time, source.target);
+    }
     let known = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
     match known.map(|snapshot| &snapshot.name.purpose) {
-        Some(Purpose::User(name)) => name.to_string(),
+        Some(Purpose::User(name)) => format!("snapshot {name}"),
         Some(Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template)
-        | None => guid.to_string(),
+        | None => format!("snapshot {guid}"),
     }
 }
 

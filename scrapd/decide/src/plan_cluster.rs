@@ -15,7 +15,7 @@ use crate::observed::Observed;
 use crate::place::{Loads, PlacementPurpose, PlacementRequest};
 use crate::rules::may_run;
 use crate::{
-    arm, battery, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
+    arm, backup, battery, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
     stalled_operations,
 };
 
@@ -41,6 +41,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
     for grain in cluster.grains.values() {
         plan_grain(view, grain, &mut loads, &mut moving, &mut plan);
     }
+    backup::plan_jobs(view, &mut plan);
     stalled_operations::state(view, &mut plan);
     plan
 }
@@ -120,7 +121,12 @@ fn place_new(view: PlannerInput<'_>, grain: &Grain, loads: &mut Loads, plan: &mu
         return;
     }
     let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
-    let ranking = loads.rank(view.cluster, wanted);
+    let mut ranking = loads.rank(view.cluster, wanted);
+    let only = backup::restore_node(view.cluster, grain);
+    if let Some(only) = only {
+        ranking.fit.retain(|candidate| candidate.node == only);
+        ranking.unfit.retain(|node, _| *node == only);
+    }
     match ranking.best() {
         Some(to) => {
             loads.will_run(to, grain);
@@ -133,7 +139,9 @@ fn place_new(view: PlannerInput<'_>, grain: &Grain, loads: &mut Loads, plan: &mu
             });
         }
         None => {
-            let reason = BlockedReason::NoPlace { refusals: ranking.refusals(view.cluster) };
+            let mut refusals = ranking.refusals(view.cluster);
+            refusals.extend(only.map(|_| ", and no other node can read its backup"));
+            let reason = BlockedReason::NoPlace { refusals };
             plan.commands.extend(operations::fail_without_place(view, grain, &reason));
             plan.wait(Subject::Grain(grain.id), reason);
         }

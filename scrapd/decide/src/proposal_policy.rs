@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{ApplyItem, Command, Proposal};
+use scrap_schema::command::{ApplyItem, BackupCommand, Command, Proposal};
 use scrap_schema::id::{GrainId, NodeId};
-use scrap_schema::spec::{GrainSpec, Health, Probe};
+use scrap_schema::spec::{GrainSpec, Health, Policy, Probe};
 use scrap_schema::time::Timestamp;
 
 use crate::cluster::{Cluster, DaemonVersion};
@@ -52,6 +52,8 @@ pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refu
 #[expect(clippy::wildcard_enum_match_arm, reason = "version 0.1.0 has all other commands")]
 fn first_version_with(command: &Command) -> Option<DaemonVersion> {
     match command {
+        Command::Backup(_) => Some(DaemonVersion::V0_1_3),
+        Command::PutPolicy { policy, .. } => first_version_with_policy(policy),
         Command::ReportPower { .. }
         | Command::SuspendGrain { .. }
         | Command::ResumeGrain { .. } => Some(DaemonVersion::V0_1_2),
@@ -64,9 +66,11 @@ fn first_version_with(command: &Command) -> Option<DaemonVersion> {
         }
         Command::UpdateGrain { spec, .. } => first_version_with_spec(spec),
         Command::Apply { items, .. } => {
-            let of_item = |item: &ApplyItem| {
-                let ApplyItem::Grain { text, .. } = item else { return None };
-                first_version_with_spec(&text.spec)
+            let of_item = |item: &ApplyItem| match item {
+                ApplyItem::Grain { text, .. } => first_version_with_spec(&text.spec),
+                ApplyItem::Policy { policy, .. } => first_version_with_policy(policy),
+                ApplyItem::Target { .. } => Some(DaemonVersion::V0_1_3),
+                ApplyItem::Node { .. } | ApplyItem::Network { .. } => None,
             };
             items.iter().filter_map(of_item).max()
         }
@@ -74,8 +78,15 @@ fn first_version_with(command: &Command) -> Option<DaemonVersion> {
     }
 }
 
+fn first_version_with_policy(policy: &Policy) -> Option<DaemonVersion> {
+    policy.backup.as_ref().map(|_| DaemonVersion::V0_1_3)
+}
+
 /// Returns the first version that supports all settings of a grain; `None`: every version does.
 fn first_version_with_spec(spec: &GrainSpec) -> Option<DaemonVersion> {
+    if spec.backup.is_some() {
+        return Some(DaemonVersion::V0_1_3);
+    }
     if spec.stop.order != 0 {
         return Some(DaemonVersion::V0_1_2);
     }
@@ -111,6 +122,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::GrainRestored { grain, .. }
         | Command::GrainHealth { grain, .. }
         | Command::EpochRejected { grain, .. } => owns_grain(cluster, node, grain),
+        Command::Backup(command) => is_backup_report_of(node, command),
         // A client that guesses the secret of an invitation can contact any node.
         Command::RecordFailedInvitation { .. } => true,
         Command::FormCluster { .. }
@@ -165,6 +177,14 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::RemoveTemplate { .. }
         | Command::ConfirmNodeStopped { .. } => false,
     }
+}
+
+fn is_backup_report_of(node: NodeId, command: &BackupCommand) -> bool {
+    matches!(
+        command,
+        BackupCommand::ReportJob { node: of, .. } | BackupCommand::ReportDisk { node: of, .. }
+            if *of == node
+    )
 }
 
 /// Returns whether a node may read the secrets of a grain. Only the owner of the grain may.

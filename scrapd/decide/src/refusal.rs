@@ -73,6 +73,9 @@ pub enum Refusal {
     /// The request is invalid or contradicts itself.
     #[error("{why}")]
     Invalid { why: String },
+    /// The request cannot be carried out until the operator has followed the hint.
+    #[error("{why}")]
+    Impossible { why: String, hint: String },
     /// Another grain has the address.
     #[error("the address {address} belongs to {by}")]
     AddressTaken { address: String, by: String },

@@ -1,6 +1,7 @@
 //! Small rules about the replicated state that `apply` and the planners share. So `apply` accepts what the leader has
 //! decided with the same rule.
 
+mod backups;
 mod battery;
 mod child_datasets;
 mod failover;
@@ -10,6 +11,11 @@ mod orphans;
 mod restart;
 mod templates;
 
+pub use backups::{
+    CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
+    may_open_target, node_of_target, series_id,
+};
+pub(crate) use backups::{backup_nodes, policy_for};
 pub use battery::stop_duration;
 pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};

@@ -69,6 +69,10 @@ fn is_long(view: PlannerInput<'_>, operation: &Operation) -> bool {
 fn is_transferring(view: PlannerInput<'_>, operation: &Operation) -> bool {
     let mut grains = view.cluster.grains.values().filter(|it| it.operation == Some(operation.id));
     grains.any(|grain| {
+        let report = grain.owner.and_then(|owner| view.observed.report(owner, grain.id));
+        if report.is_some_and(|report| report.restored.is_some()) {
+            return true;
+        }
         let (Stage::PreCopy { to, .. } | Stage::Released { to, .. }) = grain.stage else {
             return false;
         };
@@ -140,6 +144,7 @@ fn suggested_command(
         | BlockedReason::LossTooLarge { .. } => {
             format!("{} --dry-run", FailoverOptions::with(work).command(cluster, target))
         }
+        BlockedReason::LoadingBackup { .. } => "scrapctl target ls".to_owned(),
         BlockedReason::PowerFailure | BlockedReason::StartOrder => "scrapctl status".to_owned(),
         BlockedReason::OwnerSilent { owner }
         | BlockedReason::OwnerWithoutPower { owner, .. }

@@ -56,6 +56,7 @@ mod view;
 use files::Staging;
 use folder::{Folder, Meta, StoredRole};
 use scan::KeptAttributes;
+pub(crate) use view::remove_temporary;
 
 /// Backend that stores its datasets below one directory.
 #[derive(Debug, Clone)]

@@ -22,7 +22,7 @@ use tar::{EntryType, Header};
 use crate::runtime::IdRange;
 
 /// The folder with the files of a container, within the data of its grain.
-const CONTAINER_FILES: &str = "rootfs";
+pub(crate) const CONTAINER_FILES: &str = "rootfs";
 /// The id that a container sees for all ids that it does not have, such as root of this machine.
 const NOBODY: u32 = 65_534;
 /// Flags for a file whose type is unknown. The open neither waits for a pipe nor takes over a terminal.
@@ -175,6 +175,21 @@ impl FoundFile {
         }
         io::copy(&mut self.file, out)?;
         out.flush()
+    }
+
+    /// Writes a tar archive with the folder, or with the file and its owner, mode and time. Blocks like
+    /// [`Self::write_to`].
+    ///
+    /// # Errors
+    /// Returns an error if the file system fails, or the error of `out`.
+    pub fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.is_folder() {
+            return self.pack(out);
+        }
+        let mut archive = tar::Builder::new(io::BufWriter::with_capacity(BUFFER, out));
+        let mut header = self.header(&self.about, EntryType::Regular);
+        archive.append_data(&mut header, &self.name, &self.file)?;
+        archive.into_inner()?.flush()
     }
 
     fn pack(&self, out: &mut dyn Write) -> io::Result<()> {

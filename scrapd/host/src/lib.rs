@@ -8,6 +8,7 @@
 pub mod allocator;
 pub mod any;
 pub mod archive;
+pub mod backup;
 mod cgroups;
 pub mod clock;
 pub mod datasets;

@@ -67,6 +67,9 @@ pub struct System {
     pub secrets: Option<PathBuf>,
 }
 
+/// The file in the data of a container that states the [`IdRange`] of its files.
+pub(crate) const IDS_FILE: &str = ".scrap-ids";
+
 /// Range of user and group ids of the machine that belongs to one grain. User 0 of the grain is `base`. Ranges of
 /// different grains do not overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -61,8 +61,10 @@ mod restore_orphan;
 mod role;
 mod send;
 mod snapshots;
+mod store;
 mod stream;
 mod template;
+mod temporary;
 #[cfg(test)]
 mod tests;
 mod unfinished;
@@ -71,6 +73,7 @@ mod walk;
 mod written;
 
 use command::ZfsCommand;
+pub(crate) use copy::copy_tree;
 use dataset_lock::{DatasetLockGuard, ZfsDatasetLock};
 use kept::KeptDatasets;
 use library::ZfsLibrary;
@@ -78,6 +81,8 @@ use names::DatasetNames;
 pub use names::bad_root;
 use origin_cache::OriginCache;
 use probe::Capabilities;
+pub(crate) use store::{Destination, Encryption, ZfsStore};
+pub(crate) use temporary::TemporaryDataset;
 
 /// Result inside this backend. The caller adds the dataset to the error.
 type Result<T> = std::result::Result<T, Cause>;
@@ -156,6 +161,7 @@ impl ZfsSettings {
         ZfsCommand {
             zfs: self.zfs.clone(),
             zpool: self.zpool.clone(),
+            ssh: Vec::new(),
             limit: self.limit,
             time_limit: self.time_limit,
             root: self.root.clone(),

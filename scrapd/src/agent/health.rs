@@ -66,6 +66,8 @@ struct CheckTarget {
     /// The addresses of the grain, IPv4 first. Empty for a container without a network.
     addresses: Vec<IpAddr>,
     is_in_maintenance: bool,
+    /// Whether it is the copy of a restore test, which has only its loopback address.
+    is_isolated: bool,
 }
 
 impl CheckTarget {
@@ -76,7 +78,7 @@ impl CheckTarget {
             let v4 = attachment.and_then(|attachment| attachment.v4).map(IpAddr::V4);
             let v6 = attachment.and_then(|attachment| attachment.v6).map(IpAddr::V6);
             let mut addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
-            if addresses.is_empty() && !grain.spec.template.is_system() {
+            if addresses.is_empty() && (!grain.spec.template.is_system() || grain.backups.is_test) {
                 // A grain that is a program of this machine listens on the address of the machine.
                 addresses.push(IpAddr::V4(Ipv4Addr::LOCALHOST));
             }
@@ -85,6 +87,7 @@ impl CheckTarget {
                 generation: grain.generation,
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
+                is_isolated: grain.backups.is_test,
             })
         })
     }
@@ -156,6 +159,7 @@ impl Watcher {
             self.service_restarted = restarted;
             self.prober.forget_addresses();
         }
+        self.prober.from_inside = target.is_isolated;
         let has_answered = run.ready.is_some();
         let result = match &target.health {
             // Other addresses than the first one must not delay the start.

@@ -31,13 +31,15 @@ type Services = Result<Vec<ServiceState>, String>;
 /// Runs the checks of one run of a grain.
 pub(super) struct Prober {
     grain: GrainId,
+    /// Whether connections are opened inside the network of the grain, because it has no interface.
+    pub(super) from_inside: bool,
     /// The checks that have succeeded, with the address. From then on, they must succeed at this address.
     answered: BTreeSet<(String, IpAddr)>,
 }
 
 impl Prober {
     pub(super) fn new(grain: GrainId) -> Self {
-        Self { grain, answered: BTreeSet::new() }
+        Self { grain, from_inside: false, answered: BTreeSet::new() }
     }
 
     /// Forgets which addresses have answered, because a service was restarted. It may have another configuration.
@@ -96,7 +98,7 @@ impl Prober {
             let key = (describe(probe), *address);
             let must_answer = place == 0 || self.answered.contains(&key);
             let limit = if must_answer { limit } else { limit.min(FIRST_ANSWER) };
-            let check = probe_once(runtime, self.grain, *address, probe, services);
+            let check = self.probe_once(runtime, *address, probe, services);
             let result = tokio::time::timeout(Duration::from_millis(limit.ms()), check).await;
             match result.unwrap_or_else(|_| Err(format!("no answer within {limit}"))) {
                 Ok(()) => {
@@ -107,6 +109,39 @@ impl Prober {
             }
         }
         Ok(())
+    }
+
+    async fn probe_once(
+        &self,
+        runtime: &AnyRuntime,
+        address: IpAddr,
+        probe: Probe<'_>,
+        services: &Services,
+    ) -> Result<(), String> {
+        match probe {
+            Probe::Tcp(tcp) => self.connect(runtime, address, tcp.port).await.map(drop),
+            Probe::Http(http) => {
+                let stream = self.connect(runtime, address, http.port).await?;
+                http_answers(stream, SocketAddr::new(address, http.port), &http.path).await
+            }
+            Probe::Exec(check) => run_check_command(runtime, self.grain, &check.command).await,
+            Probe::Listen(check) => check_listener(runtime, self.grain, check.port, None).await,
+            Probe::Service(check) => check_service(services, &check.name),
+        }
+    }
+
+    async fn connect(
+        &self,
+        runtime: &AnyRuntime,
+        address: IpAddr,
+        port: u16,
+    ) -> Result<TcpStream, String> {
+        if self.from_inside {
+            let connected = runtime.connect(self.grain, port, vec![address]).await;
+            return connected.map_err(|error| chain(&error.cause));
+        }
+        require_own_listener(runtime, self.grain, port, address).await?;
+        TcpStream::connect((address, port)).await.map_err(|error| error.to_string())
     }
 }
 
@@ -130,29 +165,6 @@ fn add_address(probe: Probe<'_>, why: String, address: IpAddr) -> String {
         Probe::Tcp(_) | Probe::Http(_) | Probe::Exec(_) | Probe::Listen(_) | Probe::Service(_) => {
             why
         }
-    }
-}
-
-async fn probe_once(
-    runtime: &AnyRuntime,
-    grain: GrainId,
-    address: IpAddr,
-    probe: Probe<'_>,
-    services: &Services,
-) -> Result<(), String> {
-    match probe {
-        Probe::Tcp(tcp) => {
-            require_own_listener(runtime, grain, tcp.port, address).await?;
-            let connected = TcpStream::connect((address, tcp.port)).await;
-            connected.map(|_| ()).map_err(|error| error.to_string())
-        }
-        Probe::Http(http) => {
-            require_own_listener(runtime, grain, http.port, address).await?;
-            http_answers(address, http.port, &http.path).await
-        }
-        Probe::Exec(check) => run_check_command(runtime, grain, &check.command).await,
-        Probe::Listen(check) => check_listener(runtime, grain, check.port, None).await,
-        Probe::Service(check) => check_service(services, &check.name),
     }
 }
 
@@ -242,8 +254,8 @@ async fn discard_output<R: tokio::io::AsyncRead + Unpin>(pipe: &mut Option<R>) {
 }
 
 /// Sends one HTTP request. Does not use an HTTP client, because its connection pool would keep the grain busy.
-async fn http_answers(address: IpAddr, port: u16, path: &str) -> Result<(), String> {
-    let status = http_status(address, port, path).await.map_err(|error| error.to_string())?;
+async fn http_answers(stream: TcpStream, host: SocketAddr, path: &str) -> Result<(), String> {
+    let status = http_status(stream, host, path).await.map_err(|error| error.to_string())?;
     match status {
         Some(status) if (100..400).contains(&status) => Ok(()),
         Some(status) => Err(format!("status {status}")),
@@ -251,9 +263,11 @@ async fn http_answers(address: IpAddr, port: u16, path: &str) -> Result<(), Stri
     }
 }
 
-async fn http_status(address: IpAddr, port: u16, path: &str) -> std::io::Result<Option<u16>> {
-    let mut stream = TcpStream::connect((address, port)).await?;
-    let host = SocketAddr::new(address, port);
+async fn http_status(
+    mut stream: TcpStream,
+    host: SocketAddr,
+    path: &str,
+) -> std::io::Result<Option<u16>> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: scrapd-health\r\nconnection: close\r\n\r\n"
     );

@@ -415,7 +415,15 @@ mod tests {
         let report = |problem: &str| {
             let problem = Some(problem.to_owned());
             let (copies, migration) = (BTreeMap::new(), MigrationFacts::default());
-            GrainReport { data: None, run: None, copies, problem, killed: false, migration }
+            GrainReport {
+                restored: None,
+                data: None,
+                run: None,
+                copies,
+                problem,
+                killed: false,
+                migration,
+            }
         };
         let all = |reports: &[(u128, &str)]| -> BTreeMap<GrainId, GrainReport> {
             reports.iter().map(|(grain, problem)| (GrainId(*grain), report(problem))).collect()
@@ -456,7 +464,15 @@ mod tests {
                 problem: None,
             };
             let (copies, migration) = ([(NodeId(2), copy)].into(), MigrationFacts::default());
-            GrainReport { data: None, run: None, copies, problem: None, killed: false, migration }
+            GrainReport {
+                restored: None,
+                data: None,
+                run: None,
+                copies,
+                problem: None,
+                killed: false,
+                migration,
+            }
         };
         let received = report(Some((1, 9)), 1);
         for (sending, rounds, expected) in [

@@ -66,6 +66,7 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         problem: grain_problem(state, id, is_dataset_missing),
         killed: state.facts.runs.get(&id).is_some_and(|run| !run.alive && run.killed),
         migration: migration_facts(me, cluster, state, id),
+        restored: state.restored.get(&id).copied(),
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Handle {
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.
     views: Arc<Mutex<BTreeMap<GrainId, Arc<Views>>>>,
+    /// The locks of [`Self::turn`] that are in use.
+    turns: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
 }
 
 impl Handle {
@@ -62,6 +64,13 @@ impl Handle {
         let mut all = self.views.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, views| Arc::strong_count(views) > 1);
         all.entry(grain).or_default().clone()
+    }
+
+    /// Returns the lock with this name, for long work that waits for its turn.
+    pub(crate) fn turn(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut all = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, lock| Arc::strong_count(lock) > 1);
+        all.entry(name.to_owned()).or_default().clone()
     }
 
     /// Applies updates to the facts, and wakes the loop.

@@ -88,7 +88,10 @@ pub(super) async fn apply(State(api): State<Api>, request: ApiRequest) -> ApiRes
 fn policy_line(manifest: &Manifest) -> Option<(String, u32)> {
     match &manifest.kind {
         ManifestKind::Grain(spec) => Some((spec.policy.to_string(), manifest.line)),
-        ManifestKind::Policy(_) | ManifestKind::Node(_) | ManifestKind::Network(_) => None,
+        ManifestKind::Policy(_)
+        | ManifestKind::Node(_)
+        | ManifestKind::Network(_)
+        | ManifestKind::Target(_) => None,
     }
 }
 
@@ -115,6 +118,7 @@ fn to_apply_item(manifest: Manifest) -> ApplyItem {
         ManifestKind::Policy(policy) => ApplyItem::Policy { name, policy },
         ManifestKind::Node(spec) => ApplyItem::Node { name, labels, spec },
         ManifestKind::Network(network) => ApplyItem::Network { name, network },
+        ManifestKind::Target(spec) => ApplyItem::Target { name, spec },
     }
 }
 
@@ -169,6 +173,9 @@ fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
         ApplyItem::Network { name, network } => {
             let old = before.networks.get(name).map(|state| spec_as_json(&state.network));
             (old, spec_as_json(network))
+        }
+        ApplyItem::Target { name, spec } => {
+            (before.targets.get(name).map(|state| spec_as_json(&state.spec)), spec_as_json(spec))
         }
         ApplyItem::Node { name, labels, spec } => {
             let old = before.node_named(name).map(|node| json(&view::node_manifest(node)));

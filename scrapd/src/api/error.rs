@@ -233,6 +233,8 @@ fn list_hint(kind: &str) -> &'static str {
         }
         "orphan" => "`scrapctl orphan ls` lists orphans",
         "snapshot" => "`scrapctl snapshots GRAIN` lists the snapshots of a grain",
+        "target" => "`scrapctl target ls` lists backup targets",
+        "backup" => "`scrapctl backup ls` lists backups",
         _ => "`scrapctl status` shows the state of the cluster",
     }
 }
@@ -252,6 +254,7 @@ impl From<Refusal> for ApiError {
                 Code::Changed,
                 "read it again, and repeat your change. In the API, `?force=true` overwrites every version",
             ),
+            Refusal::Impossible { hint, .. } => with(Code::WrongState, &hint),
             Refusal::KeyReused => {
                 with(Code::IdempotencyMismatch, "use a new key for every request")
             }

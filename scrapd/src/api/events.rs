@@ -31,7 +31,7 @@ const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Default number of events in a list.
 const LIMIT: u64 = 100;
 
-const TOPICS: [&str; 10] = [
+const TOPICS: [&str; 11] = [
     "cluster",
     "node",
     "grain",
@@ -42,6 +42,7 @@ const TOPICS: [&str; 10] = [
     "policy",
     "network",
     "template",
+    "backup",
 ];
 
 /// Selects events.
@@ -322,6 +323,7 @@ fn topic(topic: Topic) -> &'static str {
         Topic::Operation => "operation",
         Topic::Policy => "policy",
         Topic::Network => "network",
+        Topic::Backup => "backup",
         Topic::Template => "template",
     }
 }

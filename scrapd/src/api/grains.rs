@@ -225,9 +225,10 @@ pub(super) fn grain_definition(manifest: Manifest) -> ApiResult<GrainDefinition>
             annotations: metadata.annotations,
             spec,
         }),
-        ManifestKind::Policy(_) | ManifestKind::Node(_) | ManifestKind::Network(_) => {
-            Err(wrong_kind(&kind, "Grain"))
-        }
+        ManifestKind::Policy(_)
+        | ManifestKind::Node(_)
+        | ManifestKind::Network(_)
+        | ManifestKind::Target(_) => Err(wrong_kind(&kind, "Grain")),
     }
 }
 

@@ -5,7 +5,7 @@ use scrap_decide::refusal::Refusal;
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
 use scrap_schema::problem::FieldError;
-use scrap_schema::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
+use scrap_schema::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, TargetSpec};
 use scrap_schema::strict::nearest;
 
 use super::error::{ApiError, ApiResult, bad_manifest};
@@ -76,6 +76,18 @@ pub(super) struct NetworkManifest {
     spec: NetworkSpec,
 }
 
+/// A manifest of a backup target.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct TargetManifest {
+    #[schema(inline)]
+    api_version: ApiVersion,
+    #[schema(inline)]
+    kind: TargetKind,
+    metadata: Metadata,
+    spec: TargetSpec,
+}
+
 /// A manifest of any kind.
 #[derive(serde::Serialize, utoipa::ToSchema)]
 #[serde(untagged)]
@@ -86,6 +98,7 @@ pub(super) enum AnyManifest {
     Policy(PolicyManifest),
     Node(NodeManifest),
     Network(NetworkManifest),
+    Target(TargetManifest),
 }
 
 /// A set of manifests in JSON.
@@ -128,6 +141,12 @@ enum NetworkKind {
     Network,
 }
 
+#[derive(serde::Serialize, utoipa::ToSchema)]
+#[expect(dead_code, reason = "only its schema is used")]
+enum TargetKind {
+    BackupTarget,
+}
+
 /// Creates a failure for a manifest of the wrong kind.
 pub(super) fn wrong_kind(kind: &ManifestKind, wanted: &str) -> ApiError {
     let detail =
@@ -137,8 +156,8 @@ pub(super) fn wrong_kind(kind: &ManifestKind, wanted: &str) -> ApiError {
     ])
 }
 
-/// Rejects metadata that would be ignored: labels of policies and networks, and annotations of policies, networks and
-/// nodes.
+/// Rejects metadata that would be ignored: labels of policies, networks and targets, and annotations of all objects
+/// except grains.
 pub(super) fn reject_ignored_metadata(manifest: &Manifest) -> ApiResult<()> {
     let metadata = &manifest.metadata;
     let (kind, labels) = match manifest.kind {
@@ -146,6 +165,7 @@ pub(super) fn reject_ignored_metadata(manifest: &Manifest) -> ApiResult<()> {
         ManifestKind::Policy(_) => ("policy", !metadata.labels.is_empty()),
         ManifestKind::Node(_) => ("node", false),
         ManifestKind::Network(_) => ("network", !metadata.labels.is_empty()),
+        ManifestKind::Target(_) => ("target", !metadata.labels.is_empty()),
     };
     let mut errors = Vec::new();
     if labels {
@@ -162,7 +182,7 @@ pub(super) fn reject_ignored_metadata(manifest: &Manifest) -> ApiResult<()> {
     if errors.is_empty() { Ok(()) } else { Err(bad_manifest(errors)) }
 }
 
-/// Returns the name of a policy or of a network, which a manifest cannot change.
+/// Returns the name of a policy, a network or a target, which a manifest cannot change.
 pub(super) fn fixed_name(kind: &str, name: &str, manifest: &Manifest) -> ApiResult<Name> {
     let name: Name = name.parse()?;
     if manifest.metadata.name == name {

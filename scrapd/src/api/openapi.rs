@@ -51,7 +51,7 @@ pub(super) enum GrainOrPlan {
 /// Content type of bodies without a structure.
 const BYTES: &str = "application/octet-stream";
 /// Schemas of a single object. Responses with them have an ETag.
-const TAGGED: [&str; 7] = [
+const TAGGED: [&str; 8] = [
     "GrainView",
     "GrainOrPlan",
     "NodeView",
@@ -59,6 +59,7 @@ const TAGGED: [&str; 7] = [
     "PolicyView",
     "NetworkView",
     "TemplateView",
+    "TargetView",
 ];
 /// Name of the security scheme of all endpoints that need a role.
 const TOKEN_SCHEME: &str = "token";
@@ -163,6 +164,7 @@ fn complete_operation(path: &str, method: &HttpMethod, is_led: bool, operation: 
         "/v1/orphans",
         "/v1/tokens",
         "/v1/secrets",
+        "/v1/recovery-key",
         "/v1/grains/{name}/snapshots",
     ];
     if changes_existing && !without_etag.iter().any(|prefix| path.starts_with(prefix)) {

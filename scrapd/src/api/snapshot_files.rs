@@ -26,7 +26,7 @@ use crate::orphans::printable_path;
 use crate::snapshots::{self, ReadError};
 
 /// Maximum number of files in a list.
-const FILES_MAX: usize = 10_000;
+pub(super) const FILES_MAX: usize = 10_000;
 
 /// A request for a file that this node handles.
 struct Wanted {
@@ -112,7 +112,7 @@ pub(super) async fn download(
 
 /// Returns the next piece of a download; `None` at its end. After an error the connection breaks, so that no client
 /// mistakes a part for the whole.
-async fn next_piece(
+pub(super) async fn next_piece(
     queue: &mut mpsc::Receiver<std::io::Result<Bytes>>,
     closing: &StreamGuard,
 ) -> Option<std::io::Result<Bytes>> {
@@ -124,7 +124,7 @@ async fn next_piece(
         Some(Ok(piece)) if piece.is_empty() => None,
         Some(Ok(piece)) => Some(Ok(piece)),
         Some(Err(error)) => {
-            tracing::warn!(error = chain(&error), "a download from a snapshot has failed");
+            tracing::warn!(error = chain(&error), "a download has failed");
             Some(Err(error))
         }
         None => Some(Err(std::io::Error::other("the download has ended early"))),
@@ -194,7 +194,7 @@ fn read_error(error: ReadError, wanted: &Wanted) -> ApiError {
     }
 }
 
-fn file_view(entry: FolderEntry) -> FileView {
+pub(super) fn file_view(entry: FolderEntry) -> FileView {
     let FolderEntry { name, kind, size, modified, target } = entry;
     let target = target.map(|target| printable_path(&target));
     FileView { name: printable_path(&name), kind, size, modified, target }

@@ -16,7 +16,7 @@ pub(crate) use node::{node, node_manifest};
 pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};
 pub(crate) use quorum::{MembershipProgress, quorum};
-pub(crate) use records::{network, orphan, orphan_id, policy, template};
+pub(crate) use records::{network, orphan, orphan_id, policy, target, template};
 pub(crate) use scrap_decide::health::{RaftStatus, ViewInput, by_subject};
 
 #[cfg(test)]

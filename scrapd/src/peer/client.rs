@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use scrap_schema::id::{GrainId, NodeId, TemplateId};
+use scrap_host::backup::RepositoryLock;
+use scrap_schema::id::{GrainId, Name, NodeId, TemplateId};
 use scrap_schema::node::{Renewal, RenewalAnswer};
 use scrap_schema::snapshot::Guid;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::messages::{
-    CertificateRequest, DecryptedSecrets, HEADER_OFFER, MembershipStatus, OfferBody, PREFETCH,
-    SnapshotReport, StreamReceipt,
+    CertificateRequest, DecryptedSecrets, FoundDatasets, HEADER_OFFER, MembershipStatus, OfferBody,
+    PREFETCH, SnapshotReport, StreamReceipt, TargetKeys,
 };
 use crate::logging::chain;
 use crate::raft::Consensus;
@@ -19,6 +20,8 @@ use crate::trust::TrustError;
 
 /// Limit for a query to another node.
 const ASK: Duration = Duration::from_secs(5);
+/// Limit for a query for which the other node reads its whole pool.
+const SCAN: Duration = Duration::from_secs(120);
 /// Limit for connecting to another node.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Idle time after which the kernel checks whether the other machine is still reachable, and interval of these checks.
@@ -213,6 +216,38 @@ impl PeerClient {
         let applied = self.consensus.read(|cluster| cluster.index);
         let request = self.http.get(self.url(node, &format!("/peer/secrets/{grain}/{applied}"))?);
         self.parse_answer(node, "a secrets request", request.timeout(ASK)).await
+    }
+
+    /// Requests the secrets of a backup target on which this node works.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached, cannot decrypt them, or knows of no such work.
+    pub async fn target_keys(&self, node: NodeId, target: &Name) -> Result<TargetKeys, PeerError> {
+        let applied = self.consensus.read(|cluster| cluster.index);
+        let request = self.http.get(self.url(node, &format!("/peer/targets/{target}/{applied}"))?);
+        self.parse_answer(node, "a secrets request", request.timeout(ASK)).await
+    }
+
+    /// Returns whether the process that has locked a repository has ended. `None`: it is not of that machine.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached.
+    pub async fn is_lock_owner_gone(
+        &self,
+        node: NodeId,
+        lock: &RepositoryLock,
+    ) -> Result<Option<bool>, PeerError> {
+        let request = self.http.post(self.url(node, "/peer/lock-owner")?).json(lock).timeout(ASK);
+        self.parse_answer(node, "a query about a lock", request).await
+    }
+
+    /// Returns what another node has stored before it joined this cluster.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached, or cannot read its storage.
+    pub async fn found_datasets(&self, node: NodeId) -> Result<FoundDatasets, PeerError> {
+        let request = self.http.get(self.url(node, "/peer/found-datasets")?).timeout(SCAN);
+        self.parse_answer(node, "a list of datasets", request).await
     }
 
     /// Requests the CA key. Returns `None` if the other node does not have it.

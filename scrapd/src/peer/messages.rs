@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use scrap_decide::backup::FoundData;
 use scrap_decide::replicate::Offer;
-use scrap_schema::id::{Epoch, Name, NodeId};
+use scrap_host::backup::TargetSecrets;
+use scrap_schema::command::SeriesRecord;
+use scrap_schema::id::{Epoch, GrainId, Name, NodeId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot};
+use scrap_schema::spec::{NetworkSpec, Policy};
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -89,4 +93,59 @@ pub struct StreamReceipt {
     pub guid: Guid,
     /// Number of bytes in the stream.
     pub bytes: u64,
+}
+
+/// What a node needs for its work on a backup target. Must never be printed.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct TargetKeys {
+    /// The secrets that open the target.
+    pub secrets: TargetSecrets,
+    /// During the maintenance of the target: the secrets of the cluster, which the node cannot decrypt.
+    pub of_grains: Option<SealedSecrets>,
+}
+
+/// Secrets that are encrypted with the recovery key. Backups contain them in this form.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SealedSecrets {
+    /// Identifies the key.
+    pub key: String,
+    /// The encrypted values by name.
+    pub values: BTreeMap<Name, String>,
+}
+
+/// What a node has stored before it joined this cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct FoundDatasets {
+    /// The datasets of unknown grains.
+    pub grains: Vec<FoundGrain>,
+    /// All templates, each with its snapshot and its size.
+    pub templates: Vec<(TemplateId, Guid, Bytes)>,
+}
+
+/// The dataset of an unknown grain.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FoundGrain {
+    /// Id of the grain.
+    pub id: GrainId,
+    /// The age of the data.
+    pub data: FoundData,
+    /// Its oldest snapshot, which is that of its template.
+    pub first: Option<Guid>,
+    /// The grain, as the dataset describes it.
+    pub description: Option<DatasetDescription>,
+}
+
+/// What each dataset stores about its grain. Later versions must be able to read it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DatasetDescription {
+    /// The grain and its addresses.
+    pub record: SeriesRecord,
+    /// Its policy.
+    pub policy: Option<Policy>,
+    /// Its networks.
+    pub networks: BTreeMap<Name, NetworkSpec>,
+    /// Its template.
+    pub template: Option<TemplateId>,
+    /// Whether it is in the trash, or is the copy of a restore test.
+    pub is_removed: bool,
 }

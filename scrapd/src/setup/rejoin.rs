@@ -2,6 +2,7 @@
 //! the data of its grains.
 
 use anyhow::Context as _;
+use scrap_host::backup::BackupDirs;
 use scrap_schema::id::NodeId;
 
 use super::refusal::refusal;
@@ -44,7 +45,7 @@ pub(super) fn must_keep(name: &str) -> bool {
 }
 
 fn is_known(name: &str) -> bool {
-    is_identity_file(name) || must_keep(name) || name.contains(".tmp")
+    is_identity_file(name) || must_keep(name) || name.contains(".tmp") || name == BackupDirs::CACHE
 }
 
 /// Moves the identity and databases of the earlier node to the folder `former-N`, where N is the new node id. Moves the

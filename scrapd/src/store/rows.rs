@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use scrap_decide::cluster::{Cluster, Key, OrphanKey};
+use scrap_decide::cluster::{Cluster, Key, OrphanKey, SeriesKey};
 use scrap_schema::audit::{AuditEntry, AuditKind};
 use scrap_schema::event::Event;
 use scrap_schema::id::{Epoch, NodeId};
@@ -40,6 +40,8 @@ pub(crate) fn name_of(key: &Key) -> RowName {
         }
         Key::Token(name) => ("token", name.to_string()),
         Key::Secret(name) => ("secret", name.to_string()),
+        Key::Target(name) => ("target", name.to_string()),
+        Key::Series((target, series)) => ("series", format!("{target}.{series}")),
         Key::Answer(key) => ("answer", key.clone()),
         Key::Audit(kind, index, place) => {
             let kind = match kind {
@@ -75,6 +77,8 @@ pub(crate) fn body_of(cluster: &Cluster, key: &Key) -> Result<Option<Vec<u8>>, s
         Key::Orphan(orphan) => body(cluster.orphans.get(orphan)),
         Key::Token(name) => body(cluster.tokens.get(name)),
         Key::Secret(name) => body(cluster.secrets.get(name)),
+        Key::Target(name) => body(cluster.targets.get(name)),
+        Key::Series(key) => body(cluster.series.get(key).map(Arc::as_ref)),
         Key::Answer(key) => body(cluster.idempotency_cache.get(key)),
         Key::Audit(kind, index, place) => body(cluster.audited(*kind, (*index, *place))),
         Key::Event(index, place) => body(cluster.events.get(&(*index, *place)).map(Arc::as_ref)),
@@ -135,6 +139,13 @@ fn put(cluster: &mut Cluster, kind: &str, id: &str, body: &[u8]) -> Result<Key, 
         }
         "token" => Key::Token(insert(&mut cluster.tokens, id, body)?),
         "secret" => Key::Secret(insert(&mut cluster.secrets, id, body)?),
+        "target" => Key::Target(insert(&mut cluster.targets, id, body)?),
+        "series" => {
+            let (target, series) = id.split_once('.').ok_or("it is not the id of a series")?;
+            let key: SeriesKey = (target.parse()?, series.parse()?);
+            cluster.series.insert(key.clone(), Arc::new(serde_json::from_slice(body)?));
+            Key::Series(key)
+        }
         "answer" => Key::Answer(insert(&mut cluster.idempotency_cache, id, body)?),
         "audit" | "told" | "refusal" => {
             let entry: AuditEntry = serde_json::from_slice(body)?;

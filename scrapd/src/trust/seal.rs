@@ -23,21 +23,28 @@ impl Files {
     /// # Errors
     /// Returns an error if the key is damaged or cannot be read.
     pub fn sealer(&self) -> Result<Option<SecretCipher>, TrustError> {
-        let Some(pem) = self.authority_key()? else { return Ok(None) };
-        let request_error = |message: &str| TrustError::Request(message.to_owned());
-        let key = KeyPair::from_pem(&pem).map_err(|_| request_error("the CA key is invalid"))?;
         // The cipher uses a derived key, so that the same key never both encrypts and signs.
-        let derived =
-            blake3::derive_key("scrap 2026-12-19 secrets of grains", &key.serialize_der());
-        let id = blake3::derive_key("scrap 2026-12-19 name of a key", &derived);
-        let id = id.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        let key = UnboundKey::new(&CHACHA20_POLY1305, &derived)
-            .map_err(|_| request_error("cannot create the cipher"))?;
-        Ok(Some(SecretCipher { key: LessSafeKey::new(key), id }))
+        let derive = |key: Vec<u8>| blake3::derive_key("scrap 2026-12-19 secrets of grains", &key);
+        self.authority_der()?.map(derive).as_ref().map(SecretCipher::new).transpose()
+    }
+
+    /// Returns the CA key as bytes, from which other keys are derived.
+    pub(super) fn authority_der(&self) -> Result<Option<Vec<u8>>, TrustError> {
+        let Some(pem) = self.authority_key()? else { return Ok(None) };
+        let invalid = |_| TrustError::Request("the CA key is invalid".to_owned());
+        Ok(Some(KeyPair::from_pem(&pem).map_err(invalid)?.serialize_der()))
     }
 }
 
 impl SecretCipher {
+    pub(super) fn new(key: &[u8; 32]) -> Result<Self, TrustError> {
+        let id = blake3::derive_key("scrap 2026-12-19 name of a key", key);
+        let id = id.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let key = UnboundKey::new(&CHACHA20_POLY1305, key)
+            .map_err(|_| TrustError::Request("cannot create the cipher".to_owned()))?;
+        Ok(Self { key: LessSafeKey::new(key), id })
+    }
+
     /// Encrypts a secret for the replicated state. It can be decrypted under this name only.
     ///
     /// # Errors

@@ -48,10 +48,17 @@ const OWNER_ACTIONS: &[&str] = &[
     "snapshots",
     "restore",
 ];
-/// Prefixes of the paths that need an admin: nodes, networks, policies, templates, tokens and settings of the whole
-/// cluster.
-const ADMINS: &[&str] =
-    &["/v1/nodes", "/v1/policies", "/v1/networks", "/v1/templates", "/v1/cluster", "/v1/tokens"];
+/// Prefixes of the paths that need an admin: nodes, networks, policies, templates, tokens, targets and settings of the
+/// whole cluster.
+const ADMINS: &[&str] = &[
+    "/v1/nodes",
+    "/v1/policies",
+    "/v1/networks",
+    "/v1/templates",
+    "/v1/cluster",
+    "/v1/tokens",
+    "/v1/targets",
+];
 
 /// Returns the least privileged of [`ROLES`] that is allowed to send this request. Does not use the code under test.
 fn least_role(method: &str, path: &str) -> usize {
@@ -68,6 +75,8 @@ fn least_role(method: &str, path: &str) -> usize {
         "GET" if path == "/v1/orphans/{id}/diff" || path == "/v1/secrets" => 4,
         "GET" if ["/v1/tokens", "/v1/audit", "/v1/nodes/{name}/logs"].contains(&path) => ADMIN,
         "GET" if path == "/v1/invitation" => ADMIN,
+        _ if path.starts_with("/v1/recover") || path == "/v1/backups/discard" => ADMIN,
+        _ if path.starts_with("/v1/backups/{id}") => 4,
         "GET" => 2,
         "POST" if ["power", "wake"].contains(&last) => 4,
         "POST" if path == "/v1/place" => 2,

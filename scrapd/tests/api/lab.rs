@@ -255,6 +255,7 @@ fn trust(files: &Files, node: NodeId) -> Trust {
 fn memory_host(dir: &std::path::Path, number: u64) -> Host {
     Host {
         secrets: SecretsDir::of(dir),
+        backups: scrap_host::backup::BackupDirs::of(dir, dir),
         guard: scrap_host::guard::AnyGuard::Off,
         datasets: AnyDatasets::Mem(MemDatasets::new(number)),
         runtime: AnyRuntime::Mem(MemRuntime::new()),

@@ -51,6 +51,9 @@ pub fn action(name: impl Fn(GrainId) -> String, action: &HostAction) -> Option<S
         HostAction::Restore { grain, snapshot, .. } => {
             Some(format!("restore {} to snapshot {snapshot}", name(*grain)))
         }
+        HostAction::LoadBackup { grain, .. } => {
+            Some(format!("restore a backup into {}", name(*grain)))
+        }
         HostAction::Destroy { grain } => Some(format!("remove the dataset of {}", name(*grain))),
         HostAction::Create { .. }
         | HostAction::Snapshot { .. }

@@ -100,6 +100,7 @@ impl Sim {
             HostAction::Restore { .. }
             | HostAction::Start { .. }
             | HostAction::RestartService { .. } => 200,
+            HostAction::LoadBackup { .. } => 2000,
             // Prevents a tight loop of queries.
             HostAction::QueryCopy { .. } => 500,
             HostAction::Fetch { template, from } => {
@@ -227,6 +228,7 @@ impl Sim {
             HostAction::Restore { grain, operation, snapshot } => {
                 self.restore(at, grain, operation, snapshot)
             }
+            HostAction::LoadBackup { .. } => Err("the simulator has no backup targets".to_owned()),
             HostAction::Snapshot { grain, name } => {
                 self.take_snapshot(at, grain, name, started.wall)
             }

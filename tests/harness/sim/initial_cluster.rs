@@ -142,6 +142,7 @@ impl GrainSetting {
         let resources =
             Resources { memory: self.memory.unwrap_or(Bytes(64 << 20)), ..Resources::default() };
         let spec = GrainSpec {
+            backup: None,
             template: self.template.clone(),
             command: vec!["serve".to_owned()],
             env: BTreeMap::new(),

@@ -119,6 +119,8 @@ fn differs(a: &Cluster, b: &Cluster, key: &Key) -> bool {
         Key::Node(id) => a.nodes.get(id) != b.nodes.get(id),
         Key::Policy(name) => a.policies.get(name) != b.policies.get(name),
         Key::Network(name) => a.networks.get(name) != b.networks.get(name),
+        Key::Target(name) => a.targets.get(name) != b.targets.get(name),
+        Key::Series(key) => a.series.get(key) != b.series.get(key),
         Key::Template(id) => a.templates.get(id) != b.templates.get(id),
         Key::RemovedTemplate(id) => {
             a.removed_templates.contains(id) != b.removed_templates.contains(id)

@@ -127,6 +127,7 @@ impl Sim {
             | Refusal::NetworksOverlap { .. }
             | Refusal::Exhausted { .. }
             | Refusal::NotInvited { .. }
+            | Refusal::Impossible { .. }
             | Refusal::Invalid { .. } => false,
         }
     }

@@ -397,7 +397,7 @@ impl SimMachine {
             Some((*node, copy_report(dataset, (*node, known), (dirty, clean_since), write, base)))
         });
         let (copies, migration) = (to_map(copies), MigrationFacts::default());
-        GrainReport { data, run, copies, problem: None, killed: false, migration }
+        GrainReport { restored: None, data, run, copies, problem: None, killed: false, migration }
     }
 }
 

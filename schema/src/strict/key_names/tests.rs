@@ -12,6 +12,11 @@ fn manifest(name: &KeyName, keys: &Value) -> String {
     let spec = match name.block {
         "/spec" => keys.clone(),
         "/spec/snapshots" => json!({"snapshots": keys}),
+        "/spec/backup" => {
+            let mut keys = keys.clone();
+            keys["targets"] = json!(["nas"]);
+            json!({"backup": keys})
+        }
         other => panic!("no manifest for {other}"),
     };
     let kind = if name.owner == "GrainSpec" { "Grain" } else { "Policy" };
@@ -86,7 +91,7 @@ fn misspelt_keys_suggest_the_new_name() {
     ] {
         let message = errors(&manifest(name, &json!({written: "x"})));
         assert!(message.contains(&format!("did you mean `{meant}`?")), "{written}: {message}");
-        let path = if name.owner == "Keep" { "policy.spec.snapshots" } else { "grain.spec" };
+        let path = if name.owner == "GrainSpec" { "grain.spec" } else { "policy.spec.backup" };
         let explained = explain(&format!("{path}.{written}")).unwrap_err();
         assert_eq!(explained.hint, format!("did you mean `{meant}`?"), "{written}");
     }

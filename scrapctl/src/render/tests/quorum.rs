@@ -163,6 +163,9 @@ fn quorum_report_shows_different_versions() {
             `node power`
             `stop.order`
             `node wake` without `--mac`
+
+          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.3:
+            backups
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use scrap_schema::audit::{AuditEntry, AuditKind, Note, digest};
-use scrap_schema::command::{ApplyItem, Command};
+use scrap_schema::command::{ApplyItem, BackupCommand, Command};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::operation::Work;
 use scrap_schema::unit::Span;
@@ -36,6 +36,7 @@ enum AuditedObject<'a> {
     Network(&'a Name),
     Token(&'a Name),
     Secret(&'a Name),
+    Target(&'a Name),
     Cluster,
 }
 
@@ -78,6 +79,12 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
         Command::PutSecret { name, .. } | Command::DeleteSecret { name } => {
             vec![AuditedObject::Secret(name)]
         }
+        Command::Backup(command) => match command.as_ref() {
+            BackupCommand::PutTarget { name, .. } | BackupCommand::DeleteTarget { name, .. } => {
+                vec![AuditedObject::Target(name)]
+            }
+            _ => Vec::new(),
+        },
         Command::StartOperation { work, .. } => match (work, work.grain()) {
             (Work::Drain { node }, _) => vec![AuditedObject::Node(*node)],
             (_, Some(grain)) => vec![AuditedObject::Grain(grain)],
@@ -88,6 +95,7 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
                 ApplyItem::Grain { text, .. } => named(&text.name),
                 ApplyItem::Policy { name, .. } => Some(AuditedObject::Policy(name)),
                 ApplyItem::Network { name, .. } => Some(AuditedObject::Network(name)),
+                ApplyItem::Target { name, .. } => Some(AuditedObject::Target(name)),
                 ApplyItem::Node { name, .. } => {
                     cluster.node_named(name).map(|node| AuditedObject::Node(node.id))
                 }
@@ -117,6 +125,7 @@ pub(super) fn wanted(cluster: &Cluster, command: &Command) -> Option<String> {
         AuditedObject::Network(name) => {
             cluster.networks.get(name).and_then(|it| digest(&it.network))
         }
+        AuditedObject::Target(name) => cluster.targets.get(name).and_then(|it| digest(&it.spec)),
         AuditedObject::Token(name) => cluster.tokens.get(name).and_then(|it| digest(&it.grant)),
         // The hash covers the encrypted value, so that a reader of the log cannot use it to guess passwords.
         AuditedObject::Secret(name) => cluster.secrets.get(name).and_then(digest),
@@ -157,6 +166,7 @@ fn describe(cluster: &Cluster, command: &Command) -> String {
             AuditedObject::Policy(name)
             | AuditedObject::Network(name)
             | AuditedObject::Token(name)
+            | AuditedObject::Target(name)
             | AuditedObject::Secret(name) => {
                 if !message.contains(name.as_str()) {
                     message = format!("{message}, {name}");

@@ -121,6 +121,7 @@ fn dataset_created(
     }
     let grain = change.grain_mut(id)?;
     grain.has_dataset = true;
+    grain.backups.source = None;
     if matches!(grain.stage, Stage::Cloning { .. }) {
         grain.stage = Stage::Stable;
     }

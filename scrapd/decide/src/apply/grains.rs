@@ -15,7 +15,9 @@ use super::names::claim;
 use super::operation_record::{begin, finish};
 use super::policies::shortens_limit_of_copies;
 use super::secrets;
-use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Key, Outcome, Stage};
+use crate::cluster::{
+    Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
+};
 use crate::refusal::Refusal;
 use crate::rules::{changes_needing_restart, has_changed_owner, may_run};
 
@@ -33,7 +35,7 @@ pub(super) fn insert(
         return Err(Refusal::out_of_date("the id of the grain is already in use"));
     }
     known_policy(change, &text.spec)?;
-    secrets::require_secrets(change, &text.spec)?;
+    secrets::require_secrets(change, &text.spec.secrets)?;
     let allocation = Allocation::of(change.cluster, id, None, &text.spec)?;
     let Allocation { template, first, second, mac, ids } = allocation;
     let grain = Grain {
@@ -73,6 +75,7 @@ pub(super) fn insert(
         health_restart: None,
         maintenance: None,
         suspended: None,
+        backups: GrainBackups::default(),
         epoch_rejection: EpochRejection::No,
         changed_at: change.index,
     };
@@ -202,7 +205,7 @@ pub(super) fn update(
         return Ok(Outcome::Unchanged);
     }
     known_policy(change, spec)?;
-    secrets::require_secrets(change, spec)?;
+    secrets::require_secrets(change, &spec.secrets)?;
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
     let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
@@ -257,11 +260,15 @@ pub(super) fn trash(
     grain.trashed_until = Some(keep_until);
     grain.maintenance = None;
     grain.modified = index;
-    let name = grain.name.clone();
+    let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
     change.cluster.names.remove(&name);
     let message = format!("grain {name} is in the trash until {keep_until}");
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(Topic::Grain, severity, EventSubject::grain(id), message);
     Ok(Outcome::Done)
+}
+
+fn severity_of_removal(grain: &Grain) -> Severity {
+    if grain.backups.is_test { Severity::Info } else { Severity::Warning }
 }
 
 /// Returns the operation that creates this grain, if it is still in progress. A user cancels it by removing the grain.
@@ -309,7 +316,8 @@ pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
 
 /// Removes a grain permanently.
 pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
-    let name = change.grain(id)?.name.clone();
+    let grain = change.grain(id)?;
+    let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
     change.cluster.grains.remove(&id);
     change.cluster.purged.insert(id);
     // While the grain was in the trash, another one may have taken its name.
@@ -321,7 +329,7 @@ pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> R
     let message = format!(
         "grain {name} was purged: online nodes delete its data now, offline nodes when they are back"
     );
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(Topic::Grain, severity, EventSubject::grain(id), message);
     Ok(())
 }
 

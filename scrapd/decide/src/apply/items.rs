@@ -9,7 +9,7 @@ use scrap_schema::spec::Labels;
 use scrap_schema::time::Timestamp;
 
 use super::change::StateChange;
-use super::{grains, networks, nodes, operations, policies};
+use super::{backups, grains, networks, nodes, operations, policies};
 use crate::cluster::{Cluster, Grain, Outcome};
 use crate::refusal::{IS_RENAMED, Refusal};
 
@@ -41,7 +41,13 @@ fn apply_all(
     keep_until: Timestamp,
 ) -> Result<Outcome, Refusal> {
     let mut results = Vec::with_capacity(items.len());
-    // Policies and networks come first, because a grain of the same set may use them.
+    // Policies use targets, and grains use policies and networks.
+    for item in items {
+        let ApplyItem::Target { name, spec } = item else { continue };
+        let known = change.cluster.targets.contains_key(name);
+        let outcome = backups::put_target(change, name, None, spec)?;
+        results.push(result("BackupTarget", name, known, &outcome, None));
+    }
     for item in items {
         match item {
             ApplyItem::Policy { name, policy } => {
@@ -54,13 +60,13 @@ fn apply_all(
                 let outcome = networks::put(change, name, None, network)?;
                 results.push(result("Network", name, known, &outcome, None));
             }
-            ApplyItem::Grain { .. } | ApplyItem::Node { .. } => (),
+            ApplyItem::Grain { .. } | ApplyItem::Node { .. } | ApplyItem::Target { .. } => (),
         }
     }
     let mut named = BTreeSet::new();
     for item in items {
         match item {
-            ApplyItem::Policy { .. } | ApplyItem::Network { .. } => (),
+            ApplyItem::Policy { .. } | ApplyItem::Network { .. } | ApplyItem::Target { .. } => (),
             ApplyItem::Node { name, labels, spec } => {
                 let node = change.cluster.node_named(name).ok_or_else(|| Refusal::no_node(name))?;
                 let id = node.id;
@@ -96,6 +102,9 @@ fn require_unchanged(
         }
         ApplyItem::Network { name, .. } => {
             Some(("network", name, cluster.networks.get(name)?.modified))
+        }
+        ApplyItem::Target { name, .. } => {
+            Some(("target", name, cluster.targets.get(name)?.modified))
         }
         ApplyItem::Node { name, .. } => Some(("node", name, cluster.node_named(name)?.modified)),
     });

@@ -110,7 +110,10 @@ pub(super) fn finish(
         .map(|grain| grain.id)
         .collect();
     for grain in held {
-        change.grain_mut(grain)?.operation = None;
+        let grain = change.grain_mut(grain)?;
+        grain.operation = None;
+        // A new grain continues to wait for its backup.
+        grain.backups.source.take_if(|_| grain.has_dataset);
     }
     withdraw_discard(change, id);
     if let Work::Drain { node } = work

@@ -47,7 +47,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     }
 }
 
-fn start(
+pub(super) fn start(
     change: &mut StateChange<'_>,
     id: OperationId,
     work: &Work,

@@ -22,6 +22,10 @@ pub(super) fn put(
             return Ok(Outcome::Unchanged);
         }
     }
+    let mut targets = policy.backup.iter().flat_map(|backup| &backup.targets);
+    if let Some(target) = targets.find(|target| !change.cluster.targets.contains_key(*target)) {
+        return Err(Refusal::NotFound { what: "target".to_owned(), name: target.to_string() });
+    }
     let shortens = before
         .is_some_and(|before| shortens_limit_of_copies(change.cluster, &before.policy, policy));
     let others = before.is_some();

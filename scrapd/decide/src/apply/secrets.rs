@@ -3,10 +3,9 @@
 use scrap_schema::command::Command;
 use scrap_schema::event::{Severity, Topic};
 use scrap_schema::id::Name;
-use scrap_schema::spec::GrainSpec;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Key, Outcome, SecretState};
+use crate::cluster::{Grain, Key, Outcome, SecretState};
 use crate::refusal::Refusal;
 
 /// Maximum number of secrets. All of them are in the memory of every node and in every snapshot of the log.
@@ -39,8 +38,12 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
                 return Err(missing_secret(name));
             }
             let mut grains = change.cluster.grains.values();
-            if let Some(grain) = grains.find(|grain| grain.spec.secrets.contains(name)) {
-                let (what, by) = ("secret".to_owned(), grain.display_name());
+            let grain = grains.find(|grain| grain.spec.secrets.contains(name));
+            let mut targets = change.cluster.targets.iter();
+            let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
+            let target = target.map(|(target, _)| format!("target {target}"));
+            if let Some(by) = grain.map(Grain::display_name).or(target) {
+                let what = "secret".to_owned();
                 return Err(Refusal::InUse { what, name: name.to_string(), by });
             }
             change.cluster.secrets.remove(name);
@@ -54,14 +57,19 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     Ok(Outcome::Done)
 }
 
-/// Refuses a grain that needs missing secrets, because it could never start.
-pub(super) fn require_secrets(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusal> {
-    let unknown = spec.secrets.iter().find(|name| !change.cluster.secrets.contains_key(*name));
+/// Refuses a grain or a target that needs missing secrets, because it could never work.
+pub(super) fn require_secrets<'a>(
+    change: &StateChange<'_>,
+    names: impl IntoIterator<Item = &'a Name>,
+) -> Result<(), Refusal> {
+    let unknown = names.into_iter().find(|name| !change.cluster.secrets.contains_key(*name));
     unknown.map_or(Ok(()), |name| Err(missing_secret(name)))
 }
 
 #[cfg(test)]
 mod tests {
+    use scrap_schema::spec::GrainSpec;
+
     use super::*;
     use crate::fixture::{TestCluster, WEB};
 

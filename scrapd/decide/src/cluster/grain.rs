@@ -13,6 +13,7 @@ use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::{AddressPair, GrainAddresses};
+use super::backups::GrainBackups;
 use super::node::Liveness;
 use super::stage::Stage;
 use crate::mutant::{self, Mutant};
@@ -164,6 +165,9 @@ pub struct Grain {
     /// Set while the grain must not run because of a power failure: the time of this decision, and then of its stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Timestamp>,
+    /// Its relations to backups.
+    #[serde(default, skip_serializing_if = "GrainBackups::is_empty")]
+    pub backups: GrainBackups,
     /// Log index of the last entry that changed the grain or its orphans. [`crate::apply`] rejects a report from a node
     /// that had not applied this entry when it read the state.
     #[serde(default)]
@@ -356,7 +360,8 @@ impl Grain {
     }
 
     /// Returns whether nothing works on the grain.
-    pub(crate) fn is_free(&self) -> bool {
+    #[must_use]
+    pub fn is_free(&self) -> bool {
         self.stage == Stage::Stable && self.operation.is_none()
     }
 

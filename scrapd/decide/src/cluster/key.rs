@@ -3,6 +3,7 @@
 use scrap_schema::audit::AuditKind;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId, TemplateId};
 
+use super::backups::SeriesKey;
 use super::orphan::OrphanKey;
 
 /// Identifies a row of the state.
@@ -32,6 +33,10 @@ pub enum Key {
     Token(Name),
     /// A secret.
     Secret(Name),
+    /// A backup target.
+    Target(Name),
+    /// The backups of one grain on one target.
+    Series(SeriesKey),
     /// An entry of [`super::Cluster::idempotency_cache`].
     Answer(String),
     /// An entry of the audit log.

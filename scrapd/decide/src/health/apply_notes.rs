@@ -43,7 +43,7 @@ pub fn apply_notes(
             ApplyItem::Policy { name, .. } => {
                 policies.insert(name);
             }
-            ApplyItem::Node { .. } | ApplyItem::Network { .. } => (),
+            ApplyItem::Node { .. } | ApplyItem::Network { .. } | ApplyItem::Target { .. } => (),
         }
     }
     notes.extend(policies.into_iter().filter_map(|policy| missing_nodes(before, items, policy)));
@@ -63,7 +63,10 @@ fn unknown_preferred_node(before: &Cluster, text: &GrainDefinition) -> Option<St
 fn missing_nodes(before: &Cluster, items: &[ApplyItem], name: &Name) -> Option<String> {
     let applied = items.iter().find_map(|item| match item {
         ApplyItem::Policy { name: of, policy } => (of == name).then_some(policy),
-        ApplyItem::Grain { .. } | ApplyItem::Node { .. } | ApplyItem::Network { .. } => None,
+        ApplyItem::Grain { .. }
+        | ApplyItem::Node { .. }
+        | ApplyItem::Network { .. }
+        | ApplyItem::Target { .. } => None,
     });
     let present = || before.policies.get(name).map(|state| &state.policy);
     let copies = applied.or_else(present)?.replicate.copies;

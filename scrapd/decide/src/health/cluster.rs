@@ -13,7 +13,7 @@ use super::limits::memory_warning;
 use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
 use super::text::{count, names};
-use super::{arm, conditions};
+use super::{arm, backups, conditions};
 use crate::cluster::{Grain, Stage};
 use crate::rules::stopped_since;
 
@@ -54,7 +54,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
         .cluster
         .grains
         .values()
-        .filter(|grain| grain.trashed_until.is_none())
+        .filter(|grain| grain.trashed_until.is_none() && !grain.backups.is_test)
         .map(|grain| (grain, grain_state(input, grain)))
         .collect();
     let mut reasons = reasons(input, &grains);
@@ -172,7 +172,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Reason
             add(ClusterHealth::Degraded, text);
         }
     }
-    for text in arm::reasons(input) {
+    for text in arm::reasons(input).into_iter().chain(backups::reasons(input)) {
         add(ClusterHealth::Degraded, text);
     }
     if let Some(text) = quorum_warning(input) {

@@ -93,6 +93,7 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::SendingFinalIncrement { .. }
         | BlockedReason::Starting { problem: None, .. }
         | BlockedReason::Working { .. }
+        | BlockedReason::LoadingBackup { .. }
         | BlockedReason::GrainBusy { .. }
         | BlockedReason::Fetching { .. }
         | BlockedReason::CopyFetches { .. }

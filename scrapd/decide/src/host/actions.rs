@@ -31,6 +31,9 @@ pub enum HostAction {
     CloneTemplate { grain: GrainId, epoch: Epoch, template: TemplateId, snapshot: Guid },
     /// Make the writable data equal to one of its snapshots.
     Restore { grain: GrainId, operation: OperationId, snapshot: Guid },
+    /// Fill the dataset of a grain from the backup that it waits for. `before` is the snapshot of its previous data;
+    /// `None`: the grain is new, and its dataset is created.
+    LoadBackup { grain: GrainId, epoch: Epoch, before: Option<Guid> },
     /// Take a snapshot.
     Snapshot { grain: GrainId, name: SnapshotName },
     /// Measure how much was written since the newest snapshot.
@@ -86,6 +89,7 @@ impl HostAction {
             | Self::CloneFrom { grain, .. }
             | Self::CloneTemplate { grain, .. }
             | Self::Restore { grain, .. }
+            | Self::LoadBackup { grain, .. }
             | Self::Destroy { grain } => ActionLock::Dataset(*grain),
             Self::Snapshot { grain, .. }
             | Self::MeasureWrites { grain }
@@ -160,6 +164,7 @@ impl fmt::Display for HostAction {
                 write!(f, "create {grain} from template {template}")
             }
             Self::Restore { grain, snapshot, .. } => write!(f, "restore {grain} to {snapshot}"),
+            Self::LoadBackup { grain, .. } => write!(f, "restore a backup into {grain}"),
             Self::Snapshot { grain, name } => write!(f, "snapshot {grain} {name}"),
             Self::MeasureWrites { grain } => write!(f, "measure the writes of {grain}"),
             Self::Prune { grain, snapshots } => {

@@ -103,6 +103,8 @@ pub enum BlockedReason {
     Starting { owner: String, problem: Option<String> },
     /// The owner is working on the data.
     Working { owner: String },
+    /// The owner is reading a backup of this size.
+    LoadingBackup { owner: String, target: String, done: Bytes, size: Option<Bytes> },
     /// Another operation works on a grain that has to move.
     GrainBusy { grain: String },
     /// A stopped grain has to move, and its owner does not have the data any more.
@@ -167,6 +169,7 @@ impl BlockedReason {
             Self::SendingFinalIncrement { .. } => "final",
             Self::Starting { .. } => "starting",
             Self::Working { .. } => "working",
+            Self::LoadingBackup { .. } => "loading-backup",
             Self::GrainBusy { .. } => "grain-busy",
             Self::DataGone { .. } => "data-gone",
             Self::LeavesData { .. } => "leaves-data",

@@ -153,6 +153,7 @@ impl Blocked {
             | BlockedReason::SendingFinalIncrement { .. }
             | BlockedReason::Starting { .. }
             | BlockedReason::Working { .. }
+            | BlockedReason::LoadingBackup { .. }
             | BlockedReason::GrainBusy { .. }
             | BlockedReason::Fetching { .. }
             | BlockedReason::CopyFetches { .. }

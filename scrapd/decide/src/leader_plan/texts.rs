@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use scrap_schema::unit::Span;
+use scrap_schema::unit::{Bytes, Span};
 
 use super::blocked::BlockedReason;
 use crate::rules::UNKNOWN_LOSS;
@@ -22,16 +22,11 @@ impl fmt::Display for BlockedReason {
             Self::NoPlaceFor { grain, refusals } => {
                 no_place(f, &format!("grain {grain}"), refusals)
             }
-            Self::OwnerSilent { owner } => {
-                write!(f, "its owner, node {owner}, is not online")
-            }
+            Self::OwnerSilent { owner } => write!(f, "its owner, node {owner}, is not online"),
             Self::NeedsOperatorConfirmation { owner } => write!(
                 f,
                 "it runs without a lease, so an operator must confirm that it does not run on {owner} any more"
             ),
-            Self::FailoverDelay { left, .. } => {
-                write!(f, "its policy gives the owner {} more to come back", left.rounded_up())
-            }
             Self::NoCopy { owner } => {
                 write!(f, "no online node has a usable copy of it; its owner is {owner}")
             }
@@ -48,10 +43,14 @@ impl fmt::Display for BlockedReason {
                 write!(f, "sending its last {} to {to}", pending.rounded())
             }
             Self::Starting { owner, problem } => write_starting(f, owner, problem.as_deref()),
+            Self::LoadingBackup { owner, target, done, size } => {
+                loading_backup(f, owner, target, *done, *size)
+            }
             Self::PowerFailure => f.write_str("it is suspended because of a power failure"),
             Self::OwnerWithoutPower { owner, left } => without_power(f, owner, *left),
             Self::StartOrder => f.write_str("grains with a higher `stop.order` start first"),
             Self::TooFewCopies { .. }
+            | Self::FailoverDelay { .. }
             | Self::ManualPolicy { .. }
             | Self::OwnerAwaited { .. }
             | Self::PromotionLimit { .. }
@@ -115,6 +114,9 @@ impl BlockedReason {
             }
             Self::CopyReportsPending => {
                 f.write_str("the leader waits for reports about all copies")
+            }
+            Self::FailoverDelay { left, .. } => {
+                write!(f, "its policy gives the owner {} more to come back", left.rounded_up())
             }
             Self::EpochRejected { owner } => write!(
                 f,
@@ -200,6 +202,18 @@ fn fencing_failed(
     why: &str,
 ) -> fmt::Result {
     write!(f, "{program} could not cut its power and will be tried again: {why}")
+}
+
+fn loading_backup(
+    f: &mut fmt::Formatter<'_>,
+    owner: &str,
+    target: &str,
+    done: Bytes,
+    size: Option<Bytes>,
+) -> fmt::Result {
+    let done = size.map_or(done, |size| size.min(done)).rounded();
+    write!(f, "{owner} is reading its backup from target {target}: {done}")?;
+    size.iter().try_for_each(|size| write!(f, " of {}", size.rounded()))
 }
 
 fn too_few_copies(

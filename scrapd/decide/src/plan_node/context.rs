@@ -68,9 +68,22 @@ impl GrainContext<'_> {
         self.grain.owner == Some(self.me)
     }
 
+    /// Returns whether the grain is new, and its data here is not the complete backup from which it is created.
+    pub(crate) fn lacks_backup(self) -> bool {
+        let source = self.grain.backups.source.as_ref().filter(|_| !self.grain.has_dataset);
+        source.is_some_and(|source| {
+            // Only complete data get snapshots. They are never replaced, even if a recovery has lost the report.
+            let is_partial = |data: &DataFacts| {
+                data.restored != Some(source.operation) && data.snapshots.is_empty()
+            };
+            self.data.is_none_or(is_partial)
+        })
+    }
+
     /// Returns whether the writable dataset of the present epoch is here.
     pub(crate) fn holds_head(self) -> bool {
         self.owns()
+            && !self.lacks_backup()
             && self.data.is_some_and(|data| {
                 data.role == DatasetRole::Owner && data.epoch == self.grain.epoch
             })

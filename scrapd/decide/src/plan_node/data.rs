@@ -11,6 +11,7 @@ use crate::cluster::{Cluster, EpochRejection};
 use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::mutant::{self, Mutant};
 use crate::replicate::orphan_snapshot_name;
+use crate::rules::awaited_backup;
 
 mod create;
 mod demote;
@@ -32,6 +33,11 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
             }
             Some(_) | None => confirm_epoch_rejected(context, actions),
         };
+    }
+    if context.owns() && context.lacks_backup() {
+        let (grain, epoch) = (context.grain.id, context.grain.epoch);
+        let load = HostAction::LoadBackup { grain, epoch, before: None };
+        return actions.extend(awaited_backup(context.grain).map(|_| load));
     }
     match (context.owns(), context.data) {
         (true, None) => create(context, actions),

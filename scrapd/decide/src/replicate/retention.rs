@@ -6,7 +6,7 @@ use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::spec::SnapshotRetention;
 
-use crate::cluster::{Cluster, Grain, Stage};
+use crate::cluster::{Cluster, Grain, Stage, Task};
 use crate::freshness::lacks_at_most;
 use crate::host::{DataFacts, DatasetRole};
 use crate::mutant::{self, Mutant};
@@ -155,6 +155,11 @@ fn needed_by_operations(cluster: &Cluster, grain: &Grain, data: &DataFacts) -> B
             && *from == grain.id
         {
             needed.insert(*snapshot);
+        }
+    }
+    for job in cluster.targets.values().filter_map(|target| target.job.as_ref()) {
+        if let Task::Save { snapshot, .. } = &job.task {
+            needed.insert(snapshot.guid);
         }
     }
     // The last state of an operation that still runs.

@@ -11,6 +11,7 @@ use super::copy_bases::owner_has_data;
 use crate::cluster::{Grain, Liveness};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking, Unfit};
+use crate::rules::backup_nodes;
 use crate::rules::template_source;
 
 /// A copy on a node that has been offline for this long is replaced on another node.
@@ -25,11 +26,18 @@ pub(crate) fn choose_standbys(
     loads: &mut Loads,
     plan: &mut ClusterPlan,
 ) {
-    if grain.trashed_until.is_some() || !grain.has_dataset {
+    if grain.trashed_until.is_some() || !grain.has_dataset || grain.backups.is_test {
         return;
     }
-    let policy = view.cluster.policy_of(grain);
-    let want = usize::try_from(policy.replicate.copies).unwrap_or(usize::MAX);
+    let required: BTreeSet<NodeId> = backup_nodes(view.cluster, grain)
+        .filter(|node| Some(*node) != grain.owner && counts_as_copy(view, *node))
+        .collect();
+    if !required.is_subset(&grain.standbys) {
+        let (standbys, epoch) = (&grain.standbys | &required, grain.epoch);
+        return plan.commands.push(Command::SetStandbys { grain: grain.id, epoch, standbys });
+    }
+    let copies = view.cluster.policy_of(grain).replicate.copies;
+    let want = usize::try_from(copies).unwrap_or(usize::MAX).max(required.len());
     let (live, waning): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
         grain.standbys.iter().copied().partition(|node| counts_as_copy(view, *node));
     if live.len() == want && waning.is_empty() {
@@ -58,7 +66,7 @@ pub(crate) fn choose_standbys(
                 standbys.remove(node);
             }
         }
-        for node in live.iter().rev() {
+        for node in live.iter().rev().filter(|node| !required.contains(node)) {
             let others = in_step.iter().filter(|other| *other != node).count();
             if others >= want && standbys.iter().filter(|node| live.contains(node)).count() > want {
                 standbys.remove(node);

@@ -33,6 +33,7 @@ pub(crate) fn changes_needing_restart(
         policy: _,
         placement: _,
         stop: _,
+        backup: _,
         running: _,
     } = new;
     let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;

@@ -11,13 +11,31 @@ use super::files::{self, Result, Staging, path_error};
 use super::head;
 use super::manifest::{ManifestEntry, ManifestEntryKind, SnapshotManifest};
 use super::path::RelPath;
-use super::{DirBackend, scan};
-use crate::datasets::{Cause, Change, DatasetId, Diff, FileChangeKind};
+use super::{DirBackend, DirDatasets, scan};
+use crate::datasets::system::blocking;
+use crate::datasets::{self, Cause, Change, DatasetId, Diff, FileChangeKind};
 
 /// Mode bits that a file keeps in a view: neither write nor execute permissions.
 const FILE_BITS: u32 = 0o444;
 /// Mode bits that a folder keeps in a view.
 const DIR_BITS: u32 = 0o555;
+
+impl DirDatasets {
+    /// Returns a view of a snapshot for a backup. `Datasets::unmount_views` removes it.
+    pub(crate) async fn exact_view(&self, id: DatasetId, guid: Guid) -> datasets::Result<PathBuf> {
+        self.locked(id, "create a view of", move |inner| inner.exact_view(id, guid)).await
+    }
+
+    /// Returns the path for a temporary folder, which the next start removes.
+    pub(crate) fn temporary_path(&self, name: &str) -> PathBuf {
+        self.inner.tmp().join(name)
+    }
+}
+
+/// Removes a temporary folder, also if it contains folders that cannot be written.
+pub(crate) async fn remove_temporary(path: PathBuf) -> Result<()> {
+    blocking(move || files::remove_tree(&path)).await
+}
 
 impl DirBackend {
     pub(super) fn views(&self) -> PathBuf {
@@ -33,8 +51,7 @@ impl DirBackend {
             None if folder.head().exists() => return Ok(folder.head()),
             None => meta.line.last().ok_or(Cause::Missing)?,
         };
-        let of = self.views().join(id.to_string());
-        let path = of.join(row.snapshot.guid.to_string());
+        let path = self.views().join(id.to_string()).join(row.snapshot.guid.to_string());
         if path.exists() {
             return Ok(path);
         }
@@ -48,13 +65,37 @@ impl DirBackend {
             // An access control list could permit more than the mode.
             entry.extended.clear();
         }
+        self.create_view(id, manifest, path)
+    }
+
+    /// Copies a snapshot with all attributes of its files, for a backup. Only this user can reach the copy.
+    fn exact_view(&self, id: DatasetId, guid: Guid) -> Result<PathBuf> {
+        let folder = self.folder(id);
+        let mut manifest = folder.manifest(folder.existing_meta()?.snapshot_record(guid)?)?;
+        let path = self.views().join(id.to_string()).join(format!("{guid}.exact"));
+        if path.exists() {
+            return Ok(path);
+        }
+        if let Some(root) = manifest.entries.get_mut(&RelPath::ROOT) {
+            root.mode = 0o700;
+            root.extended.clear();
+        }
+        self.create_view(id, manifest, path)
+    }
+
+    fn create_view(
+        &self,
+        id: DatasetId,
+        mut manifest: SnapshotManifest,
+        path: PathBuf,
+    ) -> Result<PathBuf> {
         // Ordinary users can move only folders that they can write.
         let root = manifest.entries.get_mut(&RelPath::ROOT);
         let mode = root.map_or(0o500, |root| std::mem::replace(&mut root.mode, 0o700));
         let staging = Staging::new(&self.tmp(), "view")?;
         let new = staging.path().join("view");
-        head::create_view(&folder, &manifest, &new)?;
-        files::make_dir(&of, 0o711)?;
+        head::create_view(&self.folder(id), &manifest, &new)?;
+        files::make_dir(files::parent(&path), 0o711)?;
         files::rename(&new, &path)?;
         let permissions = fs::Permissions::from_mode(mode);
         fs::set_permissions(&path, permissions).map_err(path_error("set the mode of", &path))?;

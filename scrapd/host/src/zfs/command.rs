@@ -22,6 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 pub(super) struct ZfsCommand {
     pub(super) zfs: OsString,
     pub(super) zpool: OsString,
+    /// The command line of ssh if the programs run on another machine. Otherwise empty.
+    pub(super) ssh: Vec<String>,
     /// Time limit of a command. For a stream, the longest time without progress.
     pub(super) limit: Duration,
     /// How long a command is repeated while the pool or a dataset is busy.
@@ -57,16 +59,29 @@ fn command_text(program: &OsStr, arguments: &[String]) -> String {
     format!("{} {}", program.to_string_lossy(), arguments.join(" "))
 }
 
+/// Quotes an argument for the shell that sshd starts. ssh has no other way to pass arguments.
+fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 impl ZfsCommand {
     fn command(&self, program: &OsStr, arguments: &[String]) -> Command {
-        let mut command = run::command(program, arguments);
+        let mut command = match self.ssh.split_first() {
+            None => run::command(program, arguments),
+            Some((ssh, options)) => {
+                let program = program.to_string_lossy().into_owned();
+                let remote = [&program].into_iter().chain(arguments).map(|word| quote(word));
+                let arguments: Vec<String> = options.iter().cloned().chain(remote).collect();
+                run::command(OsStr::new(ssh), &arguments)
+            }
+        };
         command.env("LC_ALL", "C").env("TZ", "UTC").stderr(Stdio::piped());
         command
     }
 
     fn spawn(&self, program: &OsStr, command: &mut Command) -> Result<Child, Cause> {
         command.spawn().map_err(|source| {
-            let program = program.to_string_lossy().into_owned();
+            let program = self.ssh.first().cloned().unwrap_or(program.to_string_lossy().into());
             if source.kind() == std::io::ErrorKind::NotFound {
                 Cause::ProgramMissing { program }
             } else {

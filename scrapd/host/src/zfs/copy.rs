@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{
     AtFlags, Dev, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags,
@@ -42,6 +42,11 @@ impl ZfsBackend {
         // Any change of a property syncs everything that was written before to the pool.
         self.set(&found.name, &role_properties(DatasetRole::Owner, found.epoch())).await
     }
+}
+
+/// Makes the tree at `to` equal to the one at `from`, by copying all files. The trees can be on any file systems.
+pub(crate) async fn copy_tree(from: PathBuf, to: PathBuf) -> Result<()> {
+    blocking(move || restore_tree(&from, &to, MtimeCutoff::of(i64::MIN))).await
 }
 
 type Entries = BTreeMap<RelativePath, Stat>;

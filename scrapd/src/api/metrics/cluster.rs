@@ -27,12 +27,18 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     metrics.add("scrap_node_on_battery", Gauge, "Whether the node runs on its battery", nodes);
     let voters = input.raft.voters.iter().filter(|voter| input.is_online(**voter)).count();
     metrics.add("scrap_raft_voters_up", Gauge, "Number of online voters", [sample([], voters)]);
-    let grains = input.cluster.grains.values().filter(|grain| grain.trashed_until.is_none());
+    // The copy of a restore test must not cause alerts.
+    let grains = input
+        .cluster
+        .grains
+        .values()
+        .filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
     let grains: Vec<GrainView> = grains.map(|grain| view::grain(input, grain)).collect();
     add_states(metrics, &grains);
     add_copies(metrics, input, &grains);
     add_failovers(metrics, &grains);
     add_blocked_failovers(metrics, input);
+    super::backups::add(metrics, input, &grains);
 }
 
 fn health_word(health: ClusterHealth) -> &'static str {

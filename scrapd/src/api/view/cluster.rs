@@ -32,6 +32,7 @@ pub(crate) fn cluster(input: &ViewInput<'_>) -> Option<ClusterView> {
         disarmed: health::disarmed(input),
         disarming: health::disarming(input),
         arming: health::arming(input),
+        backups: Some(health::backup_summary(input)),
     })
 }
 

@@ -1,7 +1,7 @@
 //! The view of a grain. Pure.
 
 use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
-use scrap_decide::health::{ViewInput, conditions, grain_state, limits_error};
+use scrap_decide::health::{ViewInput, conditions, grain_backups, grain_state, limits_error};
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, MaintenanceView,
     MetadataView,
@@ -72,6 +72,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),
+        backups: grain_backups(input, grain),
         orphans: orphans.filter_map(|it| orphan(input, it)).collect(),
         last_failover: grain.last_failover.as_ref().and_then(|record| failover(input, record)),
         last_health_restart: grain.health_restart.as_ref().map(health_restart),

@@ -1,13 +1,15 @@
-//! The views of policies, networks, templates and orphans. Pure.
+//! The views of policies, networks, targets, templates and orphans. Pure.
 
 use std::collections::BTreeMap;
 
 use scrap_decide::apply::orphan_of;
-use scrap_decide::cluster::{AddressPair, Grain, NetworkState, Orphan, PolicyState, TemplateState};
-use scrap_decide::health::ViewInput;
+use scrap_decide::cluster::{
+    AddressPair, Grain, NetworkState, Orphan, PolicyState, TargetState, TemplateState,
+};
+use scrap_decide::health::{ViewInput, target_status};
 use scrap_schema::api::{
-    AddressView, MetadataView, NetworkStatus, NetworkView, OrphanView, PolicyView, TemplateStatus,
-    TemplateView,
+    AddressView, MetadataView, NetworkStatus, NetworkView, OrphanView, PolicyView, TargetView,
+    TemplateStatus, TemplateView,
 };
 use scrap_schema::id::{Name, OperationId};
 use scrap_schema::manifest::API_VERSION;
@@ -39,6 +41,17 @@ fn metadata(name: &Name, modified: u64) -> MetadataView {
         created: None,
         modify_index: modified,
         generation: None,
+    }
+}
+
+/// Returns the view of a backup target.
+pub(crate) fn target(input: &ViewInput<'_>, name: &Name, state: &TargetState) -> TargetView {
+    TargetView {
+        api_version: API_VERSION.to_owned(),
+        kind: "BackupTarget".to_owned(),
+        metadata: metadata(name, state.modified),
+        spec: state.spec.clone(),
+        status: target_status(input, name, state),
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) fn form(
         disarmed: None,
         generation: 0,
         leases: 0,
+        recovery_key: None,
     });
     change.touch(Key::Identity);
     for (name, policy) in Policy::built_in() {

@@ -8,7 +8,7 @@ use crate::apply::orphans;
 use crate::apply::snapshots::not_removed;
 use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Node, Stage};
 use crate::refusal::Refusal;
-use crate::rules::is_owner_confirmed_stopped;
+use crate::rules::{awaited_backup, is_owner_confirmed_stopped};
 
 /// Checks whether the state of the grain permits this operation. The leader decides whether there is a node for it.
 pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(), Refusal> {
@@ -95,6 +95,7 @@ fn known_target(cluster: &Cluster, to: Option<NodeId>) -> Result<(), Refusal> {
 
 pub(super) fn require_stable(grain: &Grain) -> Result<(), Refusal> {
     let is = match (&grain.stage, grain.owner) {
+        (Stage::Stable, Some(_)) if awaited_backup(grain).is_some() => "being restored",
         (Stage::Stable, Some(_)) => return Ok(()),
         (Stage::Stable | Stage::Unplaced, _) => "not placed yet",
         (Stage::Restarting { .. }, _) => "restarting",

@@ -49,6 +49,7 @@ pub(super) fn copy(current_to: u64) -> CopyReport {
 /// Returns the report of the owner about the healthy grain.
 pub(super) fn running() -> GrainReport {
     GrainReport {
+        restored: None,
         data: Some(DataReport {
             owner: true,
             epoch: Epoch(1),

@@ -10,6 +10,7 @@ use crate::host::{ActionLock, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
 use crate::plan_node::context::GrainContext;
 use crate::plan_node::reports::{last_state, requested_snapshot};
+use crate::rules::awaited_backup;
 
 /// Plans the snapshots of the writable dataset of the present epoch: for a hand-over, a restore or a user.
 pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
@@ -78,12 +79,16 @@ fn restore(
         let name = data.next_name(epoch, Purpose::Final(operation));
         return actions.push(HostAction::Snapshot { grain, name });
     };
-    let exists = data.snapshots.iter().any(|known| known.guid == snapshot);
+    let is_backup = awaited_backup(context.grain).is_some();
+    let exists = is_backup || data.snapshots.iter().any(|known| known.guid == snapshot);
     // The log has to name the state before the restore first. Otherwise it would be pruned if the restore does not end.
     let is_listed = context.grain.snapshots.iter().any(|known| known.guid == before.guid)
         || !context.cluster.all_run(DaemonVersion::V0_1_1);
     if exists && is_listed {
-        return actions.push(HostAction::Restore { grain, operation, snapshot });
+        return actions.push(match is_backup {
+            true => HostAction::LoadBackup { grain, epoch, before: Some(before.guid) },
+            false => HostAction::Restore { grain, operation, snapshot },
+        });
     }
     let command = match exists {
         true => Command::SnapshotTaken { grain, epoch, operation, snapshot: before.clone() },

@@ -7,9 +7,7 @@ use scrap_schema::id::GrainId;
 use serde::{Deserialize, Serialize};
 
 use super::{IdmapResult, TEMPLATE_IDS, io_at, read, write_as_json};
-use crate::runtime::IdRange;
-
-const FILE: &str = ".scrap-ids";
+use crate::runtime::{IDS_FILE, IdRange};
 
 /// The ids of the files in a tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,13 +31,13 @@ impl Marker {
 
     /// Returns `None` if the files have the ids of a template.
     pub(super) fn read(data: &Path) -> IdmapResult<Option<Self>> {
-        let path = data.join(FILE);
+        let path = data.join(IDS_FILE);
         let Some(text) = read(&path)? else { return Ok(None) };
         serde_json::from_slice(&text).map(Some).map_err(|error| io_at(&path)(error.into()))
     }
 
     pub(super) fn write(&self, data: &Path) -> IdmapResult<()> {
-        write_as_json(&data.join(FILE), self)
+        write_as_json(&data.join(IDS_FILE), self)
     }
 
     /// Returns whether all files have these ids, and were changed for this grain.

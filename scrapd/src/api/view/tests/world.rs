@@ -76,6 +76,7 @@ pub(super) fn copy(current_to: u64) -> CopyReport {
 
 pub(super) fn running() -> GrainReport {
     GrainReport {
+        restored: None,
         data: Some(DataReport {
             owner: true,
             epoch: Epoch(1),

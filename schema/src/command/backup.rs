@@ -1,0 +1,146 @@
+//! The commands about backups. Nodes before version 0.1.3 cannot decode them.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::GrainDefinition;
+use crate::backup::{Backup, BackupError};
+use crate::id::{Epoch, GrainId, Name, NodeId, OperationId};
+use crate::snapshot::{Guid, Snapshot};
+use crate::spec::{GrainNetwork, TargetSpec};
+
+/// A change of backup targets, of their catalogs, or of the work on them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "step", rename_all = "kebab-case")]
+pub enum BackupCommand {
+    // --- requests of operators
+    /// Creates or changes a target.
+    PutTarget { name: Name, if_index: Option<u64>, spec: TargetSpec },
+    /// Removes a target that no policy uses, with its catalog. Its data stays.
+    DeleteTarget { name: Name, if_index: Option<u64> },
+    /// Adds a target of an earlier cluster with its catalog. Nothing is written to it until a backup is due.
+    ImportTarget { name: Name, spec: TargetSpec, series: Vec<SeriesRecord> },
+    /// Replaces the recovery key. `sealed` is encrypted like a secret.
+    SetRecoveryKey { sealed: String },
+    /// Requests backups or restore tests of these grains, on one target or on all of their policies.
+    Request { grains: Vec<GrainId>, target: Option<Name>, test: bool },
+    /// Requests that all locks of a repository are removed.
+    Unlock { target: Name },
+    /// Requests that backups are deleted from their targets.
+    Discard { backups: Vec<Guid> },
+    /// Restores a backup: into the grain `grain`, or into a new grain with this id if `text` is set.
+    Restore { operation: OperationId, backup: Guid, grain: GrainId, text: Option<GrainDefinition> },
+    /// Creates a grain from its data on `node`, which an earlier cluster has left. `epoch` is the highest one of its
+    /// datasets. `base` is the newest snapshot of a copy; `None`: the node has the writable dataset.
+    Adopt {
+        operation: OperationId,
+        grain: GrainId,
+        record: SeriesRecord,
+        node: NodeId,
+        epoch: Epoch,
+        base: Option<Snapshot>,
+    },
+    // --- decisions of the leader
+    /// Begins a job on a target that has none. The log index of this entry identifies the job.
+    BeginJob { target: Name, job: NewJob },
+    /// Chooses the node that reads the snapshot of a backup.
+    AssignJob { target: Name, job: u64, node: NodeId },
+    /// Ends a job. With `error` it has failed. Otherwise it is repeated later, or is a restore test that has passed.
+    EndJob { target: Name, job: u64, error: Option<BackupError> },
+    // --- reports of nodes
+    /// Reports the result of the part of a job that a node has performed.
+    ReportJob { target: Name, job: u64, node: NodeId, result: JobResult },
+    /// Reports which removable disk is plugged in.
+    ReportDisk { target: Name, node: NodeId, disk: Option<Name> },
+}
+
+/// The work of a new job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum NewJob {
+    /// Backs up a grain.
+    Backup { grain: GrainId },
+    /// Tests the restore of a backup.
+    Test { backup: Guid },
+    /// Prunes the target, and stores the configuration of the cluster on it.
+    Maintain { node: NodeId },
+}
+
+/// The result of a node's part of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum JobResult {
+    /// The owner has taken the snapshot for a backup.
+    Snapshot { snapshot: Snapshot, warning: Option<String> },
+    /// The target has the backup.
+    Saved { backup: Backup },
+    /// The catalog was compared with the target. `error` states which further step has failed.
+    Maintained { changes: CatalogChanges, error: Option<BackupError> },
+    /// The work has failed.
+    Failed { error: BackupError },
+}
+
+/// The differences between the catalog of a target and its content.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogChanges {
+    /// Backups that the catalog lacks, each with its series.
+    pub found: Vec<(GrainId, Backup)>,
+    /// Backups that the target has lost.
+    pub missing: Vec<Guid>,
+    /// Backups that are pruned.
+    pub pruned: Vec<Guid>,
+}
+
+/// The backups of one grain on one target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesRecord {
+    /// Id of the grain with which the series began. A grain that is restored in its place continues the series.
+    pub id: GrainId,
+    /// The grain at the time of its last backup.
+    pub definition: GrainDefinition,
+    /// Its networks at that time, with the addresses that it had.
+    pub networks: Vec<GrainNetwork>,
+    /// The backups, oldest first.
+    pub backups: Vec<Backup>,
+}
+
+impl fmt::Display for BackupCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PutTarget { name, .. } => write!(f, "put target {name}"),
+            Self::DeleteTarget { name, .. } => write!(f, "delete target {name}"),
+            Self::ImportTarget { name, .. } => write!(f, "import target {name}"),
+            Self::SetRecoveryKey { .. } => f.write_str("set the recovery key"),
+            Self::Request { grains, test, .. } => {
+                f.write_str(if *test { "test the restore of" } else { "back up" })?;
+                grains.iter().try_for_each(|grain| write!(f, " {grain}"))
+            }
+            Self::Unlock { target } => write!(f, "remove the locks of target {target}"),
+            Self::Discard { backups } => {
+                f.write_str("delete the backups")?;
+                backups.iter().try_for_each(|backup| write!(f, " {backup}"))
+            }
+            Self::Restore { backup, text: Some(text), .. } => {
+                write!(f, "create grain {} from backup {backup}", text.name)
+            }
+            Self::Restore { backup, grain, .. } => {
+                write!(f, "restore grain {grain} from backup {backup}")
+            }
+            Self::Adopt { record, node, .. } => {
+                write!(f, "create grain {} from its data on node {node}", record.definition.name)
+            }
+            Self::BeginJob { target, .. } => write!(f, "begin a job on target {target}"),
+            Self::AssignJob { target, node, .. } => {
+                write!(f, "assign the job on target {target} to node {node}")
+            }
+            Self::EndJob { target, .. } => write!(f, "end the job on target {target}"),
+            Self::ReportJob { target, node, .. } => {
+                write!(f, "node {node} reports its job on target {target}")
+            }
+            Self::ReportDisk { target, node, .. } => {
+                write!(f, "node {node} reports the disks of target {target}")
+            }
+        }
+    }
+}

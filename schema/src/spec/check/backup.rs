@@ -1,0 +1,334 @@
+//! Validates backup targets, and the backup settings of policies and grains.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{KEEP_MAX, validate_program};
+use crate::problem::FieldError;
+use crate::spec::{
+    BackupPolicy, PreSnapshot, RemovableTarget, Repository, ResticTarget, SshLogin, TargetSpec,
+    ZfsTarget,
+};
+use crate::strict::{Validate, prefix_pointers};
+use crate::unit::Span;
+
+const EVERY_MIN: Span = Span::from_secs(60);
+const PRE_SNAPSHOT_MAX: Span = Span::from_secs(3600);
+const TARGETS_MAX: usize = 8;
+const DISKS_MAX: usize = 32;
+const LOCATION_MAX: usize = 1_000;
+const CERTIFICATE_MAX: usize = 16 << 10;
+
+/// Collects the errors of one object.
+#[derive(Default)]
+struct Faults(Vec<FieldError>);
+
+impl Faults {
+    fn require(&mut self, holds: bool, at: &str, detail: &str, hint: &str) {
+        if !holds {
+            self.0.push(FieldError::new(at, detail).with_hint(hint));
+        }
+    }
+}
+
+impl Validate for BackupPolicy {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        let distinct = self.targets.iter().collect::<BTreeSet<_>>().len();
+        faults.require(
+            (1..=TARGETS_MAX).contains(&distinct) && distinct == self.targets.len(),
+            "/targets",
+            &format!("a policy needs 1 to {TARGETS_MAX} different targets"),
+            "list each target once, or remove `backup` to make no backups",
+        );
+        let hint = format!("use at least {EVERY_MIN}");
+        faults.require(self.every >= EVERY_MIN, "/every", "the interval is too short", &hint);
+        faults.require(
+            self.test_every == Span::ZERO || self.test_every >= EVERY_MIN,
+            "/testEvery",
+            "the interval is too short",
+            &format!("{hint}, or 0s for no restore tests"),
+        );
+        faults.require(
+            self.alert_after.is_none_or(|after| after > self.every),
+            "/alertAfter",
+            "every backup would be reported as too old before the next one is due",
+            &format!("use more than {} (`every`)", self.every),
+        );
+        for (rule, count) in self.written_rules() {
+            let (at, hint) = (format!("/keep-{rule}"), format!("use at most {KEEP_MAX}"));
+            faults.require(count <= Some(KEEP_MAX), &at, "the number is too large", &hint);
+        }
+        faults.require(
+            self.keep_rules().iter().any(|(_, count)| *count > 0),
+            "",
+            "these settings keep no backup",
+            "set at least one `keep` setting to 1 or more",
+        );
+        faults.0
+    }
+}
+
+impl Validate for PreSnapshot {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults(validate_program(&self.command, &BTreeMap::new()));
+        faults.require(
+            self.timeout > Span::ZERO && self.timeout <= PRE_SNAPSHOT_MAX,
+            "/timeout",
+            "the time limit is out of range",
+            &format!("use more than 0s, and at most {PRE_SNAPSHOT_MAX}"),
+        );
+        faults.0
+    }
+}
+
+impl Validate for TargetSpec {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        let kinds = [self.restic.is_some(), self.removable.is_some(), self.zfs.is_some()];
+        faults.require(
+            kinds.into_iter().filter(|is_set| *is_set).count() == 1,
+            "",
+            "a target needs exactly one of `restic`, `removable` and `zfs`",
+            "`scrapctl explain backuptarget.spec` describes them",
+        );
+        let repository = self.restic.as_ref().and_then(ResticTarget::kind);
+        let is_local = repository == Some(Repository::Directory)
+            && self.restic.as_ref().is_some_and(|restic| !restic.shared);
+        faults.require(
+            self.node.is_some() || !is_local,
+            "",
+            "a directory exists on one node only",
+            "add `node: NAME`, or `restic.shared: true` if all nodes mount the same directory",
+        );
+        faults.require(
+            self.node.is_some() || self.removable.is_none(),
+            "",
+            "removable disks need the node into which they are plugged",
+            "add `node: NAME`",
+        );
+        let uses_ssh = self.zfs.is_some() || matches!(repository, Some(Repository::Sftp { .. }));
+        let unused = "this target is not reached by ssh";
+        faults.require(self.ssh.is_none() || uses_ssh, "/ssh", unused, "remove `ssh`");
+        let mut restic = self.restic.iter();
+        faults.require(
+            self.allow_plaintext || !restic.any(|restic| restic.repository.contains(":http://")),
+            "/restic/repository",
+            "HTTP sends the login to the server without encryption",
+            "use `https://`, or accept this with `allowPlaintext: true`",
+        );
+        let Faults(mut faults) = faults;
+        faults.extend(self.restic.iter().flat_map(|it| prefix_pointers("/restic", it.validate())));
+        faults.extend(self.zfs.iter().flat_map(|it| prefix_pointers("/zfs", it.validate())));
+        faults.extend(self.ssh.iter().flat_map(|it| prefix_pointers("/ssh", it.validate())));
+        let removable = self.removable.iter();
+        faults.extend(removable.flat_map(|it| prefix_pointers("/removable", it.validate())));
+        faults
+    }
+}
+
+/// Returns whether a text is one line of limited length.
+fn is_line(text: &str) -> bool {
+    (1..=LOCATION_MAX).contains(&text.len()) && !text.contains(char::is_control)
+}
+
+/// Returns whether a text consists of letters, digits and these characters, and cannot be mistaken for an option.
+fn is_word(text: &str, others: &str) -> bool {
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
+    is_line(text) && !text.starts_with('-') && text.chars().all(is_allowed)
+}
+
+fn is_host(text: &str) -> bool {
+    is_word(text, "@.-_:")
+}
+
+impl Validate for ResticTarget {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        let kind = self.kind().filter(|kind| match kind {
+            Repository::Sftp { host } => is_host(host),
+            Repository::Directory | Repository::S3 | Repository::Rest => true,
+        });
+        faults.require(
+            kind.is_some() && is_line(&self.repository),
+            "/repository",
+            "this is not a supported location of a repository",
+            "write `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `s3:https://HOST/BUCKET` or `rest:https://HOST/PATH`",
+        );
+        let is_server = matches!(kind, Some(Repository::S3 | Repository::Rest));
+        faults.require(
+            !is_server || !self.repository.contains('@'),
+            "/repository",
+            "the location contains a login, which every viewer of the cluster could read",
+            "store the password with `scrapctl secret set NAME`, and add `credentials: {user: USER, secret: NAME}`",
+        );
+        let only_servers = "only `s3:` and `rest:` repositories use this";
+        faults.require(
+            is_server || self.credentials.is_none(),
+            "/credentials",
+            only_servers,
+            "remove it",
+        );
+        faults.require(
+            is_server || self.certificate.is_none(),
+            "/certificate",
+            only_servers,
+            "remove it",
+        );
+        let is_directory = kind == Some(Repository::Directory);
+        faults.require(
+            is_directory || !self.shared,
+            "/shared",
+            "only directories use this",
+            "remove it",
+        );
+        faults.require(
+            self.credentials.as_ref().is_none_or(|credentials| is_line(&credentials.user)),
+            "/credentials/user",
+            "this is not the name of a user",
+            "write one line",
+        );
+        let is_certificate = |pem: &String| {
+            pem.len() <= CERTIFICATE_MAX
+                && pem.contains("-----BEGIN CERTIFICATE-----")
+                && !pem.contains("PRIVATE KEY")
+        };
+        faults.require(
+            self.certificate.as_ref().is_none_or(is_certificate),
+            "/certificate",
+            "this is not a certificate",
+            "write the content of the PEM file, without a private key",
+        );
+        faults.0
+    }
+}
+
+impl Validate for RemovableTarget {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        faults.require(
+            (1..=DISKS_MAX).contains(&self.disks.len()),
+            "/disks",
+            &format!("a target needs 1 to {DISKS_MAX} disks"),
+            "list each disk as `{name: NAME, guid: \"GUID\"}`",
+        );
+        let (mut names, mut guids) = (BTreeSet::new(), BTreeSet::new());
+        for (at, disk) in self.disks.iter().take(DISKS_MAX).enumerate() {
+            faults.require(
+                disk.guid.parse::<u64>().is_ok_and(|guid| guid.to_string() == disk.guid),
+                &format!("/disks/{at}/guid"),
+                "this is not the GUID of a pool",
+                "`zpool get guid POOL` prints it",
+            );
+            let is_new = names.insert(&disk.name) & guids.insert(&disk.guid);
+            let twice = "another disk has the same name or GUID";
+            faults.require(is_new, &format!("/disks/{at}"), twice, "list each disk once");
+        }
+        faults.require(
+            is_line(&self.devices) && self.devices.starts_with('/'),
+            "/devices",
+            "this is not an absolute path",
+            "write a directory such as /dev/disk/by-id",
+        );
+        faults.0
+    }
+}
+
+impl Validate for ZfsTarget {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        faults.require(is_host(&self.host), "/host", "this is not a host", "write `USER@HOST`");
+        let is_dataset = is_word(&self.dataset, "/.-_:")
+            && self.dataset.len() <= 100
+            && self.dataset.contains('/')
+            && !self.dataset.split('/').any(str::is_empty);
+        faults.require(
+            is_dataset,
+            "/dataset",
+            "this is not the name of a dataset below a pool",
+            "write `POOL/NAME`, with at most 100 letters, digits and `.-_:/`",
+        );
+        faults.require(
+            self.program.as_ref().is_none_or(|program| is_word(program, "/.-_")),
+            "/program",
+            "this is not the path of a program",
+            "write a path without arguments, such as /usr/sbin/zfs",
+        );
+        faults.0
+    }
+}
+
+impl Validate for SshLogin {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        let is_key = |text: &String| {
+            let mut words = text.split_whitespace();
+            let has_type = words.next().is_some_and(|kind| is_word(kind, "@.-"));
+            has_type
+                && words.next().is_some_and(|key| key.starts_with("AAAA"))
+                && is_line(text.trim())
+        };
+        faults.require(
+            self.host_key.as_ref().is_none_or(is_key),
+            "/hostKey",
+            "this is not the public key of a machine",
+            "write the line in its file /etc/ssh/ssh_host_ed25519_key.pub: `ssh-ed25519 AAAA…`",
+        );
+        faults.require(self.port != Some(0), "/port", "0 is not a port", "use 1 to 65535");
+        faults.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pointers<T: Validate + serde::de::DeserializeOwned>(value: &Value) -> Vec<String> {
+        let faults = serde_json::from_value::<T>(value.clone()).unwrap().validate();
+        faults.into_iter().map(|fault| fault.pointer).collect()
+    }
+
+    #[test]
+    fn target_is_rejected_if_it_is_unsafe_or_cannot_work() {
+        let restic = |repository: &str| json!({"restic": {"repository": repository}});
+        let disks = |guid: &str| json!({"disks": [{"name": "a", "guid": guid}]});
+        for (spec, expected) in [
+            (restic("sftp:backup@nas:/srv/restic"), None),
+            (restic("s3:https://s3.example/bucket"), None),
+            (json!({"restic": {"repository": "/backup"}, "node": "ada"}), None),
+            (json!({"restic": {"repository": "/backup", "shared": true}}), None),
+            (json!({"restic": {"repository": "rest:http://nas"}, "allowPlaintext": true}), None),
+            (json!({"removable": disks("18446744073709551615"), "node": "ada"}), None),
+            (json!({"zfs": {"host": "root@nas", "dataset": "tank/backup"}}), None),
+            (json!({}), Some("")),
+            (restic("/backup"), Some("")),
+            (restic("backup"), Some("/restic/repository")),
+            (restic("rclone:remote:path"), Some("/restic/repository")),
+            (restic("sftp:-oProxyCommand=x:/srv"), Some("/restic/repository")),
+            (restic("rest:http://nas"), Some("/restic/repository")),
+            (restic("rest:https://ana:secret@nas"), Some("/restic/repository")),
+            (json!({"removable": disks("1")}), Some("")),
+            (json!({"removable": disks("cold"), "node": "ada"}), Some("/removable/disks/0/guid")),
+            (json!({"zfs": {"host": "nas", "dataset": "tank/a; reboot"}}), Some("/zfs/dataset")),
+            (json!({"zfs": {"host": "nas", "dataset": "tank"}}), Some("/zfs/dataset")),
+        ] {
+            assert_eq!(pointers::<TargetSpec>(&spec), Vec::from_iter(expected), "{spec}");
+        }
+    }
+
+    #[test]
+    fn policy_is_rejected_if_it_keeps_nothing_or_always_alerts() {
+        for (policy, expected) in [
+            (json!({"targets": ["a"]}), None),
+            (json!({"targets": ["a"], "keep-last": 0, "keep-daily": 1, "testEvery": "0s"}), None),
+            (json!({"targets": []}), Some("/targets")),
+            (json!({"targets": ["a", "a"]}), Some("/targets")),
+            (json!({"targets": ["a"], "every": "59s"}), Some("/every")),
+            (json!({"targets": ["a"], "keep-daily": 0}), Some("")),
+            (json!({"targets": ["a"], "alertAfter": "1d"}), Some("/alertAfter")),
+        ] {
+            assert_eq!(pointers::<BackupPolicy>(&policy), Vec::from_iter(expected), "{policy}");
+        }
+    }
+}

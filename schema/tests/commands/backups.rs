@@ -1,0 +1,94 @@
+//! Samples of the commands about backups.
+
+use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::command::{
+    BackupCommand, CatalogChanges, Command, JobResult, NewJob, SeriesRecord,
+};
+use scrap_schema::snapshot::{Guid, Purpose};
+use scrap_schema::spec::TargetSpec;
+use scrap_schema::unit::Bytes;
+use serde_json::json;
+
+use crate::values::{AT, EPOCH, GRAIN, NODE, OPERATION, OTHER, name, snapshot, text};
+
+pub(crate) fn of_backups() -> Vec<Command> {
+    let all = requests().into_iter().chain(jobs());
+    all.map(|command| Command::Backup(Box::new(command))).collect()
+}
+
+fn backup() -> Backup {
+    Backup {
+        id: Guid(0xabc),
+        time: AT,
+        location: "4f2a".to_owned(),
+        disk: Some(name("red")),
+        size: Some(Bytes(4096)),
+        added: Some(Bytes(512)),
+        warning: Some("the command has failed".to_owned()),
+    }
+}
+
+fn targets() -> [TargetSpec; 3] {
+    let credentials = json!({"user": "scrap", "secret": "s3-key"});
+    let ssh = json!({"key": "nas-key", "hostKey": "ssh-ed25519 AAAA", "port": 2222});
+    [
+        json!({"restic": {"repository": "s3:https://s3.example.org/b", "credentials": credentials}}),
+        json!({"removable": {"disks": [{"name": "red", "guid": "12"}]}, "node": "n2"}),
+        json!({"zfs": {"host": "u@nas", "dataset": "tank/b"}, "ssh": ssh, "allowPlaintext": true}),
+    ]
+    .map(|spec| serde_json::from_value(spec).unwrap())
+}
+
+fn requests() -> Vec<BackupCommand> {
+    let record = SeriesRecord {
+        id: GRAIN,
+        definition: text(),
+        networks: Vec::new(),
+        backups: vec![backup()],
+    };
+    let [restic, removable, zfs] = targets();
+    let (operation, backup) = (OPERATION, Guid(0xabc));
+    vec![
+        BackupCommand::PutTarget { name: name("s3"), if_index: Some(7), spec: restic },
+        BackupCommand::PutTarget { name: name("usb"), if_index: None, spec: removable },
+        BackupCommand::ImportTarget { name: name("nas"), spec: zfs, series: vec![record.clone()] },
+        BackupCommand::DeleteTarget { name: name("nas"), if_index: None },
+        BackupCommand::SetRecoveryKey { sealed: "AAAA".to_owned() },
+        BackupCommand::Request { grains: vec![GRAIN], target: Some(name("nas")), test: true },
+        BackupCommand::Unlock { target: name("s3") },
+        BackupCommand::Discard { backups: vec![backup] },
+        BackupCommand::Restore { operation, backup, grain: OTHER, text: Some(text()) },
+        BackupCommand::Adopt {
+            operation,
+            grain: OTHER,
+            record,
+            node: NODE,
+            epoch: EPOCH,
+            base: Some(snapshot(Purpose::Replication)),
+        },
+    ]
+}
+
+fn jobs() -> Vec<BackupCommand> {
+    let target = || name("nas");
+    let error = BackupError::new("the target is full").with_hint("free some space");
+    let changes = CatalogChanges {
+        found: vec![(GRAIN, backup())],
+        missing: vec![Guid(1)],
+        pruned: vec![Guid(2)],
+    };
+    let begin = |job| BackupCommand::BeginJob { target: target(), job };
+    let report = |result| BackupCommand::ReportJob { target: target(), job: 9, node: NODE, result };
+    vec![
+        begin(NewJob::Backup { grain: GRAIN }),
+        begin(NewJob::Test { backup: Guid(0xabc) }),
+        begin(NewJob::Maintain { node: NODE }),
+        BackupCommand::AssignJob { target: target(), job: 9, node: NODE },
+        BackupCommand::EndJob { target: target(), job: 9, error: Some(error.clone()) },
+        report(JobResult::Snapshot { snapshot: snapshot(Purpose::Replication), warning: None }),
+        report(JobResult::Saved { backup: backup() }),
+        report(JobResult::Maintained { changes, error: None }),
+        report(JobResult::Failed { error }),
+        BackupCommand::ReportDisk { target: target(), node: NODE, disk: Some(name("red")) },
+    ]
+}

@@ -1,0 +1,167 @@
+//! Arguments of the commands for backups and their targets.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use clap_complete::ArgValueCandidates;
+use scrap_schema::id::Name;
+use scrap_schema::unit::Span;
+
+use super::{ListArgs, WaitArgs};
+use crate::complete;
+
+/// The `target` commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TargetCommand {
+    /// List backup targets; `scrapctl apply` creates them
+    #[command(alias = "list")]
+    Ls(ListArgs),
+    /// Show a backup target
+    #[command(visible_alias = "show")]
+    Info(TargetArgs),
+    /// Wait until a target has no more work; for removable disks, until one is plugged in and can be unplugged
+    Wait(TargetArgs),
+    /// Remove all locks of a restic repository; make sure first that no program uses it
+    Unlock(TargetArgs),
+    /// Remove a backup target that no policy uses; the backups on it stay
+    #[command(visible_alias = "delete")]
+    Rm(TargetArgs),
+}
+
+/// A backup target.
+#[derive(Debug, Args)]
+pub(crate) struct TargetArgs {
+    /// Name of the target
+    #[arg(add = ArgValueCandidates::new(complete::backup_targets))]
+    pub(crate) target: Name,
+}
+
+/// The `backup` commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// List the last backup of each grain, all backups of one grain, or a folder in a backup
+    #[command(alias = "list")]
+    Ls(BackupLsArgs),
+    /// Back up grains now
+    Now(BackupNowArgs),
+    /// Restore a grain or some of its files; the current data are kept as a snapshot
+    Restore(BackupRestoreArgs),
+    /// Restore the newest backups of grains into temporary copies, and run their health checks
+    Test(BackupNowArgs),
+    /// Delete backups permanently
+    #[command(visible_alias = "delete")]
+    Rm(BackupRmArgs),
+    /// Show which backups a policy keeps after a year
+    Simulate(BackupSimulateArgs),
+    /// Print the recovery key, which opens the backups after all nodes are lost
+    Key(BackupKeyArgs),
+}
+
+/// Selects backups of a grain.
+#[derive(Debug, Args)]
+pub(crate) struct BackupChoice {
+    /// Use the backups until this time, such as `14:00`, `2026-11-20` or `2026-11-20 14:00`
+    #[arg(long, value_name = "TIME", requires = "grain")]
+    pub(crate) at: Option<String>,
+    /// Use the backup whose id begins with these digits
+    #[arg(long, conflicts_with = "at", requires = "grain")]
+    pub(crate) id: Option<String>,
+    /// Use only the backups on this target
+    #[arg(long, add = ArgValueCandidates::new(complete::backup_targets))]
+    pub(crate) target: Option<Name>,
+}
+
+/// Arguments of `backup ls`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupLsArgs {
+    /// Name of the grain, which may have been removed
+    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    pub(crate) grain: Option<Name>,
+    /// Folder to list in its newest backup
+    pub(crate) path: Option<String>,
+    #[command(flatten)]
+    pub(crate) choice: BackupChoice,
+    #[command(flatten)]
+    pub(crate) list: ListArgs,
+}
+
+/// Arguments of `backup now` and `backup test`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupNowArgs {
+    /// Names of the grains; by default all whose policies make backups
+    #[arg(value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
+    pub(crate) grains: Vec<Name>,
+    /// Only on this target
+    #[arg(long, add = ArgValueCandidates::new(complete::backup_targets))]
+    pub(crate) target: Option<Name>,
+    /// Do not wait for the results
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+}
+
+/// Arguments of `backup restore`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupRestoreArgs {
+    /// Name of the grain; a removed one is created again
+    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    pub(crate) grain: Name,
+    /// Files or folders to put back into the running grain; by default all its data are replaced
+    #[arg(value_name = "PATH")]
+    pub(crate) paths: Vec<String>,
+    #[command(flatten)]
+    pub(crate) choice: BackupChoice,
+    /// Create a new grain with this name instead; it stays stopped
+    #[arg(long = "as", value_name = "NEW", conflicts_with = "paths")]
+    pub(crate) new: Option<Name>,
+    /// Start the new grain
+    #[arg(long, requires = "new")]
+    pub(crate) start: bool,
+    /// Copy the files into this folder of this machine instead
+    #[arg(long, value_name = "DIR", requires = "paths")]
+    pub(crate) to: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    /// Only show what would happen
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
+}
+
+/// Arguments of `backup rm`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupRmArgs {
+    /// Name of the grain; by default all its backups are deleted
+    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    pub(crate) grain: Name,
+    #[command(flatten)]
+    pub(crate) choice: BackupChoice,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+/// Arguments of `backup simulate`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupSimulateArgs {
+    /// Name of the policy
+    #[arg(default_value = "standard", add = ArgValueCandidates::new(complete::policies))]
+    pub(crate) policy: Name,
+    /// The simulated time
+    #[arg(long = "for", value_name = "TIME", default_value = "365d")]
+    pub(crate) duration: Span,
+    #[command(flatten)]
+    pub(crate) list: ListArgs,
+}
+
+/// Arguments of `backup key`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupKeyArgs {
+    /// Print only the password for restic and for `zfs load-key`
+    #[arg(long)]
+    pub(crate) password: bool,
+    /// Read the key of an earlier cluster from stdin, and use it from now on; prints the key that it replaces
+    #[arg(long, conflicts_with = "password")]
+    pub(crate) set: bool,
+}

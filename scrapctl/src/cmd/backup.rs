@@ -1,0 +1,198 @@
+//! Implements the `backup` commands.
+
+mod choice;
+mod restore;
+
+use std::collections::BTreeSet;
+
+use scrap_schema::api::{
+    BackupBody, BackupDiscardBody, BackupSeriesView, BackupStatus, FolderView, PolicyView,
+    RecoveryKeyBody, SimulationView,
+};
+use scrap_schema::id::Name;
+use scrap_schema::problem::Exit;
+
+use self::choice::{choose, matching};
+use super::names::Noun;
+use super::{Ctx, grain, show, target};
+use crate::cli::{
+    BackupCommand, BackupKeyArgs, BackupLsArgs, BackupNowArgs, BackupRmArgs, BackupSimulateArgs,
+};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::text::count;
+use crate::render::{backups as render, snapshots};
+
+/// Runs a `backup` command.
+pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<(), CommandFailure> {
+    match command {
+        BackupCommand::Ls(args) => ls(ctx, &args).await,
+        BackupCommand::Now(args) => request(ctx, args, false).await,
+        BackupCommand::Test(args) => request(ctx, args, true).await,
+        BackupCommand::Restore(args) => restore::restore(ctx, &args).await,
+        BackupCommand::Rm(args) => rm(ctx, &args).await,
+        BackupCommand::Simulate(args) => simulate(ctx, &args).await,
+        BackupCommand::Key(args) => key(ctx, &args).await,
+    }
+}
+
+async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
+    let clock = ctx.clock();
+    let Some(grain) = &args.grain else {
+        let mut all: Vec<BackupSeriesView> = ctx.read(ApiCall::get(&["backups"])).await?;
+        all.retain(|series| {
+            args.choice.target.as_ref().is_none_or(|it| *it == series.status.target)
+        });
+        let nothing = "no grain has a backup; docs/backup.md describes how to set them up";
+        return show::list(
+            ctx,
+            &all,
+            |theme| render::series_grid(&all, &clock, theme),
+            &args.list,
+            nothing,
+        );
+    };
+    let Some(path) = &args.path else {
+        let all = matching(ctx, grain, &args.choice).await?;
+        return show::list(
+            ctx,
+            &all,
+            |theme| render::backup_grid(&all, &clock, theme),
+            &args.list,
+            "",
+        );
+    };
+    let id = choose(ctx, grain, &args.choice).await?.backup.id.to_string();
+    let call = restore::slow(ApiCall::get(&["backups", &id, "files"]).query("path", path));
+    let view: FolderView = ctx.client.send_for_json(&call).await?;
+    show::list(
+        ctx,
+        &view.files,
+        |theme| snapshots::files(&view.files, &clock, theme),
+        &args.list,
+        "the folder is empty",
+    )?;
+    if view.more {
+        ctx.print.note("the folder has more files than this list");
+    }
+    Ok(())
+}
+
+/// Requests backups or restore tests, and waits until their targets have no more work.
+async fn request(ctx: &Ctx, args: BackupNowArgs, test: bool) -> Result<(), CommandFailure> {
+    let body = BackupBody { grains: args.grains, target: args.target, test };
+    let sent = ctx.client.send_for_json(&ApiCall::post(&["backups"]).json(&body)).await;
+    let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (Noun::Grain, grain)).collect();
+    let requested: Vec<BackupSeriesView> = ctx.with_name_hint(sent, &names).await?;
+    if args.no_wait {
+        ctx.print.note("requested; `scrapctl backup ls` shows the results");
+        return Ok(());
+    }
+    let is_requested = |it: &BackupStatus| {
+        !it.removed
+            && requested
+                .iter()
+                .any(|of| of.status.grain == it.grain && of.status.target == it.target)
+    };
+    let names: BTreeSet<&Name> = requested.iter().map(|series| &series.status.target).collect();
+    let (targets, results) = loop {
+        let mut targets = Vec::new();
+        for name in &names {
+            targets.push(target::until_idle(ctx, name, false).await?);
+        }
+        let mut all: Vec<BackupSeriesView> =
+            ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+        all.retain(|series| is_requested(&series.status));
+        // A backup waits while an operation works on its grain.
+        match all.iter().find(|series| series.status.pending) {
+            Some(series) => {
+                target::pause(ctx, &format!("grain {} is still busy", series.status.grain)).await?
+            }
+            None if is_idle(ctx, &names).await? => break (targets, all),
+            None => (),
+        }
+    };
+    let clock = ctx.clock();
+    show::text(ctx, &results, |theme| {
+        results.iter().map(|it| render::result(it, test, &clock, theme)).collect()
+    })?;
+    let has_failed = |it: &BackupStatus| match test {
+        true => it.test_failure.is_some(),
+        false => it.failure.is_some() || it.warning.is_some(),
+    };
+    if results.iter().any(|series| has_failed(&series.status)) {
+        return Err(CommandFailure::Status(Exit::Failed.code()));
+    }
+    targets.iter().filter(|_| !test).try_for_each(|view| target::check_result(ctx, view))
+}
+
+async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFailure> {
+    let all: Vec<scrap_schema::api::TargetView> =
+        ctx.client.send_for_json(&ApiCall::get(&["targets"])).await?;
+    Ok(!all.iter().any(|target| target.status.busy && names.contains(&target.metadata.name)))
+}
+
+async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
+    let (grain, all) = (&args.grain, matching(ctx, &args.grain, &args.choice).await?);
+    let what = format!("{} of grain {grain}", count(all.len(), "backup"));
+    if !args.yes {
+        grain::confirm(ctx, &format!("This deletes {what} for good."), grain.as_str())?;
+    }
+    let body = BackupDiscardBody { backups: all.iter().map(|it| it.backup.id).collect() };
+    ctx.client.send(&ApiCall::post(&["backups", "discard"]).json(&body)).await?;
+    ctx.print.note(&format!("deleted {what}; the next prune of each target frees the space"));
+    Ok(())
+}
+
+async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFailure> {
+    let name = &args.policy;
+    let read = ctx.read(ApiCall::get(&["policies", name.as_str()])).await;
+    let policy: PolicyView = ctx.with_name_hint(read, &[(Noun::Policy, name)]).await?;
+    let call = ApiCall::get(&["policies", name.as_str(), "simulation"]).query("for", args.duration);
+    let view: SimulationView = ctx.client.send_for_json(&restore::slow(call)).await?;
+    if policy.spec.backup.is_none() {
+        ctx.print.note(&format!("policy {name} makes no backups; these are the default settings"));
+    }
+    let clock = ctx.clock();
+    show::list(
+        ctx,
+        &view.kept,
+        |_| render::simulation_grid(&view, &clock),
+        &args.list,
+        "no backup is due in this time",
+    )?;
+    let until = clock.format_time(view.until);
+    ctx.print.note(&format!(
+        "on {until}, {} of {} are kept for each grain",
+        view.kept.len(),
+        count(view.made, "backup")
+    ));
+    Ok(())
+}
+
+async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<(), CommandFailure> {
+    let present =
+        ctx.client.send_for_json::<RecoveryKeyBody>(&ApiCall::get(&["recovery-key"])).await;
+    if !args.set {
+        let mut body = present?;
+        body.key.truncate(body.key.find('.').filter(|_| args.password).unwrap_or(body.key.len()));
+        return show::text(ctx, &body, |_| format!("{}\n", body.key));
+    }
+    if ctx.settings.environment.stdin_tty {
+        ctx.print.note("type the recovery key:");
+    }
+    let line = std::io::stdin().lines().next().transpose();
+    let line = line.map_err(|source| CommandFailure::File {
+        what: "cannot read",
+        path: "stdin".into(),
+        source,
+    })?;
+    let body = RecoveryKeyBody { key: line.unwrap_or_default() };
+    ctx.client.send(&ApiCall::new(reqwest::Method::PUT, &["recovery-key"]).json(&body)).await?;
+    // A cluster that has lost its key cannot return it.
+    if let Ok(before) = present {
+        ctx.print.out(&format!("{}\n", before.key))?;
+    }
+    ctx.print.note("the recovery key is replaced; targets that were created with the previous one need that one");
+    Ok(())
+}

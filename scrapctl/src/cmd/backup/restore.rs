@@ -1,0 +1,175 @@
+//! Implements `backup restore`: of a whole grain, of files into the grain, and of files onto this machine.
+
+use std::path::Path;
+use std::time::Duration;
+
+use scrap_schema::api::{
+    BackupRestoreBody, DryRun, GrainState, GrainView, OperationView, SnapshotBody,
+};
+use scrap_schema::id::Name;
+use scrap_schema::operation::OperationState;
+
+use super::choice::choose;
+use crate::cli::BackupRestoreArgs;
+use crate::client::call::ApiCall;
+use crate::client::upload;
+use crate::cmd::names::Noun;
+use crate::cmd::{Ctx, files, grain, operation};
+use crate::failure::CommandFailure;
+use crate::render::text::clean;
+
+/// Time limit for a request for which a node reads a target, unless `--timeout` is shorter.
+const READ_LIMIT: Duration = Duration::from_secs(24 * 3600);
+
+/// Gives a request the time that a slow target needs.
+pub(super) fn slow(call: ApiCall) -> ApiCall {
+    call.with_total_limit(READ_LIMIT).send_at_most_once()
+}
+
+pub(super) async fn restore(ctx: &Ctx, args: &BackupRestoreArgs) -> Result<(), CommandFailure> {
+    let id = choose(ctx, &args.grain, &args.choice).await?.backup.id.to_string();
+    match (&args.to, args.paths.is_empty()) {
+        (_, true) => restore_grain(ctx, args, &id).await,
+        (Some(folder), false) => copy_here(ctx, args, &id, folder).await,
+        (None, false) => restore_files(ctx, args, &id).await,
+    }
+}
+
+async fn restore_grain(
+    ctx: &Ctx,
+    args: &BackupRestoreArgs,
+    id: &str,
+) -> Result<(), CommandFailure> {
+    let call = |dry_run| {
+        let body = BackupRestoreBody { name: args.new.clone(), running: args.start, dry_run };
+        ApiCall::post(&["backups", id, "restore"]).json(&body)
+    };
+    let name = args.grain.as_str();
+    let replaces =
+        args.new.is_none() && ctx.client.send(&ApiCall::get(&["grains", name])).await.is_ok();
+    if replaces && !args.dry_run && !args.yes {
+        grain::start_or_plan(ctx, &call(true), true, &[], args.wait).await?;
+        grain::confirm(ctx, &format!("This replaces the data of grain {name}."), name)?;
+    }
+    grain::start_or_plan(ctx, &call(args.dry_run), args.dry_run, &[], args.wait).await
+}
+
+fn show_steps(ctx: &Ctx, steps: Vec<String>) -> Result<(), CommandFailure> {
+    grain::show_plan(
+        ctx,
+        &DryRun {
+            steps,
+            loss: None,
+            expected_downtime_ms: None,
+            refused: None,
+            waits: false,
+            hint: None,
+        },
+    )
+}
+
+async fn download(
+    ctx: &Ctx,
+    id: &str,
+    path: &str,
+    as_archive: bool,
+) -> Result<reqwest::Response, CommandFailure> {
+    ctx.print.note(&format!("reading {}", clean(path)));
+    let call = ApiCall::get(&["backups", id, "download"])
+        .header("accept", "application/octet-stream, application/x-tar")
+        .query("path", path)
+        .query("archive", as_archive);
+    ctx.client.open(&slow(call)).await
+}
+
+async fn copy_here(
+    ctx: &Ctx,
+    args: &BackupRestoreArgs,
+    id: &str,
+    folder: &Path,
+) -> Result<(), CommandFailure> {
+    if args.dry_run {
+        return show_steps(
+            ctx,
+            args.paths
+                .iter()
+                .map(|path| format!("copy {path} into {}", folder.display()))
+                .collect(),
+        );
+    }
+    let created = std::fs::create_dir_all(folder);
+    created.map_err(|source| CommandFailure::File {
+        what: "cannot create",
+        path: folder.to_owned(),
+        source,
+    })?;
+    for path in &args.paths {
+        let answer = download(ctx, id, path, false).await?;
+        files::save_download(ctx, answer, (&args.grain, path), folder.to_owned(), true).await?;
+    }
+    Ok(())
+}
+
+/// Unpacks each path in the grain, with its owners and modes. Other files in a restored folder stay.
+async fn restore_files(
+    ctx: &Ctx,
+    args: &BackupRestoreArgs,
+    id: &str,
+) -> Result<(), CommandFailure> {
+    let name = &args.grain;
+    let read =
+        ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await;
+    let view = ctx.with_name_hint(read, &[(Noun::Grain, name)]).await?;
+    if view.spec.template.is_system()
+        && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
+    {
+        return Err(CommandFailure::Local {
+            message: format!(
+                "files can be put back only into a running container, and {name} does not run"
+            ),
+            hint: Some(format!(
+                "start it with `scrapctl start {name}`, or copy the files to this machine with `--to DIR`"
+            )),
+        });
+    }
+    if args.dry_run {
+        let keep = format!("keep the current data of grain {name} as a snapshot");
+        let copy = args.paths.iter().map(|path| {
+            format!("copy {path} into the grain, and replace files with the same names")
+        });
+        return show_steps(ctx, [keep].into_iter().chain(copy).collect());
+    }
+    for (place, path) in args.paths.iter().enumerate() {
+        let archive = download(ctx, id, path, true).await?;
+        if place == 0 {
+            keep_snapshot(ctx, name).await?;
+        }
+        let folder =
+            Path::new("/").join(path).parent().unwrap_or(Path::new("/")).display().to_string();
+        let call = ApiCall::post(&["grains", name.as_str(), "upload"])
+            .query("path", folder)
+            .query("unpack", true);
+        ctx.client.send(&slow(call).streamed(upload::response_once(archive))).await?;
+        ctx.print.note(&format!("{} is restored in grain {name}", clean(path)));
+    }
+    Ok(())
+}
+
+/// Takes a snapshot, from which replaced files can be copied back.
+async fn keep_snapshot(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
+    let name = jiff::Timestamp::now().strftime("before-restore-%Y%m%d-%H%M%S-%3f").to_string();
+    let body = SnapshotBody {
+        name: name.parse().map_err(|_| CommandFailure::local("the clock is wrong"))?,
+    };
+    let call = ApiCall::post(&["grains", grain.as_str(), "snapshots"]).json(&body);
+    let begun: OperationView = ctx.client.send_for_json(&call).await?;
+    operation::check_ended(
+        ctx,
+        operation::watch(ctx, vec![begun], None).await?,
+        OperationState::Succeeded,
+    )
+    .await?;
+    ctx.print
+        .note(&format!("the previous state is kept; to delete it: scrapctl rm {grain}@{name}"));
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Implements the `target` commands.
+
+use std::time::Duration;
+
+use scrap_schema::api::TargetView;
+use scrap_schema::id::Name;
+
+use super::names::Noun;
+use super::{Ctx, grain, operation, show};
+use crate::cli::{ListArgs, TargetCommand};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::targets;
+
+/// Pause between two reads of a target that is busy.
+const POLL: Duration = Duration::from_millis(250);
+
+/// Runs a `target` command.
+pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), CommandFailure> {
+    match command {
+        TargetCommand::Ls(list) => ls(ctx, &list).await,
+        TargetCommand::Info(args) => info(ctx, &args.target).await,
+        TargetCommand::Wait(args) => wait(ctx, &args.target).await,
+        TargetCommand::Unlock(args) => unlock(ctx, &args.target).await,
+        TargetCommand::Rm(args) => rm(ctx, &args.target).await,
+    }
+}
+
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+    let all: Vec<TargetView> = ctx.read(ApiCall::get(&["targets"])).await?;
+    let nothing = "there are no backup targets yet; `scrapctl explain backuptarget.spec` describes the manifest for `scrapctl apply -f FILE`";
+    show::list(ctx, &all, |theme| targets::grid(&all, theme), list, nothing)
+}
+
+async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let read = ctx.read(ApiCall::get(&["targets", name.as_str()])).await;
+    let view: TargetView = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
+    let clock = ctx.clock();
+    let grid = |theme| targets::grid(std::slice::from_ref(&view), theme);
+    show::one(ctx, &view, |theme| targets::info(&view, &clock, theme), grid)
+}
+
+/// Waits until a target is not busy, and prints its jobs meanwhile. With `needs_disk`, also waits for a removable disk.
+pub(super) async fn until_idle(
+    ctx: &Ctx,
+    name: &Name,
+    needs_disk: bool,
+) -> Result<TargetView, CommandFailure> {
+    let mut shown = None;
+    loop {
+        let read = ctx.client.send_for_json(&ApiCall::get(&["targets", name.as_str()])).await;
+        let view: TargetView = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
+        let lacks_disk = needs_disk && view.spec.removable.is_some() && view.status.disk.is_none();
+        if !view.status.busy && !lacks_disk {
+            return Ok(view);
+        }
+        let now = lacks_disk.then(|| "waiting for one of its disks".to_owned()).or(view.status.job);
+        if let Some(job) = now.filter(|job| shown.as_ref() != Some(job)) {
+            ctx.print.note(&format!("{name}: {job}"));
+            shown = Some(job);
+        }
+        pause(ctx, &format!("target {name} is still busy")).await?;
+    }
+}
+
+/// Waits for the next read. Returns a timeout with this description when the time of `--timeout` is over.
+pub(super) async fn pause(ctx: &Ctx, unfinished: &str) -> Result<(), CommandFailure> {
+    tokio::time::sleep(POLL).await;
+    match operation::has_passed(ctx.client.deadline().map(|deadline| deadline - POLL)) {
+        true => Err(CommandFailure::Timeout {
+            what: format!("{unfinished}; `scrapctl target ls` shows the work that continues"),
+            operations: Vec::new(),
+        }),
+        false => Ok(()),
+    }
+}
+
+/// Returns an error if the last maintenance of a target has failed. Prints that its disk can be unplugged.
+pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFailure> {
+    let name = &view.metadata.name;
+    match (&view.status.failure, &view.status.disk) {
+        (Some(failure), _) => Err(CommandFailure::Local {
+            message: format!("target {name}: {}", ctx.clock().localize(&failure.error.what)),
+            hint: failure.error.hint.clone(),
+        }),
+        (None, Some(disk)) => {
+            ctx.print.note(&format!("disk {disk} of target {name} can be unplugged"));
+            Ok(())
+        }
+        (None, None) => Ok(()),
+    }
+}
+
+async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let view = until_idle(ctx, name, true).await?;
+    check_result(ctx, &view)?;
+    let failing: Vec<&str> = view.status.failing.iter().map(Name::as_str).collect();
+    match failing.is_empty() {
+        true if view.status.disk.is_some() => Ok(()),
+        true => {
+            ctx.print.note(&format!("target {name} is up to date"));
+            Ok(())
+        }
+        false => Err(CommandFailure::Local {
+            message: format!("the backups of {} to target {name} have failed", failing.join(", ")),
+            hint: Some("`scrapctl status` shows why".to_owned()),
+        }),
+    }
+}
+
+async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let sent = ctx.client.send(&ApiCall::post(&["targets", name.as_str(), "unlock"])).await;
+    ctx.with_name_hint(sent, &[(Noun::Target, name)]).await?;
+    check_result(ctx, &until_idle(ctx, name, false).await?)?;
+    ctx.print.note(&format!("the locks of target {name} are removed"));
+    Ok(())
+}
+
+async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let path = ["targets", name.as_str()];
+    let read = ctx.client.send(&ApiCall::get(&path)).await;
+    let read = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
+    grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
+    ctx.print.note(&format!("target {name} is removed; the backups on it stay"));
+    Ok(())
+}

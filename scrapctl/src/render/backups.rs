@@ -1,0 +1,229 @@
+//! Formats backups: as tables, as results, and as parts of `status` and `info`.
+
+use scrap_schema::api::{
+    BackupSeriesView, BackupStatus, BackupSummary, GrainTime, KeptBackup, SimulationView,
+};
+use scrap_schema::backup::{Backup, BackupFailure, RestoreTest};
+use scrap_schema::id::Name;
+use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
+use serde::Serialize;
+
+use super::grid::{Cell, Column, Grid};
+use super::text::{LocalClock, Theme, Tone, clean, count, hint, short_size, span};
+
+const SERIES_COLUMNS: &[Column] = &[
+    Column::new("GRAIN", "grain"),
+    Column::new("TARGET", "target"),
+    Column::new("BACKUPS", "backups").align_right(),
+    Column::new("LAST-GOOD", "last_good"),
+    Column::new("TESTED", "tested"),
+    Column::new("NEXT", "next"),
+    Column::new("STATE", "state"),
+];
+
+const BACKUP_COLUMNS: &[Column] = &[
+    Column::new("ID", "id"),
+    Column::new("TIME", "time"),
+    Column::new("TARGET", "target"),
+    Column::new("DISK", "disk"),
+    Column::new("SIZE", "size_bytes").align_right(),
+    Column::new("ADDED", "added_bytes").align_right(),
+    Column::new("LOCATION", "location").wide(),
+    Column::new("NOTE", "note"),
+];
+
+const SIMULATION_COLUMNS: &[Column] = &[
+    Column::new("TIME", "time"),
+    Column::new("AGE", "age_ms").align_right(),
+    Column::new("KEPT-AS", "rule"),
+];
+
+/// Maximum number of grains that `status` names in one line.
+const NAMES_MAX: usize = 8;
+
+/// A backup with its target.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct ListedBackup {
+    pub(crate) target: Name,
+    /// Whether its grain was removed.
+    pub(crate) removed: bool,
+    #[serde(flatten)]
+    pub(crate) backup: Backup,
+}
+
+fn state(status: &BackupStatus) -> (&'static str, Tone) {
+    match status {
+        BackupStatus { removed: true, .. } => ("grain removed", Tone::Plain),
+        BackupStatus { next: None, .. } => ("not in its policy", Tone::Plain),
+        BackupStatus { failure: Some(_), .. } => ("failing", Tone::Bad),
+        BackupStatus { test_failure: Some(_), .. } => ("restore test failed", Tone::Bad),
+        BackupStatus { warning: Some(_), .. } => ("may be incomplete", Tone::Warn),
+        BackupStatus { overdue: true, .. } => ("too old", Tone::Warn),
+        BackupStatus { last_good: None, .. } => ("no backup yet", Tone::Warn),
+        BackupStatus { .. } => ("ok", Tone::Good),
+    }
+}
+
+/// Returns the table of `backup ls`.
+pub(crate) fn series_grid(all: &[BackupSeriesView], clock: &LocalClock, theme: Theme) -> Grid {
+    let ago = |at: Option<Timestamp>| {
+        at.map_or_else(|| Cell::empty(theme), |at| Cell::raw(clock.ago(at), at))
+    };
+    let row = |BackupSeriesView { status, backups }: &BackupSeriesView| {
+        let (state, tone) = state(status);
+        vec![
+            Cell::new(status.grain.as_str()).tone(Tone::Strong),
+            Cell::new(status.target.as_str()),
+            Cell::new(backups.len().to_string()),
+            ago(status.last_good),
+            ago(status.last_test.as_ref().map(|test| test.at)),
+            status
+                .next
+                .map_or_else(|| Cell::empty(theme), |at| Cell::raw(clock.format_time(at), at)),
+            Cell::new(state).tone(tone),
+        ]
+    };
+    Grid::new(SERIES_COLUMNS, all.iter().map(row).collect())
+}
+
+/// Returns the table of `backup ls GRAIN`.
+pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme) -> Grid {
+    let size = |size: Option<Bytes>| {
+        size.map_or_else(|| Cell::empty(theme), |it| Cell::raw(short_size(it), it.0))
+    };
+    let row = |ListedBackup { target, removed, backup }: &ListedBackup| {
+        let note = backup.warning.as_deref().or(removed.then_some("grain removed"));
+        vec![
+            Cell::new(backup.id.to_string()).tone(Tone::Strong),
+            Cell::raw(clock.format_time(backup.time), backup.time),
+            Cell::new(target.as_str()),
+            backup
+                .disk
+                .as_ref()
+                .map_or_else(|| Cell::empty(theme), |disk| Cell::new(disk.as_str())),
+            size(backup.size),
+            size(backup.added),
+            Cell::new(&backup.location),
+            note.map_or_else(|| Cell::empty(theme), Cell::new),
+        ]
+    };
+    Grid::new(BACKUP_COLUMNS, all.iter().map(row).collect())
+}
+
+/// Returns the table of `backup simulate`.
+pub(crate) fn simulation_grid(view: &SimulationView, clock: &LocalClock) -> Grid {
+    let row = |KeptBackup { time, rule }: &KeptBackup| {
+        let age = view.until.since(*time);
+        vec![
+            Cell::raw(clock.format_time(*time), time),
+            Cell::raw(age.rounded(), age.ms()),
+            Cell::new(rule.to_string()),
+        ]
+    };
+    Grid::new(SIMULATION_COLUMNS, view.kept.iter().map(row).collect())
+}
+
+/// Returns the lines for work that fails.
+pub(super) fn failure_lines(
+    what: &str,
+    failure: &BackupFailure,
+    clock: &LocalClock,
+    theme: Theme,
+) -> String {
+    let (since, why) = (clock.format_time(failure.since), clock.localize(&failure.error.what));
+    let advice = failure.error.hint.as_deref().map(|text| hint(text, theme)).unwrap_or_default();
+    format!("  {} since {since}: {why}\n{advice}", theme.paint(Tone::Bad, what))
+}
+
+fn passed(test: &RestoreTest) -> String {
+    let extent = if test.started { "" } else { "; a program without isolation is not started" };
+    format!("in {}{extent}", span(test.duration_ms))
+}
+
+/// Returns the result of a requested backup or restore test.
+pub(crate) fn result(
+    series: &BackupSeriesView,
+    test: bool,
+    clock: &LocalClock,
+    theme: Theme,
+) -> String {
+    let BackupStatus { grain, target, last_test, .. } = &series.status;
+    let (tick, cross) =
+        (theme.paint(Tone::Good, theme.tick()), theme.paint(Tone::Bad, theme.cross()));
+    let failure = if test { &series.status.test_failure } else { &series.status.failure };
+    if let Some(BackupFailure { error, .. }) = failure {
+        let advice = error.hint.as_deref().map(|text| hint(text, theme)).unwrap_or_default();
+        return format!("{cross} {grain} on {target}: {}\n{advice}", clock.localize(&error.what));
+    }
+    match (last_test.as_ref().filter(|_| test), series.backups.last()) {
+        (Some(test), _) => format!("{tick} {grain} on {target}: restored {}\n", passed(test)),
+        (None, Some(Backup { warning: Some(warning), .. })) => {
+            format!("{cross} {grain} on {target}: backed up, but {}\n", clean(warning))
+        }
+        (None, Some(Backup { size, added, .. })) => {
+            let (size, added) =
+                (size.unwrap_or_default().rounded(), added.unwrap_or_default().rounded());
+            format!("{tick} {grain} on {target}: backed up {size}, {added} added\n")
+        }
+        (None, None) => format!("{cross} {grain} on {target}: no backup\n"),
+    }
+}
+
+/// Returns the section of `info` about backups.
+pub(super) fn of_grain(all: &[BackupStatus], clock: &LocalClock, theme: Theme) -> String {
+    let title = theme.paint(Tone::Strong, "backups");
+    if all.is_empty() {
+        return format!("{title}\n  none: its policy names no backup target\n");
+    }
+    let mut text = format!("{title}\n");
+    for status in all {
+        let (state, tone) = state(status);
+        let last = status
+            .last_good
+            .map_or("no good one".to_owned(), |at| format!("last good one {}", clock.ago(at)));
+        let tested = status
+            .last_test
+            .as_ref()
+            .map(|test| format!("restore test passed {} {}", clock.ago(test.at), passed(test)));
+        let tested = tested.unwrap_or_else(|| "no restore test passed".to_owned());
+        text.push_str(&format!(
+            "  {}  {}: {last}, {tested}\n",
+            status.target,
+            theme.paint(tone, state)
+        ));
+        text.extend(status.warning.iter().map(|warning| format!("  {}\n", clean(warning))));
+        text.extend(
+            status.failure.iter().map(|it| failure_lines("backups fail", it, clock, theme)),
+        );
+        text.extend(
+            status
+                .test_failure
+                .iter()
+                .map(|it| failure_lines("restore tests fail", it, clock, theme)),
+        );
+    }
+    text
+}
+
+/// Returns the line of `status` about backups. It is empty in a cluster without grains.
+pub(super) fn summary(summary: &BackupSummary, clock: &LocalClock) -> String {
+    let oldest = |what: &str, GrainTime { grain, at }: &GrainTime| {
+        format!("{what} {} ({grain})", clock.ago(*at))
+    };
+    let lacking = |what: &str, grains: &[Name]| {
+        let names: Vec<&str> = grains.iter().take(NAMES_MAX).map(Name::as_str).collect();
+        let more = grains.len().checked_sub(NAMES_MAX).filter(|more| *more > 0);
+        let more =
+            more.map(|more| format!(" and {}", count(more, "other grain"))).unwrap_or_default();
+        (!grains.is_empty()).then(|| format!("{what} {}{more}", names.join(", ")))
+    };
+    let parts = [
+        summary.oldest_backup.as_ref().map(|it| oldest("oldest", it)),
+        summary.oldest_test.as_ref().map(|it| oldest("oldest restore test", it)),
+        lacking("not tested:", &summary.without_test),
+        lacking("no backup of", &summary.without_backup),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    if parts.is_empty() { String::new() } else { format!("backups: {}\n", parts.join("; ")) }
+}

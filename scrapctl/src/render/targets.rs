@@ -1,0 +1,93 @@
+//! Formats backup targets as a table and with all details.
+
+use scrap_schema::api::TargetView;
+use scrap_schema::id::Name;
+
+use super::backups::failure_lines;
+use super::grains::field;
+use super::grid::{Cell, Column, Grid};
+use super::text::{LocalClock, Theme, Tone, clean, count};
+
+const COLUMNS: &[Column] = &[
+    Column::new("NAME", "name"),
+    Column::new("KIND", "kind"),
+    Column::new("LOCATION", "location"),
+    Column::new("NODE", "node"),
+    Column::new("BACKUPS", "backups").align_right(),
+    Column::new("STATE", "state"),
+];
+
+fn kind(target: &TargetView) -> &'static str {
+    match (&target.spec.restic, &target.spec.zfs) {
+        (Some(_), _) => "restic",
+        (None, Some(_)) => "zfs",
+        (None, None) => "removable",
+    }
+}
+
+fn location(target: &TargetView) -> String {
+    match target.spec.disks() {
+        [] => target.spec.location(),
+        disks => disks.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>().join(", "),
+    }
+}
+
+fn state(TargetView { spec, status, .. }: &TargetView) -> (String, Tone) {
+    match (&status.job, &status.disk) {
+        (Some(job), _) => (job.clone(), Tone::Plain),
+        _ if status.busy => ("about to begin a job".to_owned(), Tone::Plain),
+        _ if status.failure.is_some() || !status.failing.is_empty() => {
+            ("failing".to_owned(), Tone::Bad)
+        }
+        (None, Some(disk)) => (format!("{disk} can be unplugged"), Tone::Good),
+        (None, None) if spec.removable.is_some() => ("no disk".to_owned(), Tone::Plain),
+        (None, None) => ("idle".to_owned(), Tone::Good),
+    }
+}
+
+/// Returns the table of `target ls`.
+pub(crate) fn grid(targets: &[TargetView], theme: Theme) -> Grid {
+    let row = |target: &TargetView| {
+        let (state, tone) = state(target);
+        vec![
+            Cell::new(target.metadata.name.as_str()).tone(Tone::Strong),
+            Cell::new(kind(target)),
+            Cell::new(location(target)),
+            target
+                .spec
+                .node
+                .as_ref()
+                .map_or_else(|| Cell::empty(theme), |node| Cell::new(node.as_str())),
+            Cell::new(target.status.backups.to_string()),
+            Cell::new(state).tone(tone),
+        ]
+    };
+    Grid::new(COLUMNS, targets.iter().map(row).collect())
+}
+
+/// Returns all details of a target.
+pub(crate) fn info(target: &TargetView, clock: &LocalClock, theme: Theme) -> String {
+    let (status, (state, tone)) = (&target.status, state(target));
+    let name = theme.paint(Tone::Strong, target.metadata.name.as_str());
+    let mut text = format!("{name}  {}\n", theme.paint(tone, &clean(&state)));
+    field(&mut text, kind(target), &clean(&location(target)));
+    field(&mut text, "node", target.spec.node.as_ref().map_or("any", Name::as_str));
+    let newest = status
+        .last_backup
+        .map(|at| format!(", the newest one {}", clock.ago(at)))
+        .unwrap_or_default();
+    field(&mut text, "content", &format!("{}{newest}", count(status.backups, "backup")));
+    field(&mut text, "pruned", &status.maintained.map_or("never".to_owned(), |at| clock.ago(at)));
+    if !status.failing.is_empty() {
+        let grains: Vec<&str> = status.failing.iter().map(Name::as_str).collect();
+        field(
+            &mut text,
+            "failing",
+            &format!("backups of {}: `scrapctl status` shows why", grains.join(", ")),
+        );
+    }
+    text.extend(
+        status.failure.iter().map(|failure| failure_lines("failing", failure, clock, theme)),
+    );
+    text
+}

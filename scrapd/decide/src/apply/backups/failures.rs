@@ -1,0 +1,34 @@
+//! Failed attempts with their pauses, and the refusals for unknown targets and backups.
+
+use scrap_schema::backup::{BackupError, BackupFailure};
+use scrap_schema::id::Name;
+use scrap_schema::snapshot::Guid;
+use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Span;
+
+use crate::refusal::Refusal;
+
+/// The first and the longest pause after a failed backup or maintenance. It doubles with each attempt.
+pub(super) const RETRY: (Span, Span) = (Span::from_secs(60), Span::from_secs(3600));
+
+/// Counts a failed attempt. Returns whether it is the first one, which gets an event.
+pub(super) fn count_failure(
+    failure: &mut Option<BackupFailure>,
+    error: &BackupError,
+    at: Timestamp,
+    (first, longest): (Span, Span),
+) -> bool {
+    let (since, before) = failure.as_ref().map_or((at, 0), |it| (it.since, it.attempts));
+    let pause = Span::from_ms(first.ms().saturating_mul(2_u64.saturating_pow(before))).min(longest);
+    let (error, attempts) = (error.clone(), before.saturating_add(1));
+    *failure = Some(BackupFailure { error, since, attempts, retry_at: at + pause });
+    before == 0
+}
+
+pub(super) fn no_target(name: &Name) -> Refusal {
+    Refusal::NotFound { what: "target".to_owned(), name: name.to_string() }
+}
+
+pub(super) fn no_backup(id: Guid) -> Refusal {
+    Refusal::NotFound { what: "backup".to_owned(), name: id.to_string() }
+}

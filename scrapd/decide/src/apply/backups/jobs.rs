@@ -1,0 +1,217 @@
+//! Commands that begin, advance and end the job of a target.
+
+use scrap_schema::backup::{Backup, BackupError, RestoreTest};
+use scrap_schema::command::{JobResult, NewJob, SeriesRecord};
+use scrap_schema::event::Severity;
+use scrap_schema::id::{BootId, GrainId, Name, NodeId};
+use scrap_schema::unit::Span;
+
+use super::failures::{RETRY, count_failure};
+use super::{maintenance, restores};
+use crate::apply::change::StateChange;
+use crate::apply::grains;
+use crate::cluster::{Job, Outcome, Task};
+use crate::refusal::Refusal;
+use crate::rules::{describe_grain, grain_of_series};
+
+/// The first and the longest pause after a failed restore test, which reads a whole backup.
+const TEST_RETRY: (Span, Span) = (Span::from_secs(3600), Span::from_secs(24 * 3600));
+
+fn worker(change: &StateChange<'_>, node: NodeId) -> Result<Option<(NodeId, BootId)>, Refusal> {
+    let boot = change.node(node)?.boot;
+    Ok(Some((node, boot.unwrap_or(BootId(0)))))
+}
+
+pub(super) fn begin(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    job: &NewJob,
+) -> Result<Outcome, Refusal> {
+    if change.target(name)?.job.is_some() {
+        return Err(Refusal::out_of_date("the target has a job"));
+    }
+    let (task, worker) = match job {
+        NewJob::Backup { grain } => {
+            let present = change.grain(*grain)?;
+            let owner = present.owner.ok_or_else(|| Refusal::out_of_date("it has no owner"))?;
+            let task = Task::Snapshot { grain: *grain, epoch: present.epoch };
+            let worker = worker(change, owner)?;
+            change.series_of_grain(name, *grain);
+            (task, worker)
+        }
+        NewJob::Maintain { node } => (Task::Maintain, worker(change, *node)?),
+        NewJob::Test { backup } => match restores::begin_test(change, *backup)? {
+            Ok(task) => (task, None),
+            Err((series, refusal)) => {
+                let error = BackupError::new(format!("cannot create the copy: {refusal}"));
+                record_test(change, name, series, change.index, Err(&error));
+                return Ok(Outcome::Done);
+            }
+        },
+    };
+    let (id, began) = (change.index, change.at);
+    let target = change.target_mut(name)?;
+    target.job = Some(Job { id, began, task_began: began, task, worker });
+    target.disk.iter_mut().for_each(|disk| disk.released = None);
+    Ok(Outcome::Done)
+}
+
+fn running(change: &StateChange<'_>, name: &Name, id: u64) -> Result<Job, Refusal> {
+    let job = change.target(name)?.job.clone().filter(|job| job.id == id);
+    job.ok_or_else(|| Refusal::out_of_date("the job has ended"))
+}
+
+pub(super) fn assign(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    id: u64,
+    node: NodeId,
+) -> Result<Outcome, Refusal> {
+    let job = running(change, name, id)?;
+    if job.worker.is_some() || !matches!(job.task, Task::Save { .. }) {
+        return Err(Refusal::out_of_date("the job needs no node"));
+    }
+    let job = Job { worker: worker(change, node)?, ..job };
+    change.target_mut(name)?.job = Some(job);
+    Ok(Outcome::Done)
+}
+
+pub(super) fn end(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    id: u64,
+    error: Option<&BackupError>,
+) -> Result<Outcome, Refusal> {
+    let job = running(change, name, id)?;
+    match (&job.task, error) {
+        (Task::Test { series, backup, copy, .. }, error) => {
+            let grain = change.cluster.grains.get(copy);
+            let started = grain.is_some_and(|copy| copy.started.is_some());
+            if grain.is_some_and(|copy| copy.trashed_until.is_none()) {
+                // The leader purges the copy as soon as it has stopped.
+                grains::trash(change, *copy, None, change.at)?;
+            }
+            let (at, duration_ms) = (change.at, change.at.since(job.began).ms());
+            let passed = RestoreTest { at, backup: *backup, duration_ms, started };
+            record_test(change, name, *series, id, error.map_or(Ok(passed), Err));
+        }
+        (Task::Snapshot { grain, .. } | Task::Save { grain, .. }, Some(error)) => {
+            record_failed_backup(change, name, id, *grain, error);
+        }
+        (Task::Maintain, Some(error)) => maintenance::record_result(change, name, Some(error))?,
+        (Task::Snapshot { .. } | Task::Save { .. } | Task::Maintain, None) => (),
+    }
+    let target = change.target_mut(name)?;
+    target.job = None;
+    target.needs_maintenance |= match job.task {
+        // A prune can free the space that the backup lacks.
+        Task::Save { .. } => true,
+        // The maintenance ends with the message that the disk can be unplugged.
+        Task::Snapshot { .. } | Task::Test { .. } => target.disk.is_some(),
+        Task::Maintain => false,
+    };
+    Ok(Outcome::Done)
+}
+
+pub(super) fn report(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    id: u64,
+    node: NodeId,
+    result: &JobResult,
+) -> Result<Outcome, Refusal> {
+    let job = running(change, name, id)?;
+    if job.worker.is_none_or(|(worker, _)| worker != node) {
+        return Err(Refusal::out_of_date("another node performs the job"));
+    }
+    let next = match (&job.task, result) {
+        (_, JobResult::Failed { error }) => return end(change, name, id, Some(error)),
+        (Task::Snapshot { grain, epoch }, JobResult::Snapshot { snapshot, warning }) => {
+            let (snapshot, warning) = (snapshot.clone(), warning.clone());
+            let task = Task::Save { grain: *grain, epoch: *epoch, snapshot, warning };
+            Some(Job { task, task_began: change.at, worker: None, ..job })
+        }
+        (Task::Save { grain, .. }, JobResult::Saved { backup }) => {
+            record_backup(change, name, id, (*grain, node), backup);
+            let target = change.target_mut(name)?;
+            (target.initialized, target.needs_maintenance) = (true, true);
+            None
+        }
+        (Task::Maintain, JobResult::Maintained { changes, error }) => {
+            maintenance::update_catalog(change, name, changes)?;
+            maintenance::record_result(change, name, error.as_ref())?;
+            None
+        }
+        (
+            _,
+            JobResult::Snapshot { .. } | JobResult::Saved { .. } | JobResult::Maintained { .. },
+        ) => {
+            return Err(Refusal::out_of_date("the job has another task"));
+        }
+    };
+    change.target_mut(name)?.job = next;
+    Ok(Outcome::Done)
+}
+
+fn record_failed_backup(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    job: u64,
+    grain: GrainId,
+    error: &BackupError,
+) {
+    let (at, grain_name) = (change.at, change.cluster.grain_name(grain));
+    let Some(series) = change.series_of_grain(name, grain) else { return };
+    series.requested.take_if(|requested| *requested < job);
+    if count_failure(&mut series.failure, error, at, RETRY) {
+        let message = format!("the backup of grain {grain_name} to target {name} failed: {error}");
+        change.emit_backup_event(Severity::Warning, Some(grain), message);
+    }
+}
+
+fn record_backup(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    job: u64,
+    (grain, node): (GrainId, NodeId),
+    backup: &Backup,
+) {
+    let Some(record) = change.cluster.grains.get(&grain).map(describe_grain) else { return };
+    let mut message = format!("grain {} is backed up to target {name}", record.definition.name);
+    let Some(series) = change.series_of_grain(name, grain) else { return };
+    series.requested.take_if(|requested| *requested < job);
+    (series.failure, series.reader) = (None, Some(node));
+    let mut backups = std::mem::take(&mut series.record.backups);
+    backups.push(backup.clone());
+    backups.sort_by_key(|backup| backup.time);
+    series.record = SeriesRecord { backups, ..record };
+    message.extend(backup.warning.iter().map(|warning| format!(", but {warning}")));
+    let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
+    change.emit_backup_event(severity, Some(grain), message);
+}
+
+fn record_test(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    id: GrainId,
+    job: u64,
+    result: Result<RestoreTest, &BackupError>,
+) {
+    let (at, grain) = (change.at, grain_of_series(change.cluster, id).map(|grain| grain.id));
+    let Some(series) = change.series_mut(name, id) else { return };
+    series.test_requested.take_if(|requested| *requested < job);
+    let test =
+        format!("the restore test of grain {} from target {name}", series.record.definition.name);
+    let (severity, message) = match result {
+        Ok(passed) => {
+            let took = Span::from_ms(passed.duration_ms).rounded();
+            (series.last_test, series.test_failure) = (Some(passed), None);
+            (Severity::Info, format!("{test} passed in {took}"))
+        }
+        Err(error) => {
+            count_failure(&mut series.test_failure, error, at, TEST_RETRY);
+            (Severity::Warning, format!("{test} failed: {error}"))
+        }
+    };
+    change.emit_backup_event(severity, grain, message);
+}

@@ -1,0 +1,98 @@
+//! Records the results of the maintenance of a target.
+
+use scrap_schema::backup::BackupError;
+use scrap_schema::command::CatalogChanges;
+use scrap_schema::event::Severity;
+use scrap_schema::id::Name;
+
+use super::failures::{RETRY, count_failure};
+use crate::apply::change::StateChange;
+use crate::cluster::{AttachedDisk, Cluster, Grain, Key};
+use crate::refusal::Refusal;
+use crate::rules::{grain_of_series, policy_for, series_id};
+
+/// Makes the catalog equal to the content of the target.
+pub(super) fn update_catalog(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    changes: &CatalogChanges,
+) -> Result<(), Refusal> {
+    change.target_mut(name)?.initialized = true;
+    for (id, backup) in &changes.found {
+        let series = match grain_of_series(change.cluster, *id).map(|grain| grain.id) {
+            Some(grain) => change.series_of_grain(name, grain),
+            None => change.series_mut(name, *id),
+        };
+        let Some(backups) = series.map(|series| &mut series.record.backups) else { continue };
+        backups.push(backup.clone());
+        backups.sort_by_key(|backup| backup.time);
+    }
+    let is_gone = |id: &_| changes.missing.contains(id) || changes.pruned.contains(id);
+    for id in change.series_ids(name) {
+        let key = (name.clone(), id);
+        let Some(before) = change.cluster.series.get(&key) else { continue };
+        let left = before.record.backups.iter().filter(|backup| !is_gone(&backup.id)).count();
+        if left == 0 && grain_of_series(change.cluster, id).is_none() {
+            change.cluster.series.remove(&key);
+            change.touch(Key::Series(key));
+        } else if left < before.record.backups.len()
+            && let Some(series) = change.series_mut(name, id)
+        {
+            series.record.backups.retain(|backup| !is_gone(&backup.id));
+            series.discarded.retain(|id| !is_gone(id));
+        }
+    }
+    if !changes.missing.is_empty() {
+        let count = changes.missing.len();
+        let message = format!("target {name} lacks backups that SCRAP has not deleted: {count}");
+        change.emit_backup_event(Severity::Warning, None, message);
+    }
+    Ok(())
+}
+
+/// Records whether the maintenance has succeeded. A removable disk can be unplugged in both cases.
+pub(super) fn record_result(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    error: Option<&BackupError>,
+) -> Result<(), Refusal> {
+    let at = change.at;
+    let target = change.target_mut(name)?;
+    target.unlock = false;
+    // A further attempt could begin while the operator unplugs the disk.
+    target.needs_maintenance = error.is_some() && target.disk.is_none();
+    target.disk.iter_mut().for_each(|disk| disk.released = Some(at));
+    let disk = target.disk.clone();
+    let Some(error) = error else {
+        (target.maintained, target.failure) = (Some(at), None);
+        if let Some(disk) = disk {
+            let (severity, message) = describe_disk(change.cluster, name, &disk);
+            change.emit_backup_event(severity, None, message);
+        }
+        return Ok(());
+    };
+    if count_failure(&mut target.failure, error, at, RETRY) || disk.is_some() {
+        change.emit_backup_event(Severity::Warning, None, format!("target {name}: {error}"));
+    }
+    Ok(())
+}
+
+/// Returns the message that a disk can be unplugged, with the grains that it lacks.
+fn describe_disk(cluster: &Cluster, name: &Name, disk: &AttachedDisk) -> (Severity, String) {
+    let lacks = |grain: &&Grain| {
+        let series = cluster.series.get(&(name.clone(), series_id(grain)));
+        let mut backups = series.into_iter().flat_map(|series| series.backups());
+        policy_for(cluster, grain, name).is_some()
+            && !backups.any(|it| it.disk.as_ref() == Some(&disk.name) && it.time >= disk.since)
+    };
+    let lacking: Vec<&str> =
+        cluster.grains.values().filter(lacks).map(|it| it.name.as_str()).collect();
+    let message = format!("disk {} of target {name} can be unplugged", disk.name);
+    match lacking.is_empty() {
+        true => (Severity::Info, message),
+        false => (
+            Severity::Warning,
+            format!("{message}, but has no new backup of {}", lacking.join(", ")),
+        ),
+    }
+}

@@ -1,0 +1,189 @@
+//! Begins restores of backups: into an existing grain, into a new one, or into the copy of a restore test. Also
+//! creates grains from the datasets of an earlier cluster.
+
+use scrap_schema::command::{GrainDefinition, SeriesRecord};
+use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
+use scrap_schema::operation::Work;
+use scrap_schema::snapshot::{Guid, Snapshot};
+use scrap_schema::spec::{GrainSpec, Labels, Placement};
+
+use super::failures::no_backup;
+use crate::apply::change::StateChange;
+use crate::apply::{grains, operations};
+use crate::cluster::{BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task};
+use crate::refusal::Refusal;
+use crate::rules::{find_backup, grain_of_series, node_of_target};
+
+/// Returns a backup with its series. Refuses one on a removable disk that is not plugged in.
+fn source(
+    cluster: &Cluster,
+    operation: OperationId,
+    id: Guid,
+) -> Result<(BackupSource, SeriesRecord), Refusal> {
+    let entry = find_backup(cluster, id).ok_or_else(|| no_backup(id))?;
+    let target = cluster.targets.get(entry.target).ok_or_else(|| no_backup(id))?;
+    if let Some(disk) = entry.backup.disk.as_ref().filter(|disk| target.disk_name() != Some(disk)) {
+        let node = target.spec.node.as_ref().map_or("", Name::as_str);
+        return Err(Refusal::Impossible {
+            why: format!("backup {id} is on disk {disk}, which is not plugged in"),
+            hint: format!("plug it into node {node}; `scrapctl target ls` shows when it is found"),
+        });
+    }
+    let (target, backup) = (entry.target.clone(), entry.backup.clone());
+    Ok((BackupSource { operation, target, backup }, entry.series.record.clone()))
+}
+
+pub(super) fn begin(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    backup: Guid,
+    grain: GrainId,
+    text: Option<&GrainDefinition>,
+) -> Result<Outcome, Refusal> {
+    if change.cluster.operations.contains_key(&operation) {
+        return Ok(Outcome::Operation { operation });
+    }
+    let (source, record) = source(change.cluster, operation, backup)?;
+    match text {
+        Some(text) => create(change, operation, grain, text, &record)?,
+        None => {
+            require_restorable(change, grain, &source, &record)?;
+            operations::start(change, operation, &Work::Restore { grain, snapshot: backup }, None)?;
+        }
+    }
+    // A prune moves the data that the restore reads. It is repeated later.
+    change.target_mut(&source.target)?.job.take_if(|job| job.task == Task::Maintain);
+    change.grain_mut(grain)?.backups.source = Some(source);
+    Ok(Outcome::Operation { operation })
+}
+
+/// Refuses to replace the data of a grain if it cannot run with the backup, or if its owner cannot read it.
+fn require_restorable(
+    change: &StateChange<'_>,
+    grain: GrainId,
+    source: &BackupSource,
+    record: &SeriesRecord,
+) -> Result<(), Refusal> {
+    let (grain, target) = (change.grain(grain)?, &source.target);
+    let (name, backed_up) = (&grain.name, &record.definition.spec);
+    let as_new = format!("restore it as a new grain: scrapctl backup restore {name} --as NEW");
+    if backed_up.template.is_system() != grain.spec.template.is_system()
+        || backed_up.ids() > grain.spec.ids()
+    {
+        let why = format!("the backup is of another kind of grain than {name} is now");
+        return Err(Refusal::Impossible { why, hint: as_new });
+    }
+    match node_of_target(change.cluster, change.target(target)?) {
+        Some(node) if grain.owner != Some(node) => {
+            let node = change.cluster.node_name(node);
+            Err(Refusal::Impossible {
+                why: format!(
+                    "only node {node} can read target {target}, and grain {name} is not there"
+                ),
+                hint: format!("move it first: `scrapctl migrate {name} --to {node}`, or {as_new}"),
+            })
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Creates a grain that waits for a backup. If it replaces the grain of the backup, it continues the series.
+fn create(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    id: GrainId,
+    text: &GrainDefinition,
+    record: &SeriesRecord,
+) -> Result<(), Refusal> {
+    match text.name == record.definition.name
+        && grain_of_series(change.cluster, record.id).is_none()
+    {
+        true => create_successor(change, operation, id, text, record),
+        false => grains::create(change, id, operation, text).map(drop),
+    }
+}
+
+/// Creates a grain that continues a series, and that gets the former addresses if they are free.
+fn create_successor(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    id: GrainId,
+    text: &GrainDefinition,
+    record: &SeriesRecord,
+) -> Result<(), Refusal> {
+    let mut with_addresses = text.clone();
+    let spec = &mut with_addresses.spec;
+    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
+        let former = record.networks.iter().find(|former| former.name == network.name);
+        *network = former.unwrap_or(network).clone();
+    }
+    if grains::create(change, id, operation, &with_addresses).is_err() {
+        grains::create(change, id, operation, text)?;
+    }
+    let grain = change.grain_mut(id)?;
+    grain.spec = text.spec.clone();
+    grain.backups.series = Some(record.id).filter(|series| *series != id);
+    Ok(())
+}
+
+/// Creates a grain whose data a node has already. Its epoch is higher than those of all its datasets, so the other
+/// nodes convert theirs to copies, and preserve what has diverged.
+pub(super) fn adopt(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    id: GrainId,
+    record: &SeriesRecord,
+    (node, epoch): (NodeId, Epoch),
+    base: Option<&Snapshot>,
+) -> Result<Outcome, Refusal> {
+    change.node(node)?;
+    if grain_of_series(change.cluster, record.id).is_some() {
+        return Err(Refusal::NameTaken {
+            what: "grain".to_owned(),
+            name: record.definition.name.clone(),
+        });
+    }
+    create_successor(change, operation, id, &record.definition, record)?;
+    let armed = change.cluster.needs_lease_on(change.grain(id)?, Some(node));
+    let grain = change.grain_mut(id)?;
+    (grain.owner, grain.epoch, grain.stage) = (Some(node), epoch.next(), Stage::Stable);
+    (grain.has_dataset, grain.armed) = (true, armed);
+    grain.epoch_history.push(OwnerEpoch::new(grain.epoch, node, base.cloned()));
+    Ok(Outcome::Operation { operation })
+}
+
+/// Creates the copy for a restore test, and returns the task that waits for it. If the copy cannot be created, returns
+/// the series and the reason.
+pub(super) fn begin_test(
+    change: &mut StateChange<'_>,
+    backup: Guid,
+) -> Result<Result<Task, (GrainId, Refusal)>, Refusal> {
+    // Like the ids that the API creates, this one begins with the time.
+    let id = u128::from(change.at.0.unsigned_abs()) << 80 | u128::from(change.index);
+    let (copy, operation) = (GrainId(id), OperationId(id | 1 << 79));
+    let (source, record) = source(change.cluster, operation, backup)?;
+    let name = format!("restore-test-{}", change.index).parse();
+    let name = name.map_err(|_| Refusal::out_of_date("the copy has no valid name"))?;
+    let annotations = [("restore-test".to_owned(), record.definition.name.to_string())].into();
+    let spec = isolated(record.definition.spec);
+    let text = GrainDefinition { name, labels: Labels::new(), annotations, spec };
+    if let Err(refusal) = grains::create(change, copy, operation, &text) {
+        return Ok(Err((record.id, refusal)));
+    }
+    change.grain_mut(copy)?.backups =
+        GrainBackups { series: None, source: Some(source), is_test: true };
+    Ok(Ok(Task::Test { series: record.id, backup, copy, operation }))
+}
+
+/// Returns the spec of a copy that cannot reach anything. A program without isolation is not started.
+fn isolated(spec: GrainSpec) -> GrainSpec {
+    GrainSpec {
+        network: None,
+        second_network: None,
+        ingress: Vec::new(),
+        backup: None,
+        placement: Placement::default(),
+        running: spec.template.is_system(),
+        ..spec
+    }
+}

@@ -1,0 +1,46 @@
+//! Decides about backups: which job a target gets next, which node performs it, and which backups are kept.
+//!
+//! A target has one job at a time. Due backups come first, then due restore tests, and then the maintenance of the
+//! target.
+
+mod jobs;
+mod pools;
+mod retention;
+mod schedule;
+
+use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::snapshot::{Purpose, SnapshotName};
+use scrap_schema::time::Now;
+
+use crate::cluster::{Cluster, Stage};
+use crate::host::{DatasetRole, HostFacts};
+
+pub use crate::rules::{
+    CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
+    may_open_target, node_of_target, series_id,
+};
+pub(crate) use jobs::{plan_jobs, restore_node};
+pub use pools::{FoundData, newest_data};
+pub use retention::{SimulationTooLong, kept, reconcile, simulate};
+pub(crate) use schedule::{next_job, next_slot};
+
+/// Returns the name of the snapshot for a backup, or `None` if this node must not take a snapshot of the grain now.
+#[must_use]
+pub fn snapshot_name(
+    me: NodeId,
+    cluster: &Cluster,
+    host: &HostFacts,
+    now: Now,
+    grain: GrainId,
+) -> Option<SnapshotName> {
+    let (data, grain) = (host.data.get(&grain)?, cluster.grains.get(&grain)?);
+    let has_present_data = grain.owner == Some(me)
+        && data.role == DatasetRole::Owner
+        && data.epoch == grain.epoch
+        && host.lease.is_held(cluster.timing(), now.boot);
+    (has_present_data && grain.stage == Stage::Stable)
+        .then(|| data.next_name(grain.epoch, Purpose::Replication))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,193 @@
+//! The state of backups and their targets, with a sentence for every problem.
+
+use scrap_schema::api::{BackupSeriesView, BackupStatus, BackupSummary, GrainTime, TargetStatus};
+use scrap_schema::backup::BackupError;
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::spec::BackupPolicy;
+use scrap_schema::unit::Span;
+
+use super::input::ViewInput;
+use super::text::names;
+use crate::backup::{next_job, next_slot};
+use crate::cluster::{Cluster, Grain, Job, Series, TargetState, Task};
+use crate::rules::{backup_policy, grain_of_series, policy_for, series_id};
+
+/// Lower limits for the default age from which on a backup is too old: for all targets, and for removable disks.
+const ALERT_AFTER_MIN: (Span, Span) = (Span::from_secs(3600), Span::from_secs(14 * 24 * 3600));
+
+/// Returns the age from which on a backup on this target is too old.
+fn backup_alert_after(policy: &BackupPolicy, target: &TargetState) -> Span {
+    let least = if target.spec.removable.is_some() { ALERT_AFTER_MIN.1 } else { ALERT_AFTER_MIN.0 };
+    policy.alert_after.unwrap_or(Span::from_ms(policy.every.ms().saturating_mul(2)).max(least))
+}
+
+/// Returns the state of one series. At least one of the grain and the series exists.
+fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatus> {
+    let (cluster, now) = (input.cluster, input.now.wall);
+    let (target, grain) = (cluster.targets.get(name)?, grain_of_series(cluster, id));
+    let series = cluster.series.get(&(name.clone(), id)).map(AsRef::as_ref);
+    let policy = grain.and_then(|grain| policy_for(cluster, grain, name));
+    let last_good = series.and_then(Series::last_good).map(|backup| backup.time);
+    // No job corrects the problems of a series that no policy names.
+    let active = series.filter(|_| policy.is_some());
+    let limit = policy.map(|policy| backup_alert_after(policy, target));
+    let recorded_name = || series.map(|series| &series.record.definition.name);
+    Some(BackupStatus {
+        grain: grain.map(|grain| &grain.name).or_else(recorded_name)?.clone(),
+        removed: grain.is_none_or(|grain| grain.trashed_until.is_some()),
+        target: name.clone(),
+        last_good,
+        next: policy.map(|policy| next_slot(policy, now)),
+        pending: active.is_some_and(|it| it.requested.or(it.test_requested).is_some()),
+        overdue: last_good.zip(limit).is_some_and(|(last, limit)| now.since(last) > limit),
+        warning: active.and_then(|series| series.backups().next_back()?.warning.clone()),
+        failure: active.and_then(|series| series.failure.clone()),
+        last_test: series.and_then(|series| series.last_test.clone()),
+        test_failure: active.and_then(|series| series.test_failure.clone()),
+    })
+}
+
+/// Returns the state of the backups of a grain on each target that has some or should have some.
+#[must_use]
+pub fn grain_backups(input: &ViewInput<'_>, grain: &Grain) -> Vec<BackupStatus> {
+    let (cluster, id) = (input.cluster, series_id(grain));
+    let has_backups = |name: &Name| {
+        let series = cluster.series.get(&(name.clone(), id));
+        series.is_some_and(|series| series.backups().next().is_some())
+    };
+    let targets = cluster.targets.keys();
+    let targets =
+        targets.filter(|name| policy_for(cluster, grain, name).is_some() || has_backups(name));
+    targets.filter_map(|name| status(input, name, id)).collect()
+}
+
+/// Returns all series by the names of their grains and targets, also those of removed grains.
+#[must_use]
+pub fn backup_series(input: &ViewInput<'_>) -> Vec<BackupSeriesView> {
+    let cluster = input.cluster;
+    let mut keys: std::collections::BTreeSet<_> = cluster.series.keys().cloned().collect();
+    for grain in cluster.grains.values() {
+        let targets = backup_policy(cluster, grain).into_iter().flat_map(|it| &it.targets);
+        keys.extend(targets.map(|target| (target.clone(), series_id(grain))));
+    }
+    let view = |key: &(Name, GrainId)| {
+        let series = cluster.series.get(key).into_iter();
+        let backups: Vec<_> = series.flat_map(|series| series.backups().cloned()).collect();
+        let status = status(input, &key.0, key.1)?;
+        (status.next.is_some() || !backups.is_empty())
+            .then_some(BackupSeriesView { status, backups })
+    };
+    let mut all: Vec<BackupSeriesView> = keys.iter().filter_map(view).collect();
+    all.sort_by(|a, b| {
+        (&a.status.grain, &a.status.target).cmp(&(&b.status.grain, &b.status.target))
+    });
+    all
+}
+
+fn grains_of_users(cluster: &Cluster) -> impl Iterator<Item = &Grain> {
+    cluster.grains.values().filter(|grain| grain.trashed_until.is_none() && !grain.backups.is_test)
+}
+
+/// Returns the oldest backup, the oldest restore test, and the grains that lack one of them.
+#[must_use]
+pub fn backup_summary(input: &ViewInput<'_>) -> BackupSummary {
+    let mut summary = BackupSummary::default();
+    for grain in grains_of_users(input.cluster) {
+        let all = grain_backups(input, grain);
+        let record = |oldest: &mut Option<GrainTime>, at| {
+            if oldest.as_ref().is_none_or(|oldest| at < oldest.at) {
+                *oldest = Some(GrainTime { grain: grain.name.clone(), at });
+            }
+        };
+        let Some(backup) = all.iter().filter_map(|status| status.last_good).max() else {
+            summary.without_backup.push(grain.name.clone());
+            continue;
+        };
+        record(&mut summary.oldest_backup, backup);
+        match all.iter().filter_map(|status| Some(status.last_test.as_ref()?.at)).max() {
+            Some(test) => record(&mut summary.oldest_test, test),
+            None => summary.without_test.push(grain.name.clone()),
+        }
+    }
+    summary.without_backup.sort();
+    summary.without_test.sort();
+    summary
+}
+
+/// Returns the state of a target.
+#[must_use]
+pub fn target_status(input: &ViewInput<'_>, name: &Name, target: &TargetState) -> TargetStatus {
+    let cluster = input.cluster;
+    let series = cluster.series.iter().filter(|((of, _), _)| of == name);
+    let times: Vec<_> = series.clone().flat_map(|(_, it)| it.backups()).map(|it| it.time).collect();
+    let states = series.filter_map(|((_, id), _)| status(input, name, *id));
+    TargetStatus {
+        busy: target.job.is_some() || next_job(cluster, name, input.now.wall).is_some(),
+        job: target.job.as_ref().map(|job| describe_job(cluster, job)),
+        disk: target.disk_name().cloned(),
+        maintained: target.maintained,
+        failure: target.failure.clone(),
+        failing: states.filter(|it| it.failure.is_some()).map(|it| it.grain).collect(),
+        backups: u32::try_from(times.len()).unwrap_or(u32::MAX),
+        last_backup: times.into_iter().max(),
+    }
+}
+
+fn describe_job(cluster: &Cluster, job: &Job) -> String {
+    let node = job.worker.map(|(node, _)| cluster.node_name(node));
+    match (&job.task, node) {
+        (Task::Snapshot { grain, .. }, _) => {
+            format!("taking a snapshot of {}", cluster.grain_name(*grain))
+        }
+        (Task::Save { grain, .. }, Some(node)) => {
+            format!("backing up {} from node {node}", cluster.grain_name(*grain))
+        }
+        (Task::Save { grain, .. }, None) => {
+            format!("waiting for the copies of {}", cluster.grain_name(*grain))
+        }
+        (Task::Test { series, .. }, _) => {
+            let grain = grain_of_series(cluster, *series).map_or(*series, |grain| grain.id);
+            format!("testing the restore of {}", cluster.grain_name(grain))
+        }
+        (Task::Maintain, _) => "pruning, and saving the configuration".to_owned(),
+    }
+}
+
+/// Returns a sentence for each problem. The grains whose backups fail on one target share a sentence.
+pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<String> {
+    let mut reasons = Vec::new();
+    let all: Vec<BackupStatus> =
+        grains_of_users(input.cluster).flat_map(|grain| grain_backups(input, grain)).collect();
+    for (name, target) in &input.cluster.targets {
+        let here = all.iter().filter(|status| status.target == *name);
+        let grains = |has: fn(&BackupStatus) -> bool| {
+            let mut found: Vec<_> =
+                here.clone().filter(|it| has(it)).map(|it| it.grain.to_string()).collect();
+            found.sort();
+            (!found.is_empty()).then(|| names(&found))
+        };
+        let error = here.clone().find_map(|status| Some(&status.failure.as_ref()?.error));
+        if let Some((grains, error)) = grains(|it| it.failure.is_some()).zip(error) {
+            reasons.push(format!("backups of {grains} to target {name} fail: {error}"));
+        }
+        // If the target cannot be reached, the sentence above contains the same error, or that of another node.
+        let is_stated = |it: &BackupError| {
+            error.is_some_and(|error| error == it || it.hint.is_some() && error.hint == it.hint)
+        };
+        if let Some(failure) = target.failure.as_ref().filter(|it| !is_stated(&it.error)) {
+            reasons.push(format!("target {name}: {}", failure.error));
+        }
+        if let Some(grains) = grains(|it| it.overdue) {
+            let advice =
+                if target.lacks_disk() { "plug in one of its disks" } else { "scrapctl backup ls" };
+            reasons.push(format!("the backups of {grains} on target {name} are too old: {advice}"));
+        }
+        for BackupStatus { grain, warning, test_failure, .. } in here {
+            let backup = format!("the last backup of {grain} to target {name} may be incomplete");
+            reasons.extend(warning.iter().map(|warning| format!("{backup}: {warning}")));
+            let test = format!("the restore test of {grain} from target {name} has failed");
+            reasons.extend(test_failure.iter().map(|failure| format!("{test}: {}", failure.error)));
+        }
+    }
+    reasons
+}

@@ -1,0 +1,278 @@
+//! Runs restic with the lowest priority, and ends it if it stalls or if its caller stops waiting.
+
+use std::collections::VecDeque;
+use std::ffi::OsStr;
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority_pgrp};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
+use tokio::process::Child;
+
+use super::output::{self, RepositoryLock};
+use crate::backup::Progress;
+use crate::backup::error::{Result, TargetError, TargetErrorKind};
+use crate::run;
+
+const NAME: &str = "restic";
+/// Exit status of a backup that lacks some files.
+const INCOMPLETE: i32 = 3;
+/// restic has stalled if it reads and writes less than this many bytes in this time. It renews its lock meanwhile.
+const STALLED: (u64, Duration) = (256 << 10, Duration::from_secs(20 * 60));
+/// Interval in which its progress is measured.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// How long it may take to remove its lock after an interruption.
+const CLEANUP_LIMIT: Duration = Duration::from_secs(5);
+/// Number of its last messages that an error contains, and the maximum length of each.
+const MESSAGES: (usize, usize) = (3, 300);
+
+/// The options and the environment of all commands for one repository.
+pub(super) struct Program {
+    pub(super) options: Vec<String>,
+    pub(super) env: Vec<(&'static str, String)>,
+    /// A secret that must not appear in errors.
+    pub(super) hidden: Option<String>,
+}
+
+/// One command.
+pub(super) struct Call<'a> {
+    pub(super) arguments: &'a [&'a str],
+    pub(super) folder: Option<&'a Path>,
+    pub(super) stdin: Option<File>,
+    /// Receives the number of bytes that restic has written.
+    pub(super) written: Option<&'a Progress>,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn of(arguments: &'a [&'a str]) -> Self {
+        Self { arguments, folder: None, stdin: None, written: None }
+    }
+}
+
+impl Program {
+    pub(super) fn new(cache: &Path) -> Result<Self> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(cache);
+        created.map_err(TargetError::local("cannot create the cache of restic"))?;
+        let cache = cache.display().to_string();
+        let env = vec![
+            ("RESTIC_CACHE_DIR", cache.clone()),
+            ("TMPDIR", cache),
+            ("TZ", "UTC".to_owned()),
+            // One line of progress per minute.
+            ("RESTIC_PROGRESS_FPS", "0.016".to_owned()),
+        ];
+        Ok(Self { options: Vec::new(), env, hidden: None })
+    }
+
+    /// Runs a command, and returns its output.
+    pub(super) async fn output(&self, arguments: &[&str]) -> Result<String> {
+        let mut output = String::new();
+        match self.run(Call::of(arguments), |line| output.extend([line, "\n"])).await? {
+            Some(incomplete) => Err(TargetErrorKind::Other.error(incomplete)),
+            None => Ok(output),
+        }
+    }
+
+    /// Runs a command, and passes on each line of its output. Returns the messages of restic if it has done only a part
+    /// of the work.
+    pub(super) async fn run(
+        &self,
+        call: Call<'_>,
+        mut on_line: impl FnMut(&str),
+    ) -> Result<Option<String>> {
+        let written = call.written;
+        let mut running = self.start(call)?;
+        let Some(child) = running.0.as_mut() else { return Ok(None) };
+        let (stdout, stderr, pid) = (child.stdout.take(), child.stderr.take(), child.id());
+        let mut messages = Messages { last: VecDeque::new(), hidden: self.hidden.as_deref() };
+        let read_output = read_lines(stdout, |line| {
+            on_line(line);
+            Ok(())
+        });
+        let ended = async {
+            let exit =
+                async { child.wait().await.map_err(TargetError::local("cannot wait for restic")) };
+            tokio::try_join!(exit, read_output, read_lines(stderr, |line| messages.add(line)))
+        };
+        let (status, (), ()) = tokio::select! {
+            ended = ended => ended?,
+            stalled = measure(pid, written) => return Err(stalled),
+        };
+        match status.code() {
+            Some(0) => Ok(None),
+            Some(INCOMPLETE) => Ok(Some(messages.text())),
+            _ if messages.last.is_empty() => {
+                Err(TargetErrorKind::Other.error(format!("restic ended with {status}")))
+            }
+            _ => Err(messages.error()),
+        }
+    }
+
+    fn start(&self, call: Call<'_>) -> Result<Running> {
+        let arguments = call.arguments.iter().map(|argument| (*argument).to_owned());
+        let arguments: Vec<String> = self.options.iter().cloned().chain(arguments).collect();
+        let mut command = run::command(OsStr::new(NAME), &arguments);
+        command.envs(self.env.iter().cloned()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.current_dir(call.folder.unwrap_or(Path::new("/"))).process_group(0);
+        if let Some(stdin) = call.stdin {
+            command.stdin(stdin);
+        }
+        let child = command.spawn().map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => {
+                TargetErrorKind::ProgramMissing.error("restic is not installed")
+            }
+            _ => TargetError::local("cannot start restic")(error),
+        })?;
+        if let Some(pid) = pid_of(&child) {
+            // This includes the threads that restic has started already, and fails only if it has ended.
+            let _ = setpriority_pgrp(Some(pid), 19);
+        }
+        Ok(Running(Some(child)))
+    }
+}
+
+fn pid_of(child: &Child) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(child.id()?).ok()?)
+}
+
+/// A process of restic. When this is dropped, the process gets time to remove its lock, and is then killed.
+struct Running(Option<Child>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let Some(mut child) = self.0.take() else { return };
+        let (Some(pid), Ok(runtime)) = (pid_of(&child), tokio::runtime::Handle::try_current())
+        else {
+            return;
+        };
+        // These calls fail only if the processes have ended.
+        let _ = kill_process(pid, Signal::INT);
+        runtime.spawn(async move {
+            if tokio::time::timeout(CLEANUP_LIMIT, child.wait()).await.is_err() {
+                let _ = kill_process_group(pid, Signal::KILL);
+            }
+        });
+    }
+}
+
+async fn read_lines(
+    pipe: Option<impl AsyncRead + Unpin>,
+    mut on_line: impl FnMut(&str) -> Result<()>,
+) -> Result<()> {
+    let Some(pipe) = pipe else { return Ok(()) };
+    let mut lines = BufReader::new(pipe).split(b'\n');
+    while let Some(line) =
+        lines.next_segment().await.map_err(TargetError::local("cannot read from restic"))?
+    {
+        on_line(&String::from_utf8_lossy(&line))?;
+    }
+    Ok(())
+}
+
+/// The last lines on stderr.
+struct Messages<'a> {
+    last: VecDeque<String>,
+    hidden: Option<&'a str>,
+}
+
+impl Messages<'_> {
+    /// Returns an error if restic begins to repeat a write that cannot succeed. It would do so for a quarter of an hour.
+    fn add(&mut self, line: &str) -> Result<()> {
+        let mut message = output::message(line);
+        if let Some(hidden) = self.hidden.filter(|hidden| !hidden.is_empty()) {
+            message = message.replace(hidden, "***");
+        }
+        let message = shorten_ids(&message);
+        // Old versions print a stack trace after an unexpected error.
+        let is_trace = line.starts_with('\t')
+            || ["github.com/", "main.", "runtime.", "golang.org/"]
+                .iter()
+                .any(|it| line.starts_with(it));
+        if is_trace || message.is_empty() || self.last.contains(&message) {
+            return Ok(());
+        }
+        let is_final = matches!(
+            TargetErrorKind::of(&message),
+            TargetErrorKind::Full | TargetErrorKind::ReadOnly
+        );
+        if is_final && message.contains("retrying") {
+            let cause = message.split_once("retrying").and_then(|(_, rest)| rest.split_once(": "));
+            self.last =
+                VecDeque::from([cause.map_or(message.as_str(), |(_, cause)| cause).to_owned()]);
+            return Err(self.error());
+        }
+        // The first message is usually the cause of the others.
+        if self.last.len() > MESSAGES.0 {
+            self.last.remove(1);
+        }
+        self.last.push_back(message.chars().take(MESSAGES.1).collect());
+        Ok(())
+    }
+
+    fn text(&self) -> String {
+        self.last
+            .iter()
+            .map(|line| line.trim_start_matches("Fatal: "))
+            .collect::<Vec<_>>()
+            .join(" ")
+    }
+
+    fn error(&self) -> TargetError {
+        let text = self.text();
+        TargetErrorKind::of(&text).error(format!("restic: {text}"))
+    }
+}
+
+/// Shortens the names of files in the repository, which have 64 digits.
+fn shorten_ids(message: &str) -> String {
+    let mut digits = 0;
+    let is_shown = |it: &char| {
+        digits = if it.is_ascii_hexdigit() { digits + 1 } else { 0 };
+        digits <= 16
+    };
+    message.chars().filter(is_shown).collect()
+}
+
+/// Measures what a process reads and writes, and returns when it has stalled. Never returns if the system does not
+/// count this.
+async fn measure(pid: Option<u32>, written: Option<&Progress>) -> TargetError {
+    let (mut mark, mut since) = (0, Instant::now());
+    loop {
+        tokio::time::sleep(MEASURE_EVERY).await;
+        let Some((read, wrote)) = pid.and_then(transferred) else { continue };
+        written.iter().for_each(|written| written.store(wrote, Ordering::Relaxed));
+        if read + wrote >= mark + STALLED.0 {
+            (mark, since) = (read + wrote, Instant::now());
+        } else if since.elapsed() >= STALLED.1 {
+            let minutes = STALLED.1.as_secs() / 60;
+            return TargetErrorKind::Unreachable
+                .error(format!("restic has made no progress for {minutes} min"));
+        }
+    }
+}
+
+fn transferred(pid: u32) -> Option<(u64, u64)> {
+    let counters = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    let counter =
+        |name| counters.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    counter("rchar:").zip(counter("wchar:"))
+}
+
+/// Returns whether the process that has created a lock has ended. Returns `None` if it belongs to another machine.
+#[must_use]
+pub fn is_lock_owner_gone(lock: &RepositoryLock) -> Option<bool> {
+    if rustix::system::uname().nodename().to_bytes() != lock.hostname.as_bytes() {
+        return None;
+    }
+    let pid = Pid::from_raw(lock.pid.max(0))?;
+    let has_ended = rustix::process::test_kill_process(pid) == Err(rustix::io::Errno::SRCH);
+    // After a reboot, another program can have the same pid.
+    let uptime = scrap_schema::unit::Span::from_ms(crate::clock::boot_time().0);
+    let program = std::fs::read_to_string(format!("/proc/{}/comm", lock.pid));
+    let is_other_program = program.is_ok_and(|program| !program.starts_with(NAME));
+    Some(has_ended || is_other_program && lock.time < crate::clock::wall() - uptime)
+}

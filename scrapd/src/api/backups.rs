@@ -1,0 +1,223 @@
+//! `/v1/backups`: lists, requests, restores and deletes backups. Also simulates the backups of a policy.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use scrap_decide::backup::{CatalogEntry, backup_policy, find_backup, grain_of_series, simulate};
+use scrap_decide::cluster::Cluster;
+use scrap_decide::health::backup_series;
+use scrap_decide::preview::state_after;
+use scrap_host::clock;
+use scrap_schema::api::{
+    BackupBody, BackupDiscardBody, BackupRestoreBody, BackupSeriesView, DryRun, OperationView,
+    SimulationView,
+};
+use scrap_schema::command::{BackupCommand, GrainDefinition};
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::problem::Code;
+use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::BackupPolicy;
+use scrap_schema::unit::Span;
+
+use super::error::{ApiError, ApiResult};
+use super::input::{ApiRequest, Head, Named};
+use super::openapi::PlanOrOperation;
+use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
+use super::stream_guard::StreamGuard;
+
+/// Default length of a simulation.
+const YEAR: Span = Span::from_secs(365 * 24 * 3600);
+
+/// Lists the backups of all grains, also of removed ones.
+#[utoipa::path(get, path = "/v1/backups", operation_id = "list_backups", tag = "backups",
+    params(("grain" = Option<String>, Query, description = "Only those of grains with this name")),
+    responses((status = 200, description = "By grain and target", body = [BackupSeriesView])))]
+pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+    let query = head.query(&["stale", "grain"])?;
+    query.flag("stale")?;
+    let grain = query.parsed::<Name>("grain", Code::BadRequest)?;
+    Ok(api.with_view_input(|input| {
+        let mut all = backup_series(input);
+        all.retain(|series| grain.as_ref().is_none_or(|grain| series.status.grain == *grain));
+        json_response(input.cluster.index, all)
+    }))
+}
+
+/// Requests backups or restore tests now. `pending` in their status shows when they have ended.
+#[utoipa::path(post, path = "/v1/backups", operation_id = "request_backups", tag = "backups",
+    request_body(content = BackupBody, description = "May be left out"),
+    responses((status = 200, description = "The series on which the work is pending", body = [BackupSeriesView])))]
+pub(super) async fn request(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let BackupBody { grains, target, test } = request.json_or_default()?;
+    let ids = api.read(|cluster| requested_grains(cluster, &grains, target.as_ref()))?;
+    api.propose(
+        &request,
+        BackupCommand::Request { grains: ids, target: target.clone(), test }.into(),
+    )
+    .await?;
+    Ok(api.with_view_input(|input| {
+        let mut all = backup_series(input);
+        all.retain(|BackupSeriesView { status, .. }| {
+            status.pending
+                && (grains.is_empty() || grains.contains(&status.grain))
+                && target.as_ref().is_none_or(|target| *target == status.target)
+        });
+        json_response(input.cluster.index, all)
+    }))
+}
+
+/// Returns the grains with these names, or all that have a target which can be reached.
+fn requested_grains(
+    cluster: &Cluster,
+    names: &[Name],
+    target: Option<&Name>,
+) -> ApiResult<Vec<GrainId>> {
+    if !names.is_empty() {
+        return names.iter().map(|name| Ok(find_grain(cluster, name.as_str())?.id)).collect();
+    }
+    let counts = |name: &Name| match target {
+        Some(target) => target == name,
+        None => cluster.targets.get(name).is_some_and(|target| !target.lacks_disk()),
+    };
+    let grains = cluster.grains.values().filter(|grain| grain.has_dataset);
+    let grains = grains
+        .filter(|it| backup_policy(cluster, it).is_some_and(|it| it.targets.iter().any(counts)));
+    let grains: Vec<GrainId> = grains.map(|grain| grain.id).collect();
+    match (grains.is_empty(), target) {
+        (true, Some(target)) if !cluster.targets.contains_key(target) => Err(ApiError::not_found("target", target)),
+        (true, _) => Err(ApiError::new(Code::WrongState, "no grain has a policy with a backup target that is available")
+            .hint("plug in a removable disk, or add a target to `backup.targets` of a policy: docs/backup.md")),
+        (false, _) => Ok(grains),
+    }
+}
+
+/// Deletes backups from their targets. They cannot be restored from now on.
+#[utoipa::path(post, path = "/v1/backups/discard", operation_id = "discard_backups", tag = "backups",
+    request_body = BackupDiscardBody,
+    responses((status = 204, description = "The next prune of each target frees their space")))]
+pub(super) async fn discard(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let BackupDiscardBody { backups } = request.json()?;
+    api.propose(&request, BackupCommand::Discard { backups }.into()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Finds a backup by the text of its id.
+pub(super) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry<'a>> {
+    let found = id.parse::<Guid>().ok().and_then(|id| find_backup(cluster, id));
+    found.ok_or_else(|| ApiError::not_found("backup", id.chars().take(80).collect::<String>()))
+}
+
+/// Restores a backup. It replaces the data of its grain, whose previous state is kept as a snapshot. If that grain does
+/// not exist, or if the request contains a name, a new grain is created.
+#[utoipa::path(post, path = "/v1/backups/{id}/restore", operation_id = "restore_backup", tag = "backups",
+    params(("id" = String, Path, description = "Id of the backup")),
+    request_body(content = BackupRestoreBody, description = "May be left out"),
+    responses(
+        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
+        (status = 202, description = "The operation", body = OperationView),
+    ))]
+pub(super) async fn restore(
+    State(api): State<Api>,
+    Named(id): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    let wait = request.wait(&request.query(&["wait"])?)?;
+    let body: BackupRestoreBody = request.json_or_default()?;
+    api.ensure_linearizable().await?;
+    let (command, steps) =
+        api.read(|cluster| find(cluster, &id).map(|entry| plan_restore(cluster, entry, &body)))?;
+    if !body.dry_run {
+        let outcome = api.propose(&request, command.into()).await?;
+        return api.operation_started(outcome, wait, &closing).await;
+    }
+    Ok(api.read(|cluster| {
+        let refused = state_after(cluster, clock::now(), command.into()).err();
+        let (refused, hint) =
+            refused.map(|it| ApiError::from(it).problem).map(|it| (it.detail, it.hint)).unzip();
+        let dry = DryRun {
+            steps,
+            loss: None,
+            expected_downtime_ms: None,
+            refused,
+            waits: false,
+            hint: hint.flatten(),
+        };
+        json_response(cluster.index, dry)
+    }))
+}
+
+/// Returns the command that restores a backup, and a description of its steps.
+fn plan_restore(
+    cluster: &Cluster,
+    entry: CatalogEntry<'_>,
+    body: &BackupRestoreBody,
+) -> (BackupCommand, Vec<String>) {
+    let CatalogEntry { target, series, backup } = entry;
+    let size = backup.size.map(|size| format!(" ({})", size.rounded())).unwrap_or_default();
+    let read = format!("read the backup of {}{size} from target {target}", backup.time);
+    let (operation, backup, definition) = (fresh_operation(), backup.id, &series.record.definition);
+    let own =
+        grain_of_series(cluster, series.record.id).filter(|grain| grain.trashed_until.is_none());
+    if let Some(grain) =
+        own.or_else(|| cluster.grain_named(&definition.name)).filter(|_| body.name.is_none())
+    {
+        let mut steps = Vec::from_iter(grain.started.map(|_| format!("stop grain {}", grain.name)));
+        steps
+            .extend([format!("keep the current data of grain {} as a snapshot", grain.name), read]);
+        steps.push("replace all its files by those of the backup".to_owned());
+        steps.extend(grain.should_run().then(|| "start it again".to_owned()));
+        return (BackupCommand::Restore { operation, backup, grain: grain.id, text: None }, steps);
+    }
+    let mut text: GrainDefinition = definition.clone();
+    if let Some(name) = &body.name {
+        (text.name, text.spec.running) = (name.clone(), body.running);
+        // An address belongs to one grain, so the new grain gets its own.
+        for network in [&mut text.spec.network, &mut text.spec.second_network].into_iter().flatten()
+        {
+            (network.address, network.address6) = (None, None);
+        }
+    }
+    let create = format!(
+        "create grain {} with the manifest that {} had at its last backup",
+        text.name, definition.name
+    );
+    let last = if text.spec.running { "start it" } else { "leave it stopped" };
+    let command =
+        BackupCommand::Restore { operation, backup, grain: GrainId(new_id()), text: Some(text) };
+    (command, vec![create, read, last.to_owned()])
+}
+
+/// Returns the backups that a policy keeps after it has made all of them for some time. A policy without backups is
+/// simulated with the default settings.
+#[utoipa::path(get, path = "/v1/policies/{name}/simulation", operation_id = "simulate_backups", tag = "backups",
+    params(
+        ("name" = String, Path, description = "Name of the policy"),
+        ("for" = Option<String>, Query, description = "The simulated time; by default 365d"),
+    ),
+    responses((status = 200, description = "The backups at the end", body = SimulationView)))]
+pub(super) async fn simulation(
+    State(api): State<Api>,
+    Named(name): Named,
+    head: Head,
+) -> ApiResult {
+    let query = head.query(&["stale", "for"])?;
+    query.flag("stale")?;
+    let duration = query.parsed::<Span>("for", Code::BadQuantity)?.unwrap_or(YEAR);
+    let name: Name = name.parse()?;
+    let (index, policy) = api.read(|cluster| {
+        (cluster.index, cluster.policies.get(&name).map(|it| it.policy.backup.clone()))
+    });
+    let policy = policy.ok_or_else(|| ApiError::not_found("policy", &name))?;
+    let policy = policy.unwrap_or_else(|| BackupPolicy::to(Vec::new()));
+    let simulated =
+        tokio::task::spawn_blocking(move || simulate(&policy, clock::wall(), duration)).await;
+    let view =
+        simulated.map_err(|error| ApiError::internal(error.to_string()))?.map_err(|error| {
+            ApiError::bad_value(Code::BadRequest, "/query/for", &error.to_string())
+                .hint("simulate a shorter time, such as `--for 7d`")
+        })?;
+    Ok(json_response(index, view))
+}

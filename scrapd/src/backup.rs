@@ -1,0 +1,125 @@
+//! The work of this node on backup targets: the jobs that the leader has assigned to it, the search for removable disks,
+//! restores, and the recovery of a lost cluster. `scrap_decide::backup` makes the decisions.
+
+pub mod access;
+mod configuration;
+mod describe;
+mod disks;
+pub mod files;
+mod hints;
+pub mod load;
+mod locks;
+mod maintain;
+pub mod recover;
+mod save;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_decide::backup::node_of_target;
+use scrap_decide::cluster::{Cluster, Job, Task};
+use scrap_host::clock;
+use scrap_schema::command::{BackupCommand, JobResult, Proposal};
+use scrap_schema::id::Name;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::local_node::LocalNode;
+
+pub use describe::found_datasets;
+
+/// Pause before a report is sent again, and between two checks for jobs while the daemon is not registered.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Runs the jobs of this node and watches its removable disks, until `shutdown` is cancelled.
+pub async fn run(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    local.host.backups.remove_keys();
+    tokio::spawn(describe::describe_regularly(local.clone(), shutdown.clone()));
+    let mut changes = local.consensus.applied_index();
+    let (mut jobs, mut watchers) = (Tasks::default(), Tasks::default());
+    loop {
+        changes.mark_unchanged();
+        let boot = local.agent.with(|state| state.boot.filter(|_| state.registered.is_some()));
+        let is_mine = |job: &&Job| boot.is_some_and(|boot| job.worker == Some((local.me, boot)));
+        let (mine, removable) = local.consensus.read(|cluster: &Cluster| {
+            let targets = cluster.targets.iter();
+            let jobs = targets.clone().filter_map(|(name, target)| {
+                Some((name.clone(), target.job.as_ref().filter(is_mine)?.clone()))
+            });
+            let here = targets.filter(|(_, it)| node_of_target(cluster, it) == Some(local.me));
+            let removable =
+                here.filter_map(|(name, it)| Some((name.clone(), it.spec.removable.clone()?)));
+            (jobs.collect(), removable.collect())
+        });
+        jobs.follow(mine, &shutdown, |name, job, cancel| perform(local.clone(), name, job, cancel));
+        watchers.follow(removable, &shutdown, |name, spec, cancel| {
+            disks::watch(local.clone(), name, spec, cancel)
+        });
+        tokio::select! {
+            _ = changes.changed() => (),
+            () = tokio::time::sleep(RETRY), if boot.is_none() => (),
+            () = shutdown.cancelled() => return,
+        }
+    }
+}
+
+/// At most one task for each target, with the order that it carries out.
+struct Tasks<T>(BTreeMap<Name, (T, DropGuard)>);
+
+impl<T> Default for Tasks<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T: Clone + PartialEq> Tasks<T> {
+    /// Cancels the tasks whose orders have changed or ended, and starts those for new orders.
+    fn follow<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        orders: BTreeMap<Name, T>,
+        shutdown: &CancellationToken,
+        start: impl Fn(Name, T, CancellationToken) -> F,
+    ) {
+        self.0.retain(|name, (order, _)| orders.get(name) == Some(order));
+        for (name, order) in orders {
+            self.0.entry(name.clone()).or_insert_with(|| {
+                let cancel = shutdown.child_token();
+                tokio::spawn(start(name, order.clone(), cancel.clone()));
+                (order, cancel.drop_guard())
+            });
+        }
+    }
+}
+
+/// Performs the present task of a job, and reports its result.
+async fn perform(local: Arc<LocalNode>, name: Name, job: Job, cancel: CancellationToken) {
+    let result = match &job.task {
+        Task::Snapshot { grain, .. } => {
+            cancel.run_until_cancelled(save::take_snapshot(&local, *grain)).await.transpose()
+        }
+        Task::Save { grain, snapshot, warning, .. } => {
+            let order = save::Order { grain: *grain, snapshot: snapshot.guid, time: job.began };
+            save::save(&local, &name, order, warning.clone(), &cancel).await
+        }
+        Task::Maintain => maintain::maintain(&local, &name, &cancel).await,
+        Task::Test { .. } => return,
+    };
+    let result = match result {
+        Ok(Some(result)) => result,
+        Ok(None) => return,
+        Err(mut error) => {
+            let node = local.consensus.read(|cluster| cluster.node_name(local.me));
+            error.what = format!("node {node}: {}", local.with_names(&error.what));
+            tracing::warn!(target = %name, %error, "a job on a backup target has failed");
+            JobResult::Failed { error }
+        }
+    };
+    let report = BackupCommand::ReportJob { target: name, job: job.id, node: local.me, result };
+    let proposal = || Proposal::own(clock::wall(), report.clone().into());
+    let commit = async {
+        while local.consensus.propose(proposal()).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    cancel.run_until_cancelled(commit).await;
+}

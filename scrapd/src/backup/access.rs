@@ -1,0 +1,171 @@
+//! Opens backup targets. A node with the CA key decrypts their secrets, and sends them to nodes that work on them.
+
+use std::collections::BTreeMap;
+
+use scrap_decide::cluster::Cluster;
+use scrap_host::backup::{Target, TargetAccess, TargetError, TargetSecrets};
+use scrap_schema::backup::BackupError;
+use scrap_schema::id::Name;
+use scrap_schema::spec::TargetSpec;
+use tokio::sync::OwnedMutexGuard;
+
+use super::hints::explain;
+use crate::certificates::CertificateManager;
+use crate::local_node::LocalNode;
+use crate::logging::chain;
+use crate::peer::messages::{SealedSecrets, TargetKeys};
+use crate::trust::{RecoveryKey, SecretCipher};
+
+/// Converts an error of this node.
+pub(super) fn local_error(error: impl std::error::Error) -> BackupError {
+    BackupError::new(chain(&error))
+}
+
+/// Returns the recovery key, or `None` if this node does not have the CA key.
+///
+/// # Errors
+/// Returns an error if the key cannot be read or decrypted.
+pub fn recovery_key(keeper: &CertificateManager) -> Result<Option<RecoveryKey>, BackupError> {
+    let sealed = keeper.consensus.read(|cluster| cluster.identity.as_ref()?.recovery_key.clone());
+    keeper.files.recovery_key(sealed.as_deref()).map_err(local_error)
+}
+
+/// Decrypts the secrets that a target needs.
+pub(super) fn target_secrets(
+    cluster: &Cluster,
+    cipher: &SecretCipher,
+    spec: &TargetSpec,
+    key: &RecoveryKey,
+) -> Result<TargetSecrets, BackupError> {
+    let open = |name: &Name| {
+        let value = cluster.secrets.get(name).and_then(|secret| cipher.open(name, &secret.sealed));
+        let missing =
+            BackupError::new(format!("secret `{name}` is missing, or cannot be decrypted"));
+        value.ok_or_else(|| missing.with_hint(format!("scrapctl secret set {name}")))
+    };
+    let credentials = spec.restic.as_ref().and_then(|restic| restic.credentials.as_ref());
+    Ok(TargetSecrets {
+        password: key.password().to_owned(),
+        ssh_key: spec.ssh.as_ref().and_then(|ssh| ssh.key.as_ref()).map(open).transpose()?,
+        credential: credentials.map(|credentials| open(&credentials.secret)).transpose()?,
+    })
+}
+
+/// Encrypts all secrets of the cluster with the recovery key. Leaves out those whose key is lost.
+fn seal_secrets(
+    cluster: &Cluster,
+    cipher: &SecretCipher,
+    key: &RecoveryKey,
+) -> Result<SealedSecrets, BackupError> {
+    let sealer = key.cipher().map_err(local_error)?;
+    let mut values = BTreeMap::new();
+    for (name, secret) in &cluster.secrets {
+        if let Some(value) = cipher.open(name, &secret.sealed) {
+            values.insert(name.clone(), sealer.seal(name, &value).map_err(local_error)?);
+        }
+    }
+    Ok(SealedSecrets { key: sealer.id, values })
+}
+
+/// Returns the keys for work on a target, or `None` if this node does not have the CA key.
+///
+/// # Errors
+/// Returns an error if the target or one of its secrets does not exist.
+pub fn decrypt_keys(
+    keeper: &CertificateManager,
+    name: &Name,
+) -> Result<Option<TargetKeys>, BackupError> {
+    let Some((key, cipher)) =
+        recovery_key(keeper)?.zip(keeper.files.sealer().map_err(local_error)?)
+    else {
+        return Ok(None);
+    };
+    keeper.consensus.read(|cluster| {
+        let target = cluster.targets.get(name).ok_or_else(|| no_target(name))?;
+        let maintains = target
+            .job
+            .as_ref()
+            .is_some_and(|job| job.task == scrap_decide::cluster::Task::Maintain);
+        Ok(Some(TargetKeys {
+            secrets: target_secrets(cluster, &cipher, &target.spec, &key)?,
+            of_grains: maintains.then(|| seal_secrets(cluster, &cipher, &key)).transpose()?,
+        }))
+    })
+}
+
+fn no_target(name: &Name) -> BackupError {
+    BackupError::new(format!("there is no target `{name}`"))
+}
+
+async fn keys(keeper: &CertificateManager, name: &Name) -> Result<TargetKeys, BackupError> {
+    if let Some(keys) = decrypt_keys(keeper, name)? {
+        return Ok(keys);
+    }
+    let mut last = "no other node has it".to_owned();
+    for node in keeper.signers() {
+        match keeper.peers.target_keys(node, name).await {
+            Ok(keys) => return Ok(keys),
+            Err(error) => last = chain(&error),
+        }
+    }
+    Err(BackupError::new(format!("cannot get the password from a node with the CA key: {last}")))
+}
+
+/// An open target. Its user must end with [`Self::close`].
+pub(super) struct OpenTarget {
+    pub(super) target: Target,
+    pub(super) name: Name,
+    pub(super) spec: TargetSpec,
+    /// The removable disk that is plugged in.
+    pub(super) disk: Option<Name>,
+    /// During the maintenance: the secrets of the cluster, encrypted with the recovery key.
+    pub(super) secrets_of_grains: Option<SealedSecrets>,
+    /// Closing a ZFS target ends the work of all its users, so it has one at a time.
+    _turn: Option<OwnedMutexGuard<()>>,
+}
+
+impl OpenTarget {
+    /// Opens a target of the cluster. A job that writes creates it, unless it has existed before.
+    pub(super) async fn open(
+        local: &LocalNode,
+        name: &Name,
+        writes: bool,
+    ) -> Result<Self, BackupError> {
+        let state = local.consensus.read(|cluster| cluster.targets.get(name).cloned());
+        let state = state.ok_or_else(|| no_target(name))?;
+        let TargetKeys { secrets, of_grains } = keys(&local.keeper, name).await?;
+        // Each removable disk is new once, and a ZFS dataset cannot be created while its pool is missing.
+        let create = writes && (!state.initialized || state.spec.restic.is_none());
+        let access =
+            TargetAccess { spec: &state.spec, secrets: &secrets, disk: state.disk_name(), create };
+        Ok(Self { secrets_of_grains: of_grains, ..Self::open_with(local, name, access).await? })
+    }
+
+    /// Opens a target that the replicated state need not contain.
+    pub(super) async fn open_with(
+        local: &LocalNode,
+        name: &Name,
+        access: TargetAccess<'_>,
+    ) -> Result<Self, BackupError> {
+        let (spec, disk) = (access.spec.clone(), access.disk.cloned());
+        let turn = match spec.restic {
+            Some(_) => None,
+            None => Some(local.agent.turn(&spec.location()).lock_owned().await),
+        };
+        let opened = Target::open(&local.host.datasets, &local.host.backups, access).await;
+        let target = opened.map_err(|error| explain(name, &spec, error))?;
+        Ok(Self { target, name: name.clone(), spec, disk, secrets_of_grains: None, _turn: turn })
+    }
+
+    /// Adds advice for the operator to an error of this target.
+    pub(super) fn explain(&self, error: TargetError) -> BackupError {
+        explain(&self.name, &self.spec, error)
+    }
+
+    /// Closes the target. Returns the result of the work on it, unless only the closing has failed.
+    pub(super) async fn close<T>(self, result: Result<T, BackupError>) -> Result<T, BackupError> {
+        let closed =
+            self.target.close().await.map_err(|error| explain(&self.name, &self.spec, error));
+        result.and_then(|value| closed.map(|()| value))
+    }
+}

@@ -1,0 +1,181 @@
+//! Reads single files and folders of backups, for users. Never changes a grain.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use scrap_host::backup::{Progress, TargetError, TargetErrorKind, path_in_data};
+use scrap_host::file_tree::{FolderEntry, FoundFile};
+use scrap_schema::backup::BackupError;
+use scrap_schema::id::Name;
+use tokio::sync::{mpsc, oneshot};
+
+use super::access::{OpenTarget, local_error};
+use crate::local_node::LocalNode;
+
+/// Maximum number of bytes that are sent at once, and of such pieces in the queue of a download.
+const QUEUE: (usize, usize) = (64 << 10, 8);
+/// How long a download waits for its client. Meanwhile no job can use a ZFS target.
+const CLIENT_LIMIT: Duration = Duration::from_secs(600);
+
+/// A path in a backup.
+#[derive(Debug, Clone)]
+pub struct BackupPath {
+    /// The target.
+    pub target: Name,
+    /// Name of the backup on the target.
+    pub location: String,
+    /// Whether it is the backup of a container.
+    pub is_container: bool,
+    /// The path as the grain sees it.
+    pub path: String,
+}
+
+/// Why a path in a backup cannot be read.
+#[derive(Debug)]
+pub enum FilesError {
+    /// The backup does not contain it.
+    NoSuchPath,
+    /// The target cannot be read.
+    Target(BackupError),
+}
+
+impl From<BackupError> for FilesError {
+    fn from(error: BackupError) -> Self {
+        Self::Target(error)
+    }
+}
+
+fn files_error(open: &OpenTarget, error: TargetError) -> FilesError {
+    match error.kind == TargetErrorKind::NoSuchPath {
+        true => FilesError::NoSuchPath,
+        false => FilesError::Target(open.explain(error)),
+    }
+}
+
+/// Lists a folder by name, at most `limit` entries. Also returns whether there are more.
+///
+/// # Errors
+/// Returns an error if there is no such folder, or if the target cannot be read.
+pub async fn list(
+    local: Arc<LocalNode>,
+    wanted: BackupPath,
+    limit: usize,
+) -> Result<(Vec<FolderEntry>, bool), FilesError> {
+    // In its own task, so that the target is also closed if the client disconnects.
+    let listing = tokio::spawn(async move {
+        let open = OpenTarget::open(&local, &wanted.target, false).await?;
+        let listed = open
+            .target
+            .list_folder(&wanted.location, &wanted.path, wanted.is_container, limit)
+            .await;
+        let listed = listed.map_err(|error| files_error(&open, error));
+        open.close(Ok(())).await?;
+        listed
+    });
+    listing.await.map_err(local_error)?
+}
+
+/// A file or a folder that is being read.
+pub struct Download {
+    /// The permission bits of a file. `None`: the content is a tar archive.
+    pub mode: Option<u32>,
+    /// The content. The last piece is empty. If it is missing, the content is incomplete.
+    pub pieces: mpsc::Receiver<io::Result<Bytes>>,
+}
+
+/// Reads a file, or a folder as a tar archive. With `as_archive`, a file is packed, too.
+///
+/// # Errors
+/// Returns an error if there is no such path, or if the target cannot be read.
+pub async fn download(
+    local: Arc<LocalNode>,
+    wanted: BackupPath,
+    as_archive: bool,
+) -> Result<Download, FilesError> {
+    let (begun, download) = oneshot::channel();
+    tokio::spawn(async move {
+        let open = match OpenTarget::open(&local, &wanted.target, false).await {
+            Ok(open) => open,
+            Err(error) => return drop(begun.send(Err(error.into()))),
+        };
+        send(&local, &open, &wanted, as_archive, begun).await;
+        if let Err(error) = open.close(Ok(())).await {
+            tracing::warn!(%error, "cannot close a backup target");
+        }
+    });
+    download.await.map_err(local_error)?
+}
+
+async fn send(
+    local: &LocalNode,
+    open: &OpenTarget,
+    wanted: &BackupPath,
+    as_archive: bool,
+    mut begun: oneshot::Sender<Result<Download, FilesError>>,
+) {
+    let (only, progress) = (path_in_data(&wanted.path, wanted.is_container), Progress::default());
+    let files = tokio::select! {
+        files = open.target.check_out(&local.host.datasets, &wanted.location, Some(&only), &progress) => files,
+        () = begun.closed() => return,
+    };
+    let files = match files {
+        Ok(files) => files,
+        Err(error) => return drop(begun.send(Err(files_error(open, error)))),
+    };
+    match files
+        .file_tree(wanted.is_container)
+        .and_then(|tree| tree.find(&path_in_data(&wanted.path, false)))
+    {
+        Ok(found) => stream(found, as_archive, begun).await,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            drop(begun.send(Err(FilesError::NoSuchPath)))
+        }
+        Err(error) => drop(begun.send(Err(local_error(error).into()))),
+    }
+    if let Err(error) = files.remove().await {
+        tracing::warn!(%error, "cannot remove the files of a backup");
+    }
+}
+
+async fn stream(
+    found: FoundFile,
+    as_archive: bool,
+    begun: oneshot::Sender<Result<Download, FilesError>>,
+) {
+    let (queue, pieces) = mpsc::channel(QUEUE.1);
+    let mode = Some(found.mode()).filter(|_| !as_archive && !found.is_folder());
+    // These sends fail only if the client has disconnected.
+    drop(begun.send(Ok(Download { mode, pieces })));
+    let mut out = Pieces { queue: queue.clone(), runtime: tokio::runtime::Handle::current() };
+    let write =
+        move || if as_archive { found.write_archive(&mut out) } else { found.write_to(&mut out) };
+    let written =
+        tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+    drop(queue.send_timeout(written.map(|()| Bytes::new()), CLIENT_LIMIT).await);
+}
+
+/// Writer to the queue of a download.
+struct Pieces {
+    queue: mpsc::Sender<io::Result<Bytes>>,
+    runtime: tokio::runtime::Handle,
+}
+
+impl io::Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = Bytes::copy_from_slice(bytes.get(..QUEUE.0).unwrap_or(bytes));
+        let length = piece.len();
+        if length > 0 {
+            let sent = self
+                .runtime
+                .block_on(async { self.queue.send_timeout(Ok(piece), CLIENT_LIMIT).await });
+            sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        }
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,145 @@
+//! The maintenance of a target: compares it with the catalog, prunes it, and saves the templates and the configuration
+//! of the cluster.
+
+use scrap_decide::backup::{kept, reconcile};
+use scrap_decide::plan_node::ActionLock;
+use scrap_host::backup::{Label, Source, Stored, Subject};
+use scrap_host::clock;
+use scrap_host::datasets::{DatasetId, Datasets as _};
+use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::command::{CatalogChanges, JobResult};
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::spec::BackupPolicy;
+use tokio_util::sync::CancellationToken;
+
+use super::access::{OpenTarget, local_error};
+use super::configuration;
+use super::locks::despite_stale_locks;
+use crate::local_node::LocalNode;
+
+/// Returns `None` if the job is cancelled.
+pub(super) async fn maintain(
+    local: &LocalNode,
+    name: &Name,
+    cancel: &CancellationToken,
+) -> Result<Option<JobResult>, BackupError> {
+    let open = OpenTarget::open(local, name, true).await?;
+    let result = cancel.run_until_cancelled(maintain_open(local, &open)).await;
+    open.close(result.transpose()).await
+}
+
+async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult, BackupError> {
+    let explain = |error| open.explain(error);
+    let state = local.consensus.read(|cluster| cluster.targets.get(&open.name).cloned());
+    if state.as_ref().is_some_and(|state| state.unlock) {
+        open.target.remove_locks().await.map_err(explain)?;
+    }
+    let stored = open.target.list().await.map_err(explain)?;
+    let backups = backups_of_grains(&stored, open.disk.as_ref());
+    let backups: Vec<_> =
+        backups.map(|(id, backup, it)| (id, backup, it.cluster == local.keeper.cluster)).collect();
+    let mut changes = local.consensus.read(|cluster| reconcile(cluster, &open.name, &backups));
+    // A prune that has failed is repeated even if nothing else has expired.
+    let must_prune = state.is_some_and(|state| state.failure.is_some());
+    let pruned = prune(local, open, &stored, &mut changes, must_prune).await;
+    let pruned = pruned.map_err(|error| in_step("cannot prune old backups", error));
+    let saved = async {
+        save_templates(local, open, &stored).await?;
+        configuration::save(local, open).await
+    };
+    let saved =
+        saved.await.map_err(|error| in_step("cannot save the configuration of the cluster", error));
+    Ok(JobResult::Maintained { changes, error: pruned.and(saved).err() })
+}
+
+fn in_step(step: &str, error: BackupError) -> BackupError {
+    BackupError { what: format!("{step}: {}", error.what), ..error }
+}
+
+/// Returns the backups of grains as the catalog describes them, each with its series.
+pub(super) fn backups_of_grains<'a>(
+    stored: &'a [Stored],
+    disk: Option<&'a Name>,
+) -> impl Iterator<Item = (GrainId, Backup, &'a Stored)> {
+    stored.iter().filter_map(move |stored @ Stored { id, time, location, .. }| {
+        let Subject::Grain(series) = stored.subject else { return None };
+        let (location, disk) = (location.clone(), disk.cloned());
+        Some((
+            series,
+            Backup { id: *id, time: *time, location, disk, size: None, added: None, warning: None },
+            stored,
+        ))
+    })
+}
+
+/// Deletes what has expired. Afterwards `changes` names only the backups that are really gone.
+async fn prune(
+    local: &LocalNode,
+    open: &OpenTarget,
+    stored: &[Stored],
+    changes: &mut CatalogChanges,
+    must_prune: bool,
+) -> Result<(), BackupError> {
+    let is_own_configuration =
+        |it: &&Stored| it.subject == Subject::Configuration && it.cluster == local.keeper.cluster;
+    let configurations: Vec<&Stored> = stored.iter().filter(is_own_configuration).collect();
+    let times: Vec<_> = configurations.iter().map(|stored| stored.time).collect();
+    let rules = configurations.into_iter().zip(kept(&configuration_retention(), &times));
+    let mut expired: Vec<&Stored> =
+        rules.filter(|(_, rule)| rule.is_none()).map(|(it, _)| it).collect();
+    let is_pruned =
+        |it: &&Stored| matches!(it.subject, Subject::Grain(_)) && changes.pruned.contains(&it.id);
+    expired.extend(stored.iter().filter(is_pruned));
+    if expired.is_empty() && !must_prune {
+        return Ok(());
+    }
+    let deleted = despite_stale_locks(local, open, || open.target.delete(&expired)).await;
+    if deleted.is_err() {
+        let left = open.target.list().await;
+        changes
+            .pruned
+            .retain(|id| left.as_ref().is_ok_and(|left| left.iter().all(|it| it.id != *id)));
+    }
+    deleted
+}
+
+/// Returns which configurations are kept. They are small, and a recovery of an older state needs the one of its time.
+fn configuration_retention() -> BackupPolicy {
+    BackupPolicy {
+        keep_last: Some(3),
+        keep_daily: Some(7),
+        keep_weekly: Some(4),
+        keep_monthly: Some(12),
+        keep_yearly: Some(10),
+        ..BackupPolicy::to(Vec::new())
+    }
+}
+
+/// Saves the templates on this node that the target lacks. They never change, and are never pruned.
+async fn save_templates(
+    local: &LocalNode,
+    open: &OpenTarget,
+    stored: &[Stored],
+) -> Result<(), BackupError> {
+    let templates: Vec<_> =
+        local.consensus.read(|cluster| cluster.templates.values().cloned().collect());
+    for template in templates.into_iter().filter(|template| template.holders.contains(&local.me)) {
+        let (subject, id) = (Subject::Template(template.id), DatasetId::Template(template.id));
+        if stored.iter().any(|stored| stored.subject == subject) {
+            continue;
+        }
+        // The template is being removed, or reported. The next maintenance saves it if it still exists.
+        let Some(_lock) = local.agent.reserve(ActionLock::Template(template.id)) else { continue };
+        let (cluster, time) = (local.keeper.cluster, clock::wall());
+        let label = Label { subject, name: template.name, cluster, id: template.guid, time };
+        let source = Source::Snapshot { id, previous: None, bases: &[] };
+        let saved = despite_stale_locks(local, open, || {
+            open.target.save(&local.host.datasets, source, &label)
+        })
+        .await;
+        let removed = local.host.datasets.unmount_views(id).await;
+        saved?;
+        removed.map_err(local_error)?;
+    }
+    Ok(())
+}

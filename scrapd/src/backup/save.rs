@@ -1,0 +1,171 @@
+//! The two tasks of a backup: the owner takes a snapshot, and a node that has it writes it to the target.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_decide::backup::{series_id, snapshot_name};
+use scrap_decide::cluster::Cluster;
+use scrap_decide::plan_node::ActionLock;
+use scrap_host::backup::{Label, Source, Subject, base_key};
+use scrap_host::clock;
+use scrap_host::datasets::{DatasetId, Datasets as _};
+use scrap_host::runtime::{Exec, Runtime as _};
+use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::command::JobResult;
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::PreSnapshot;
+use scrap_schema::time::Timestamp;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio_util::sync::CancellationToken;
+
+use super::access::{OpenTarget, local_error};
+use super::locks::despite_stale_locks;
+use crate::agent_state::update::Update;
+use crate::datasets::read_dataset;
+use crate::local_node::LocalNode;
+use crate::logging::chain;
+use crate::snapshots;
+
+/// Limit for the wait until this node may take a snapshot, and the pause between two checks.
+const SNAPSHOT_WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_millis(50));
+/// Number of bytes at the end of the error output of a program that a warning contains.
+const OUTPUT_MAX: usize = 200;
+
+/// Runs the `preSnapshot` program of a running grain, and takes a snapshot.
+pub(super) async fn take_snapshot(
+    local: &Arc<LocalNode>,
+    grain: GrainId,
+) -> Result<JobResult, BackupError> {
+    let prepare = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.backup.clone());
+    let is_running =
+        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|run| run.alive));
+    let warning = match prepare.filter(|_| is_running) {
+        Some(prepare) => run_program(local, grain, &prepare.pre_snapshot).await.err(),
+        None => None,
+    };
+    let warning = warning.map(|why| format!("its `preSnapshot` program failed: {why}"));
+    let permitted = async {
+        loop {
+            if let Some(lock) = local.agent.reserve(ActionLock::Snapshots(grain))
+                && let Some(name) = local.consensus.read(|cluster| {
+                    local
+                        .agent
+                        .with(|it| snapshot_name(local.me, cluster, &it.facts, clock::now(), grain))
+                })
+            {
+                return (lock, name);
+            }
+            tokio::time::sleep(SNAPSHOT_WAIT.1).await;
+        }
+    };
+    let permitted = tokio::time::timeout(SNAPSHOT_WAIT.0, permitted).await;
+    let (lock, name) =
+        permitted.map_err(|_| BackupError::new("the data of the grain are missing or busy"))?;
+    // In its own task, so that the facts contain the snapshot even if the job is cancelled.
+    let local = local.clone();
+    let taken = tokio::spawn(async move {
+        let snapshot = local.host.datasets.snapshot(grain, &name, clock::wall()).await?;
+        let dataset = local.host.datasets.get(DatasetId::Grain(grain)).await?;
+        local.agent.update(vec![Update::Data(grain, dataset)]);
+        drop(lock);
+        Ok::<_, scrap_host::datasets::DatasetError>(snapshot)
+    });
+    let snapshot = taken.await.map_err(local_error)?.map_err(local_error)?;
+    Ok(JobResult::Snapshot { snapshot, warning })
+}
+
+async fn run_program(
+    local: &LocalNode,
+    grain: GrainId,
+    program: &PreSnapshot,
+) -> Result<(), String> {
+    let command = program.command.clone();
+    let order = Exec { grain, command, env: BTreeMap::new(), tty: None, user: None };
+    let run = async {
+        let mut child = local.host.runtime.exec(order).await.map_err(|error| chain(&error))?.child;
+        drop(child.stdin.take());
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let (_, message, status) =
+            tokio::join!(last_output(stdout), last_output(stderr), child.wait());
+        match status.map_err(|error| error.to_string())? {
+            status if status.success() => Ok(()),
+            status if message.is_empty() => Err(status.to_string()),
+            status => Err(format!("{status}: {message}")),
+        }
+    };
+    let ended = tokio::time::timeout(Duration::from_millis(program.timeout.ms()), run).await;
+    ended.unwrap_or_else(|_| Err(format!("it was killed after {}", program.timeout)))
+}
+
+/// Reads all output of a program, and returns its end as one line.
+async fn last_output(pipe: Option<impl AsyncRead + Unpin>) -> String {
+    let (mut last, mut piece) = (Vec::new(), vec![0; 16 << 10]);
+    let Some(mut pipe) = pipe else { return String::new() };
+    while let Ok(read @ 1..) = pipe.read(&mut piece).await {
+        last.extend(piece.iter().take(read));
+        last.drain(..last.len().saturating_sub(OUTPUT_MAX));
+    }
+    String::from_utf8_lossy(&last).replace(char::is_control, " ").trim().to_owned()
+}
+
+/// The snapshot that a backup contains.
+#[derive(Clone, Copy)]
+pub(super) struct Order {
+    pub(super) grain: GrainId,
+    pub(super) snapshot: Guid,
+    pub(super) time: Timestamp,
+}
+
+/// Returns the keys of the bookmarks that ZFS targets need.
+fn base_keys(cluster: &Cluster) -> Vec<String> {
+    let specs = cluster.targets.values().map(|target| &target.spec);
+    let remote = specs.clone().filter(|spec| spec.zfs.is_some()).map(|spec| base_key(spec, None));
+    let disks =
+        specs.flat_map(|spec| spec.disks().iter().map(move |disk| base_key(spec, Some(disk))));
+    remote.chain(disks).collect()
+}
+
+/// Writes a snapshot to a target. Returns `None` if the job is cancelled.
+pub(super) async fn save(
+    local: &Arc<LocalNode>,
+    name: &Name,
+    Order { grain, snapshot: id, time }: Order,
+    warning: Option<String>,
+    cancel: &CancellationToken,
+) -> Result<Option<JobResult>, BackupError> {
+    let described = local.consensus.read(|cluster| {
+        let grain = cluster.grains.get(&grain)?;
+        let series = cluster.series.get(&(name.clone(), series_id(grain)));
+        let previous =
+            series.and_then(|series| Some(series.backups().next_back()?.location.clone()));
+        let subject = Subject::Grain(series_id(grain));
+        let label =
+            Label { subject, name: grain.name.clone(), cluster: local.keeper.cluster, id, time };
+        Some((label, previous, base_keys(cluster)))
+    });
+    let Some((label, previous, bases)) = described else { return Ok(None) };
+    let open = OpenTarget::open(local, name, true).await?;
+    let source = Source::Snapshot {
+        id: DatasetId::Grain(grain),
+        previous: previous.as_deref(),
+        bases: &bases,
+    };
+    let write = despite_stale_locks(local, &open, || {
+        open.target.save(&local.host.datasets, source, &label)
+    });
+    let saved = snapshots::with_views(local, grain, id, cancel.run_until_cancelled(write)).await;
+    // A ZFS target can have added a hold.
+    if open.spec.restic.is_none()
+        && let Some(_lock) = local.agent.reserve(ActionLock::Snapshots(grain))
+        && let Some(_data) = local.agent.reserve(ActionLock::Dataset(grain))
+    {
+        local.agent.update(read_dataset(&local.host, grain).await.unwrap_or_default());
+    }
+    let disk = open.disk.clone();
+    let Some(saved) = open.close(saved.transpose()).await? else { return Ok(None) };
+    let (size, added, warning) = (Some(saved.size), Some(saved.added), warning.or(saved.warning));
+    let backup = Backup { id, time, location: saved.location, disk, size, added, warning };
+    Ok(Some(JobResult::Saved { backup }))
+}
