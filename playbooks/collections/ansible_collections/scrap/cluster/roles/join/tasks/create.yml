@@ -48,6 +48,11 @@
       changed_when: true
       when: not ansible_check_mode
 
+    - name: Show how to get the recovery key
+      ansible.builtin.debug:
+        msg: Run `scrapctl backup key` on {{ join_founder }}, and keep the key outside of the cluster. Backups need it.
+      when: not ansible_check_mode
+
 - name: Inspect the machines again
   ansible.builtin.import_tasks: survey.yml
   when: not ansible_check_mode

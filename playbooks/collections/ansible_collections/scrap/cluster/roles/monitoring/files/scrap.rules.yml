@@ -79,6 +79,32 @@ groups:
         annotations:
           summary: Grain {{ $labels.grain }} uses more than 90 % of `resources.disk`.
 
+      - alert: ScrapBackupTooOld
+        expr: scrap_backup_overdue == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last good backup of grain {{ $labels.grain }} on target {{ $labels.target }} is too old.
+
+      - alert: ScrapBackupFailing
+        expr: scrap_backup_failing == 1 or scrap_backup_target_failing == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Backups to target {{ $labels.target }} fail. Run `scrapctl status`.
+
+      - alert: ScrapRestoreTestFailing
+        expr: scrap_restore_test_failing == 1
+        labels: {severity: warning}
+        annotations:
+          summary: The restore test of grain {{ $labels.grain }} from target {{ $labels.target }} has failed.
+
+      - alert: ScrapBackupDiskDone
+        expr: scrap_backup_disk_done == 1
+        labels: {severity: info}
+        annotations:
+          summary: Disk {{ $labels.disk }} of target {{ $labels.target }} can be unplugged.
+
       - alert: ScrapTargetDown
         expr: up{job=~"scrap|node"} == 0
         for: 5m
