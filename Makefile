@@ -91,6 +91,7 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the tests that every change needs (with cargo-nextest if it is installed)
+	@./.ci/tools tests
 	@$(CARGO) build --workspace --bins --tests
 	@# The tests of clusters wait most of the time, so the work that does not depend on timers runs beside them.
 	@nice -n 19 $(SUBMAKE) test-background >target/test-background.log 2>&1 & background=$$!; \
@@ -112,6 +113,7 @@ test-background:
 	@target/debug/scrap-sim --seeds $(TEST_SEEDS) --from $(SEED)
 
 test-all: tools test-playbooks ## Run all tests, before a release: several hours on two cores
+	@./.ci/tools tests
 	@$(CARGO) build --workspace --bins
 	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
 		$(CARGO) nextest run --workspace --profile ci --ignore-default-filter \
@@ -207,7 +209,7 @@ verify: tools ## Check format, lints, tests and documentation, without changing 
 	else echo "SKIPPED: dependency bans of deny.toml (cargo-deny is not installed)"; fi
 	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* \
 		$$(grep -rlE '^(#!.*sh$$|# shellcheck shell)' --exclude='*.md' --exclude='*.j2' scrapd/package tests/packages tests/roles playbooks) \
-		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
+		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/backups tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
 		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run tests/molecule/run; \
 	else echo "SKIPPED: shellcheck of the shell scripts (shellcheck is not installed)"; fi
 
