@@ -1,7 +1,7 @@
 //! Makes a head equal to a snapshot, file by file. ZFS can only go back by destroying newer snapshots, and none may be
 //! lost. Skips unchanged files, so the cost depends on what changed. After an interruption it starts again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use scrap_schema::snapshot::Guid;
 
 use super::role::role_properties;
-use super::walk::{MountedTree, MtimeCutoff, RelativePath, is_unchanged, kind};
+use super::walk::{MountedTree, MtimeCutoff, RelativePath, is_same_entry, is_unchanged, kind};
 use super::{Result, ZfsBackend, blocking, path_error};
 use crate::datasets::{Cause, DatasetId, DatasetRole};
 
@@ -33,7 +33,7 @@ impl ZfsBackend {
         self.mount_writable(&found).await?;
         let shown = self.view(id, Some(guid)).await?;
         let head = self.names.mountpoint(id);
-        let restored = blocking(move || restore_tree(&shown, &head, cutoff)).await;
+        let restored = blocking(move || restore_tree(&shown, &head, cutoff, |_, _, _| false)).await;
         let (view, _) = self.names.view(id, &guid.to_string());
         self.destroy_view(&view).await?;
         restored?;
@@ -44,9 +44,27 @@ impl ZfsBackend {
     }
 }
 
-/// Makes the tree at `to` equal to the one at `from`, by copying all files. The trees can be on any file systems.
+/// Makes the tree at `to` equal to the one at `from`, by comparing and copying files. The trees can be on any file
+/// systems.
 pub(crate) async fn copy_tree(from: PathBuf, to: PathBuf) -> Result<()> {
-    blocking(move || restore_tree(&from, &to, MtimeCutoff::of(i64::MIN))).await
+    blocking(move || restore_tree(&from, &to, MtimeCutoff::of(i64::MIN), has_same_content)).await
+}
+
+/// Decides whether a file of the source, whose times prove nothing, need not be copied to the head.
+type Comparison = fn(&RelativePath, (&mut MountedTree, &Stat), (&mut MountedTree, &Stat)) -> bool;
+
+/// Compares contents and attributes. A rewritten file would take space in the pool, and be sent to all copies. Files
+/// with several names, and those that cannot be read, count as different.
+fn has_same_content(
+    path: &RelativePath,
+    (from, old): (&mut MountedTree, &Stat),
+    (to, new): (&mut MountedTree, &Stat),
+) -> bool {
+    let mut compare = || -> Result<bool> {
+        Ok(is_same_entry(path, (from, old), (to, new), MtimeCutoff::of(i64::MIN))?
+            && read_xattrs(from, path)? == read_xattrs(to, path)?)
+    };
+    old.st_nlink == 1 && new.st_nlink == 1 && compare().unwrap_or(false)
 }
 
 type Entries = BTreeMap<RelativePath, Stat>;
@@ -69,20 +87,23 @@ fn exclude_mounts(source: &mut Entries, head: &mut Entries) -> Vec<RelativePath>
 }
 
 /// Makes the tree at `head` equal to the tree at `shown`, except for other datasets that are mounted in it.
-fn restore_tree(shown: &Path, head: &Path, cutoff: MtimeCutoff) -> Result<()> {
+fn restore_tree(shown: &Path, head: &Path, cutoff: MtimeCutoff, compare: Comparison) -> Result<()> {
     let (mut from, mut to) = (MountedTree::open(shown)?, MountedTree::open(head)?);
     let (mut source_entries, mut head_entries) = (from.walk()?, to.walk()?);
     let mounts = exclude_mounts(&mut source_entries, &mut head_entries);
-    let can_stay = |path: &RelativePath, stat: &Stat| {
-        let is_same = source_entries.get(path).is_some_and(|source_stat| {
+    let staying = head_entries.iter().filter(|(path, stat)| {
+        let is_same = source_entries.get(*path).is_some_and(|source_stat| {
             let folder =
                 kind(source_stat) == FileType::Directory && kind(stat) == FileType::Directory;
-            folder || is_unchanged(source_stat, stat, cutoff)
+            folder
+                || is_unchanged(source_stat, stat, cutoff)
+                || compare(path, (&mut from, source_stat), (&mut to, stat))
         });
         is_same || mounts.iter().any(|mount| is_within(mount, path))
-    };
+    });
+    let staying: BTreeSet<&RelativePath> = staying.map(|(path, _)| path).collect();
     // From the leaves up: the contents of a folder are removed before the folder.
-    for (path, stat) in head_entries.iter().rev().filter(|(path, stat)| !can_stay(path, stat)) {
+    for (path, stat) in head_entries.iter().rev().filter(|(path, _)| !staying.contains(path)) {
         let flags = match kind(stat) {
             FileType::Directory => AtFlags::REMOVEDIR,
             _ => AtFlags::empty(),
@@ -93,8 +114,7 @@ fn restore_tree(shown: &Path, head: &Path, cutoff: MtimeCutoff) -> Result<()> {
     }
     let mut first: BTreeMap<u64, RelativePath> = BTreeMap::new();
     for (path, source_stat) in &source_entries {
-        let is_kept = head_entries.get(path).is_some_and(|stat| can_stay(path, stat));
-        create_entry(&mut from, &mut to, path, source_stat, is_kept, &mut first)?;
+        create_entry(&mut from, &mut to, path, source_stat, staying.contains(path), &mut first)?;
     }
     // Folders come last, and children before parents, because their times change with every name in them.
     for (path, source_stat) in
@@ -285,6 +305,23 @@ fn set_xattrs(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn copy_rewrites_only_files_whose_content_differs() {
+        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let write = |folder: &Path, name: &str, text: &str| {
+            let mut file = File::create(folder.join(name)).unwrap();
+            file.write_all(text.as_bytes()).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH).unwrap();
+            file
+        };
+        write(from.path(), "same", "photo");
+        write(from.path(), "damaged", "letter");
+        let open = [write(to.path(), "same", "photo"), write(to.path(), "damaged", "lXtter")];
+        copy_tree(from.path().to_owned(), to.path().to_owned()).await.unwrap();
+        assert_eq!(open.map(|file| rustix::fs::fstat(file).unwrap().st_nlink), [1, 0]);
+        assert_eq!(std::fs::read_to_string(to.path().join("damaged")).unwrap(), "letter");
+    }
 
     #[test]
     fn mounted_datasets_are_excluded_from_a_restore() {
