@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test harness fails by panicking")]
 
 pub mod action_text;
+mod backups;
 pub mod battery_commands;
 mod counterfactuals;
 pub mod disk;
@@ -134,6 +135,8 @@ pub struct Sim {
     blocked_streams: BTreeSet<(usize, usize)>,
     /// Messages that have not arrived yet.
     in_transit: Vec<InTransit>,
+    /// The content of the backup target.
+    backups: backups::StoredBackups,
     /// Fence agents that are running.
     fencing_runs: Vec<FencingRun>,
     /// Entries that leaders have appended but not committed, with the time at which the leader of that time commits
@@ -187,6 +190,7 @@ impl Sim {
             blocked_messages: BTreeSet::new(),
             blocked_streams: BTreeSet::new(),
             in_transit: Vec::new(),
+            backups: BTreeMap::new(),
             fencing_runs: Vec::new(),
             pending: Vec::new(),
             holds_fail: false,
@@ -242,6 +246,7 @@ impl Sim {
             self.renew(at);
             self.check_health(at);
             self.finish_due_actions(at);
+            self.work_on_targets(at);
         }
         if self.clients && self.now.is_multiple_of(WRITE_EVERY_MS) {
             self.write();

@@ -228,7 +228,9 @@ impl Sim {
             HostAction::Restore { grain, operation, snapshot } => {
                 self.restore(at, grain, operation, snapshot)
             }
-            HostAction::LoadBackup { .. } => Err("the simulator has no backup targets".to_owned()),
+            HostAction::LoadBackup { grain, epoch, before } => {
+                self.load_backup(at, grain, epoch, before.is_none())
+            }
             HostAction::Snapshot { grain, name } => {
                 self.take_snapshot(at, grain, name, started.wall)
             }
@@ -366,7 +368,7 @@ impl Sim {
         Ok(())
     }
 
-    fn take_snapshot(
+    pub(super) fn take_snapshot(
         &mut self,
         at: usize,
         grain: GrainId,

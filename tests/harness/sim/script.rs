@@ -92,6 +92,7 @@ impl Sim {
         if self.run_fault_command(&parts)?
             || self.run_name_command(&parts)?
             || self.run_battery_command(&parts)?
+            || self.run_backup_command(&parts)?
         {
             return Ok(());
         }
