@@ -93,10 +93,15 @@ async fn file_and_grain_are_restored() -> anyhow::Result<()> {
     ctl(&cluster, &format!("backup restore book {file}")).await?;
     assert!(ctl(&cluster, &format!("exec book -- cat {file}")).await?.contains("first"));
 
+    assert_fails(&cluster, "backup restore book gone/file", "has no folder `/gone`").await?;
+
     let mut plain = restic(&cluster, &repository).await?;
     plain.args(["restore", "latest", "--tag", "grain=book", "--target"]).arg(&away);
     assert!(plain.status().await?.success());
     assert_eq!(entries_in(&away.join(file))?.len(), 1);
+
+    ctl(&cluster, "rm book --yes").await?;
+    assert_fails(&cluster, "backup restore book", "scrapctl undelete book").await?;
     cluster.end().await
 }
 

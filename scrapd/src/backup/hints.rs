@@ -18,6 +18,9 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
         TargetErrorKind::Unreachable => {
             format!("check that the machine of {} is on, and that this node can reach it", spec.location())
         }
+        TargetErrorKind::UnknownHost if spec.location().contains("https://") => format!(
+            "check the certificate of the server, or set `restic.certificate` to the PEM text of its authority: {edit}"
+        ),
         TargetErrorKind::UnknownHost => format!(
             "set `ssh.hostKey` to the line in /etc/ssh/ssh_host_ed25519_key.pub of that machine: {edit}"
         ),

@@ -8,6 +8,7 @@ use scrap_schema::api::{
 };
 use scrap_schema::id::Name;
 use scrap_schema::operation::OperationState;
+use scrap_schema::problem::Code;
 
 use super::choice::choose;
 use crate::cli::BackupRestoreArgs;
@@ -132,6 +133,9 @@ async fn restore_files(
             )),
         });
     }
+    for path in &args.paths {
+        require_folder(ctx, name, &folder_of(path)).await?;
+    }
     if args.dry_run {
         let keep = format!("keep the current data of grain {name} as a snapshot");
         let copy = args.paths.iter().map(|path| {
@@ -144,15 +148,40 @@ async fn restore_files(
         if place == 0 {
             keep_snapshot(ctx, name).await?;
         }
-        let folder =
-            Path::new("/").join(path).parent().unwrap_or(Path::new("/")).display().to_string();
         let call = ApiCall::post(&["grains", name.as_str(), "upload"])
-            .query("path", folder)
+            .query("path", folder_of(path))
             .query("unpack", true);
         ctx.client.send(&slow(call).streamed(upload::response_once(archive))).await?;
         ctx.print.note(&format!("{} is restored in grain {name}", clean(path)));
     }
     Ok(())
+}
+
+fn folder_of(path: &str) -> String {
+    Path::new("/").join(path).parent().unwrap_or(Path::new("/")).display().to_string()
+}
+
+/// Refuses a folder that the grain lacks. An upload would create it for root, and readable by all users.
+async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<(), CommandFailure> {
+    if folder == "/" {
+        return Ok(());
+    }
+    // Only the status of the response is read.
+    let call = ApiCall::get(&["grains", grain.as_str(), "download"])
+        .header("accept", "application/octet-stream, application/x-tar")
+        .query("path", folder);
+    match ctx.client.open(&call).await {
+        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
+            let folder = clean(folder);
+            Err(CommandFailure::Local {
+                message: format!("grain {grain} has no folder `{folder}`"),
+                hint: Some(format!(
+                    "restore `{folder}` itself, or create it with the right owner, or copy the files here with `--to DIR`"
+                )),
+            })
+        }
+        opened => opened.map(drop),
+    }
 }
 
 /// Takes a snapshot, from which replaced files can be copied back.

@@ -110,6 +110,14 @@ impl StateChange<'_> {
         Ok(())
     }
 
+    /// Lets the targets that use a secret try its new value at once.
+    pub(super) fn retry_targets_with(&mut self, secret: &Name) -> Result<(), Refusal> {
+        let users = self.cluster.targets.iter();
+        let users = users.filter(|(_, target)| target.spec.secrets().any(|name| name == secret));
+        let names: Vec<Name> = users.map(|(name, _)| name.clone()).collect();
+        names.iter().try_for_each(|name| self.retry_target(name))
+    }
+
     fn emit_backup_event(&mut self, severity: Severity, grain: Option<GrainId>, message: String) {
         let about = EventSubject { grain, ..EventSubject::default() };
         self.emit_event(Topic::Backup, severity, about, message);

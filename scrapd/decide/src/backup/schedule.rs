@@ -94,9 +94,11 @@ impl<'a> Scheduled<'a> {
     fn needs_backup(&self) -> bool {
         let plugged_in = self.target.disk.as_ref().map(|disk| disk.since);
         let required = plugged_in.max(Some(last_slot(self.policy, self.now)));
-        let is_due = self.newest().map(|newest| newest.time) < required
+        // Only a backup that succeeds ends a failure, even if the schedule needs none.
+        let failure = self.series.and_then(|series| series.failure.as_ref());
+        let is_due = (self.newest().map(|newest| newest.time) < required || failure.is_some())
             && !self.is_disk_released()
-            && may_retry(self.series.and_then(|series| series.failure.as_ref()), self.now);
+            && may_retry(failure, self.now);
         let is_requested = self.series.is_some_and(|series| series.requested.is_some());
         (is_due || is_requested) && self.grain.has_dataset && self.grain.is_free()
     }

@@ -51,7 +51,7 @@ pub enum TargetErrorKind {
 const SYMPTOMS: [(TargetErrorKind, &[&str]); 8] = [
     (TargetErrorKind::WrongPassword, &["wrong password", "incorrect key provided"]),
     (TargetErrorKind::Locked, &["already locked"]),
-    (TargetErrorKind::UnknownHost, &["host key verification failed"]),
+    (TargetErrorKind::UnknownHost, &["host key verification failed", "x509: "]),
     (
         TargetErrorKind::LoginRejected,
         &["permission denied (", "401 unauthorized", "access key id", "signature we calculated"],

@@ -95,6 +95,10 @@ pub async fn from_target(
     recovery.recover_targets(&saved, body.target, &series, disk).await?;
     recovery.recover_objects(&saved).await?;
     recovery.recover_grains(&saved, &series, body.at).await?;
+    let others = saved.targets.keys().filter(|name| **name != saved.target);
+    recovery.view.missing.extend(others.map(|name| {
+        format!("newer backups that target {name} may have: `scrapctl backup ls` lists them after its next backup")
+    }));
     Ok(recovery.view)
 }
 

@@ -135,6 +135,8 @@ pub(super) fn report(
             record_backup(change, name, id, (*grain, node), backup);
             let target = change.target_mut(name)?;
             (target.initialized, target.needs_maintenance) = (true, true);
+            // The target works again.
+            target.failure.iter_mut().for_each(|failure| failure.retry_at = job.began);
             None
         }
         (Task::Maintain, JobResult::Maintained { changes, error }) => {

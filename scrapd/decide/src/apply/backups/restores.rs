@@ -80,7 +80,9 @@ fn require_restorable(
                 why: format!(
                     "only node {node} can read target {target}, and grain {name} is not there"
                 ),
-                hint: format!("move it first: `scrapctl migrate {name} --to {node}`, or {as_new}"),
+                hint: format!(
+                    "move it first: `scrapctl migrate {name} --to {node}`, choose another `--target`, or {as_new}"
+                ),
             })
         }
         Some(_) | None => Ok(()),
@@ -95,11 +97,14 @@ fn create(
     text: &GrainDefinition,
     record: &SeriesRecord,
 ) -> Result<(), Refusal> {
-    match text.name == record.definition.name
-        && grain_of_series(change.cluster, record.id).is_none()
-    {
-        true => create_successor(change, operation, id, text, record),
-        false => grains::create(change, id, operation, text).map(drop),
+    let name = &text.name;
+    match (*name == record.definition.name, grain_of_series(change.cluster, record.id)) {
+        (true, None) => create_successor(change, operation, id, text, record),
+        (true, Some(grain)) if grain.trashed_until.is_some() => Err(Refusal::Impossible {
+            why: format!("grain {name} is in the trash, with its newest data and its addresses"),
+            hint: format!("bring it back with `scrapctl undelete {name}`, or add `--as NEW`"),
+        }),
+        (true, Some(_)) | (false, _) => grains::create(change, id, operation, text).map(drop),
     }
 }
 

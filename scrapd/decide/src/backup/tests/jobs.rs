@@ -1,9 +1,10 @@
 //! When jobs begin, which node performs them, and how they end.
 
 use scrap_schema::backup::BackupError;
-use scrap_schema::command::{BackupCommand, JobResult};
+use scrap_schema::command::{BackupCommand, Command, JobResult, NewJob};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Work;
+use scrap_schema::spec::SshLogin;
 use serde_json::json;
 
 use super::{DAY_MS, World, disks, name, policy, repository, time};
@@ -79,6 +80,33 @@ fn failed_backup_is_repeated_after_growing_pauses_with_one_event() {
 }
 
 #[test]
+fn requested_backup_is_repeated_until_it_succeeds() {
+    let mut world = nightly();
+    world.settle();
+    world.error = Some(BackupError::new("the server is off"));
+    world.apply(BackupCommand::Request { grains: vec![WEB], target: None, test: false });
+    world.settle();
+    world.error = None;
+    world.wait("1m");
+    assert_eq!(world.settle(), BACKUP);
+}
+
+#[test]
+fn new_value_of_a_secret_ends_the_pause() {
+    let mut world = nightly();
+    let put = || Command::PutSecret { name: name("key"), sealed: "x".into(), key: "k".into() };
+    world.test.apply_ok(put());
+    let mut spec = repository();
+    spec.ssh = Some(SshLogin { key: Some(name("key")), ..SshLogin::default() });
+    world.put_target(spec);
+    world.error = Some(BackupError::new("the login is rejected"));
+    world.settle();
+    world.error = None;
+    world.test.apply_ok(put());
+    assert_eq!(world.settle(), BACKUP);
+}
+
+#[test]
 fn failing_grain_does_not_delay_the_others() {
     let mut world = nightly();
     world.error = Some(BackupError::new("a file cannot be read"));
@@ -86,7 +114,7 @@ fn failing_grain_does_not_delay_the_others() {
     world.test.grain(GrainId(2), "mail", 3, &[]);
     world.wait("1h");
     let Some(BackupCommand::BeginJob { job, .. }) = world.lead() else { panic!("no job") };
-    assert_eq!(job, scrap_schema::command::NewJob::Backup { grain: GrainId(2) });
+    assert_eq!(job, NewJob::Backup { grain: GrainId(2) });
 }
 
 #[test]

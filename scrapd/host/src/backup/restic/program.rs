@@ -195,15 +195,13 @@ impl Messages<'_> {
         if is_trace || message.is_empty() || self.last.contains(&message) {
             return Ok(());
         }
-        let is_final = matches!(
-            TargetErrorKind::of(&message),
-            TargetErrorKind::Full | TargetErrorKind::ReadOnly
-        );
-        if is_final && message.contains("retrying") {
-            let cause = message.split_once("retrying").and_then(|(_, rest)| rest.split_once(": "));
-            self.last =
-                VecDeque::from([cause.map_or(message.as_str(), |(_, cause)| cause).to_owned()]);
-            return Err(self.error());
+        if let Some((_, rest)) = message.split_once("retrying") {
+            // The messages of all attempts differ only in the names of files and in the pauses.
+            let cause = rest.split_once(": ").map_or(rest, |(_, cause)| cause);
+            self.last = VecDeque::from([cause.chars().take(MESSAGES.1).collect()]);
+            let error = self.error();
+            let is_final = matches!(error.kind, TargetErrorKind::Full | TargetErrorKind::ReadOnly);
+            return if is_final { Err(error) } else { Ok(()) };
         }
         // The first message is usually the cause of the others.
         if self.last.len() > MESSAGES.0 {
