@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "the tests print measurements")]
 
 mod announced;
+mod backups;
 mod by_hand;
 mod chaos;
 mod faults;
