@@ -12,7 +12,7 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{BackupPolicy, TargetSpec};
 use scrap_schema::time::Timestamp;
-use scrap_schema::unit::Span;
+use scrap_schema::unit::{Bytes, Span};
 use serde_json::{Value, json};
 
 use super::reconcile;
@@ -131,8 +131,8 @@ impl World {
             (Task::Save { .. }, Some(error)) => ("fail", JobResult::Failed { error }),
             (Task::Save { grain, .. }, None) => {
                 let (id, time, warning) = (Guid(job.id), self.test.now.wall, self.warning.clone());
-                let location = id.to_string();
-                let backup = Backup { id, time, location, disk, size: None, added: None, warning };
+                let (location, size) = (id.to_string(), Some(Bytes(10 << 20)));
+                let backup = Backup { id, time, location, disk, size, added: None, warning };
                 self.stored.insert(id, (grain, backup.clone()));
                 ("save", JobResult::Saved { backup })
             }

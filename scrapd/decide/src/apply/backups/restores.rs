@@ -6,6 +6,7 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::spec::{GrainSpec, Labels, Placement};
+use scrap_schema::unit::Bytes;
 
 use super::failures::no_backup;
 use crate::apply::change::StateChange;
@@ -170,7 +171,7 @@ pub(super) fn begin_test(
     let name = format!("restore-test-{}", change.index).parse();
     let name = name.map_err(|_| Refusal::out_of_date("the copy has no valid name"))?;
     let annotations = [("restore-test".to_owned(), record.definition.name.to_string())].into();
-    let spec = isolated(record.definition.spec);
+    let spec = spec_of_copy(record.definition.spec, source.backup.size);
     let text = GrainDefinition { name, labels: Labels::new(), annotations, spec };
     if let Err(refusal) = grains::create(change, copy, operation, &text) {
         return Ok(Err((record.id, refusal)));
@@ -180,8 +181,13 @@ pub(super) fn begin_test(
     Ok(Ok(Task::Test { series: record.id, backup, copy, operation }))
 }
 
-/// Returns the spec of a copy that cannot reach anything. A program without isolation is not started.
-fn isolated(spec: GrainSpec) -> GrainSpec {
+/// Returns the spec of a copy that cannot reach anything. A program without isolation is not started. The copy reserves
+/// only the disk space that a backup of this size needs, because no node may have room for the whole limit of the grain.
+fn spec_of_copy(mut spec: GrainSpec, size: Option<Bytes>) -> GrainSpec {
+    const FOR_WRITES: u64 = 256 << 20;
+    let needed = size.map(|size| Bytes(size.0.saturating_mul(2).saturating_add(FOR_WRITES)));
+    spec.resources.disk = needed.into_iter().fold(spec.resources.disk, Bytes::min);
+    spec.resources.reserve = None;
     GrainSpec {
         network: None,
         second_network: None,

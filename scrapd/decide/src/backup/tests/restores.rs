@@ -68,6 +68,7 @@ fn restore_test_records_its_result_and_removes_its_copy() {
         };
         let spec = &world.test.grain_state(copy).spec;
         assert!(spec.network.is_none() && !spec.running);
+        assert_eq!(spec.resources.disk.0, 276 << 20);
         world.wait("7s");
         let summary = Summary::default();
         let cancelled = false;
