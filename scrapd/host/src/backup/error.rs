@@ -118,6 +118,11 @@ impl From<Cause> for TargetError {
             Cause::NoSpace => TargetErrorKind::Full,
             Cause::ProgramMissing { .. } => TargetErrorKind::ProgramMissing,
             Cause::Hanging { .. } => TargetErrorKind::Unreachable,
+            // The message of this cause is about the storage of the node.
+            Cause::PoolMissing { .. } => {
+                return TargetErrorKind::Unreachable
+                    .error("the pool is not imported, or its disk is gone");
+            }
             _ => TargetErrorKind::of(&what),
         };
         kind.error(what)
