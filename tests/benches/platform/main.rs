@@ -4,6 +4,8 @@
 #![expect(clippy::print_stdout, reason = "this program prints measurements")]
 
 #[cfg(target_os = "linux")]
+mod backups;
+#[cfg(target_os = "linux")]
 mod launch;
 #[cfg(target_os = "linux")]
 mod moves;
@@ -21,7 +23,7 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 5] = ["stream", "increment", "migrate", "launch", "many"];
+const ALL: [&str; 6] = ["stream", "increment", "migrate", "launch", "many", "backup"];
 
 /// Returns the median.
 #[cfg(target_os = "linux")]
@@ -71,7 +73,7 @@ async fn measure(name: &str) -> anyhow::Result<bool> {
     use scrap_tests::platform::{LabSpec, NAMES, SOON, skip_reason, start_or_skip, template};
 
     let kinds: &[WebServer] = match name {
-        "many" => &[WebServer::Busybox],
+        "many" | "backup" => &[WebServer::Busybox],
         "launch" => &[WebServer::Busybox, WebServer::Nginx],
         _ => &[WebServer::Nginx],
     };
@@ -93,13 +95,14 @@ async fn measure(name: &str) -> anyhow::Result<bool> {
         Ok(templates.iter().all(|it| it.status.nodes.len() == NAMES.len()).then_some(()))
     })
     .await?;
-    let copies = u32::from(name != "many" && name != "stream");
+    let copies = u32::from(!["many", "stream", "backup"].contains(&name));
     lab.apply(&format!("{NETWORK}---\n{}", policy(copies))).await?;
     match name {
         "stream" => streams::stream(&lab).await?,
         "increment" => streams::increment(&lab).await?,
         "migrate" => moves::migrate(&lab).await?,
         "launch" => launch::launch(&lab).await?,
+        "backup" => backups::backup(&lab).await?,
         _ => launch::many(&lab).await?,
     }
     lab.end().await?;
