@@ -47,8 +47,8 @@ pub async fn run(local: Arc<LocalNode>, shutdown: CancellationToken) {
                 Some((name.clone(), target.job.as_ref().filter(is_mine)?.clone()))
             });
             let here = targets.filter(|(_, it)| node_of_target(cluster, it) == Some(local.me));
-            let removable =
-                here.filter_map(|(name, it)| Some((name.clone(), it.spec.removable.clone()?)));
+            let removable = here.filter(|(_, it)| it.spec.removable.is_some());
+            let removable = removable.map(|(name, it)| (name.clone(), it.spec.clone()));
             (jobs.collect(), removable.collect())
         });
         jobs.follow(mine, &shutdown, |name, job, cancel| perform(local.clone(), name, job, cancel));

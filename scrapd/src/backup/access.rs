@@ -111,6 +111,11 @@ async fn keys(keeper: &CertificateManager, name: &Name) -> Result<TargetKeys, Ba
     Err(BackupError::new(format!("cannot get the password from a node with the CA key: {last}")))
 }
 
+/// Waits until no other task of this node uses a ZFS target. All removable disks count as one target.
+pub(super) async fn take_turn(local: &LocalNode, spec: &TargetSpec) -> OwnedMutexGuard<()> {
+    local.agent.turn(&spec.location()).lock_owned().await
+}
+
 /// An open target. Its user must end with [`Self::close`].
 pub(super) struct OpenTarget {
     pub(super) target: Target,
@@ -150,7 +155,7 @@ impl OpenTarget {
         let (spec, disk) = (access.spec.clone(), access.disk.cloned());
         let turn = match spec.restic {
             Some(_) => None,
-            None => Some(local.agent.turn(&spec.location()).lock_owned().await),
+            None => Some(take_turn(local, &spec).await),
         };
         let opened = Target::open(&local.host.datasets, &local.host.backups, access).await;
         let target = opened.map_err(|error| explain(name, &spec, error))?;

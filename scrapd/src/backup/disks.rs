@@ -7,9 +7,10 @@ use scrap_host::backup::{device_list, find_disks};
 use scrap_host::clock;
 use scrap_schema::command::{BackupCommand, Proposal};
 use scrap_schema::id::Name;
-use scrap_schema::spec::RemovableTarget;
+use scrap_schema::spec::TargetSpec;
 use tokio_util::sync::CancellationToken;
 
+use super::access::take_turn;
 use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 
@@ -20,18 +21,23 @@ const INTERVAL: Duration = Duration::from_secs(2);
 pub(super) async fn watch(
     local: Arc<LocalNode>,
     name: Name,
-    spec: RemovableTarget,
+    spec: TargetSpec,
     cancel: CancellationToken,
 ) {
+    let Some(removable) = &spec.removable else { return };
     let (mut searched, mut present) = (None, None::<Vec<Name>>);
     while !cancel.is_cancelled() {
-        let devices = Some(device_list(&spec));
+        let devices = Some(device_list(removable));
         // A disk that was plugged in a moment ago may not be readable yet, so each list is searched twice.
         let searches =
             searched.as_ref().filter(|(list, _)| *list == devices).map_or(0, |(_, count)| *count);
         if searches < 2 {
             searched = Some((devices, searches + 1));
-            match find_disks(&local.host.datasets, &spec).await {
+            // A search tries to import each pool that it finds, and a real import at the same time can fail.
+            let Some(_turn) = cancel.run_until_cancelled(take_turn(&local, &spec)).await else {
+                return;
+            };
+            match find_disks(&local.host.datasets, removable).await {
                 Ok(disks) => {
                     present = Some(disks.into_iter().map(|disk| disk.name.clone()).collect())
                 }
