@@ -97,7 +97,7 @@ pub async fn from_target(
     recovery.recover_grains(&saved, &series, body.at).await?;
     let others = saved.targets.keys().filter(|name| **name != saved.target);
     recovery.view.missing.extend(others.map(|name| {
-        format!("newer backups that target {name} may have: `scrapctl backup ls` lists them after its next backup")
+        format!("newer backups that target {name} may have: a new cluster uses only the first target from which it is recovered")
     }));
     Ok(recovery.view)
 }
