@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::Event;
 use crate::fence::ConfirmedBy;
-use crate::id::{Epoch, GrainId, Name, NodeId, OperationId};
+use crate::id::{Epoch, GrainId, Name, OperationId};
 use crate::node::{Addresses, Battery, NodeFacts, NodeRole, NodeUsage, PoolFacts};
 use crate::operation::{OperationBlocker, OperationState, Phase, Summary};
 use crate::snapshot::{Guid, Snapshot};
@@ -20,6 +20,7 @@ mod backups;
 mod bodies;
 mod file_mode;
 mod grains;
+mod join;
 mod lease;
 mod login;
 mod maintenance;
@@ -47,6 +48,7 @@ pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
 };
 
+pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
@@ -450,49 +452,6 @@ pub struct ExecEnd {
     /// Why there is no exit status, or why the program did not run.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
-}
-
-/// Body of `POST /v1/nodes`: the request of a machine to join the cluster, with an invitation as its token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct JoinBody {
-    /// Name of the new node.
-    pub name: Name,
-    /// Role of the new node.
-    pub role: NodeRole,
-    /// Labels of the new node.
-    pub labels: Labels,
-    /// Addresses on which it listens.
-    pub addresses: Addresses,
-    /// Facts about the machine.
-    pub facts: NodeFacts,
-    /// Request for its certificate (PKCS #10, PEM).
-    pub request: String,
-}
-
-/// Response to a join request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Joined {
-    /// Id of the new node.
-    pub node: NodeId,
-    /// Name of the cluster.
-    pub cluster: Name,
-    /// Id of the cluster.
-    pub cluster_id: String,
-    /// Generation of the cluster: 0 until its first recovery. The thousands count the recoveries, and the rest is the
-    /// number of the node that was recovered.
-    #[serde(default)]
-    pub generation: u64,
-    /// Certificate of the new node (PEM).
-    pub certificate: String,
-    /// Certificates of the cluster's CA, with which the node verifies other nodes (PEM).
-    pub authority: String,
-    /// Addresses of all nodes.
-    pub members: BTreeMap<NodeId, Addresses>,
-    /// Storage backend of the responding node: `dir` or `zfs`. Absent if it stores no data.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub storage: Option<String>,
 }
 
 /// `GET /v1/events` without a stream.
