@@ -27,6 +27,7 @@ pub mod node_action_rules;
 pub mod orphans;
 pub mod random;
 pub mod recover;
+mod rows;
 pub mod rules;
 pub mod runtime;
 pub mod scenario;

@@ -4,6 +4,7 @@ mod failures;
 mod health;
 mod maintenance;
 mod operations;
+mod policy_views;
 mod quorum;
 mod times;
 
@@ -11,7 +12,7 @@ use expect_test::{Expect, expect};
 use scrap_schema::api::*;
 
 use super::text::{LocalClock, Theme};
-use super::{changes, events, grains, nodes, orphans, place, plan, policies, status};
+use super::{changes, events, grains, nodes, orphans, place, plan, status};
 use crate::cli::ListArgs;
 use crate::render::grid::Grid;
 use crate::values::*;
@@ -199,40 +200,6 @@ fn only_csv_has_the_state_of_the_api() {
     let list = ListArgs { columns, no_headers: true, sort: None };
     assert_eq!(grid.table(&list, false, PLAIN).unwrap(), "shut-down cordoned\n");
     assert_eq!(grid.csv(&list).unwrap(), "away cordoned\n");
-}
-
-#[test]
-fn policies_render_as_table_and_in_detail() {
-    let mut manual = policy("by-hand");
-    manual.spec.failover.mode = scrap_schema::spec::FailoverMode::Manual;
-    manual.spec.replicate.copies = 1;
-    manual.spec.replicate.spread = None;
-    let all = [policy("standard"), manual];
-    table(
-        &policies::grid(&all, PLAIN),
-        false,
-        expect![[r#"
-        NAME      EVERY  COPIES  SPREAD  ALERT  FAILOVER  AFTER  MAX-LOSS  KEEP
-        standard    15s       2  zone       2m  auto         3m       60s  12 last, 48 hourly, 14 daily
-        by-hand     15s       1  –          2m  manual       3m       60s  12 last, 48 hourly, 14 daily
-    "#]],
-    );
-    expect![[r#"
-        standard
-          replicate   2 copies, spread over `zone`, at most 15 s behind; alarm after 2 min
-          failover    automatic if the node is unresponsive for 3 min and at most 60 s of writes would be lost
-          snapshots   the last 12, one for each of 48 hours and 14 days
-          backups     none
-    "#]]
-    .assert_eq(&policies::info(&all[0], PLAIN));
-    expect![[r#"
-        by-hand
-          replicate   1 copy, at most 15 s behind; alarm after 2 min
-          failover    only manually, with `scrapctl failover GRAIN`
-          snapshots   the last 12, one for each of 48 hours and 14 days
-          backups     none
-    "#]]
-    .assert_eq(&policies::info(&all[1], PLAIN));
 }
 
 #[test]
