@@ -42,7 +42,9 @@ impl Device {
             return Err(Errno::INVAL);
         }
         let exponent = (u64::from(secs.unsigned_abs()) * NANOSECONDS).ilog2();
-        self.request(ACTIVE | exponent)?;
+        // No driver supports this timeout, and all are disarmed. On Linux, the error means a fixed timeout instead.
+        self.request(ACTIVE | exponent)
+            .map_err(|error| if error == Errno::OPNOTSUPP { Errno::INVAL } else { error })?;
         self.exponent.set(exponent);
         self.timeout()
     }
