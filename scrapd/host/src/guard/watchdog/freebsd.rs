@@ -8,7 +8,10 @@ use std::path::Path;
 use rustix::io::Errno;
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
-/// `WDIOCPATPAT`, which is `_IOW('W', 42, u_int)`.
+/// `WDIOC_SETTIMEOUT` of FreeBSD 15, which is `_IOW('W', 53, sbintime_t)`.
+const SET_TIMEOUT: Opcode = opcode::write::<i64>(b'W', 53);
+/// `WDIOCPATPAT` of FreeBSD 14, which is `_IOW('W', 42, u_int)`. FreeBSD 15 accepts it, but converts timeouts of two
+/// seconds and more with a shift that overflows.
 const PAT: Opcode = opcode::write::<u32>(b'W', 42);
 /// `WD_ACTIVE`: a program feeds the watchdog.
 const ACTIVE: u32 = 0x0800_0000;
@@ -30,8 +33,16 @@ impl Device {
         Self { file, exponent: Cell::new(NEVER) }
     }
 
-    #[expect(unsafe_code, reason = "rustix has no function for this request")]
-    fn request(&self, argument: u32) -> Result<(), Errno> {
+    /// Restarts the watchdog with a timeout of 2^`exponent` ns, or disarms it.
+    #[expect(unsafe_code, reason = "rustix has no function for these requests")]
+    fn request(&self, exponent: u32) -> Result<(), Errno> {
+        let time = binary_time(exponent)?;
+        // SAFETY: the request takes a pointer to an `sbintime_t`, which it reads.
+        match unsafe { ioctl(&self.file, Setter::<SET_TIMEOUT, i64>::new(time)) } {
+            Err(Errno::NOTTY) => (),
+            result => return result,
+        }
+        let argument = if exponent == NEVER { NEVER } else { ACTIVE | exponent };
         // SAFETY: the request takes a pointer to an `unsigned int`, which it reads.
         unsafe { ioctl(&self.file, Setter::<PAT, u32>::new(argument)) }
     }
@@ -43,7 +54,7 @@ impl Device {
         }
         let exponent = (u64::from(secs.unsigned_abs()) * NANOSECONDS).ilog2();
         // No driver supports this timeout, and all are disarmed. On Linux, the error means a fixed timeout instead.
-        self.request(ACTIVE | exponent)
+        self.request(exponent)
             .map_err(|error| if error == Errno::OPNOTSUPP { Errno::INVAL } else { error })?;
         self.exponent.set(exponent);
         self.timeout()
@@ -55,13 +66,20 @@ impl Device {
     }
 
     pub(super) fn pet(&self) {
-        let _ = self.request(ACTIVE | self.exponent.get());
+        let _ = self.request(self.exponent.get());
     }
 
     /// Returns `false` if a driver cannot be disarmed.
     pub(super) fn disarm(&self) -> bool {
         self.exponent.get() == NEVER || self.request(NEVER).is_ok()
     }
+}
+
+/// Returns a microsecond less than 2^`exponent` ns in units of 2^-32 s, and zero for [`NEVER`]. For most drivers, the
+/// kernel selects the next higher power of two, so the exact value would double the timeout.
+fn binary_time(exponent: u32) -> Result<i64, Errno> {
+    let nanoseconds = (1_u128 << exponent).saturating_sub(1000);
+    i64::try_from((nanoseconds << 32) / u128::from(NANOSECONDS)).map_err(|_| Errno::INVAL)
 }
 
 /// Returns the shortest timeout of a device in seconds.
