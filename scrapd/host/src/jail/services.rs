@@ -10,10 +10,14 @@ use super::inside::Task;
 use crate::runtime::{Activity, CauseResult, RuntimeCause, ServiceState};
 
 const SERVICE: &str = "/usr/sbin/service";
-/// Prints the state and the path of each enabled service. A script that runs only once has no command `status`.
+/// Prints the state and the path of each enabled service. A script that runs only once has no command `status`, or
+/// nothing to stop. `newsyslog` is enabled by default, and reports that its program does not run.
 const STATUS_SCRIPT: &str = r#"for script in $(service -e); do
   if text=$(service "${script##*/}" status 2>&1); then state=running; else
-    case $text in *'unknown directive'*) state=enabled ;; *) state=stopped ;; esac
+    case $text$(cat "$script") in
+      *': unknown directive '* | *stop_cmd=:* | *stop_cmd=[\"\']:[\"\']*) state=enabled ;;
+      *) state=stopped ;;
+    esac
   fi
   echo "$state $script"
 done"#;

@@ -24,15 +24,16 @@ jailed! {
     missing_program_is_reported_and_leaves_nothing
 }
 
-/// Stands for service(8). `web` is a daemon, `tidy` runs once, and `mail` has crashed.
+/// Stands for service(8). `web` is a daemon, `tidy` and `rotate` run once, and `mail` has crashed.
 const SERVICE: &str = r#"#!/bin/sh
 case "$1 $2" in
-'-e ') echo /etc/rc.d/tidy; echo /usr/local/etc/rc.d/web; echo /usr/local/etc/rc.d/mail ;;
+'-e ') echo /etc/rc.d/tidy; echo /etc/rc.d/rotate; echo /usr/local/etc/rc.d/web; echo /usr/local/etc/rc.d/mail ;;
 'web start') sleep 1000 >/dev/null 2>&1 & echo $! >/web.pid ;;
 'web stop') kill "$(cat /web.pid)" ;;
 'web restart') "$0" web stop; "$0" web start ;;
 'web status') kill -0 "$(cat /web.pid)" ;;
 'tidy status') echo "/etc/rc.d/tidy: unknown directive 'status'." >&2; exit 1 ;;
+*' status') echo "$1 is not running."; exit 1 ;;
 *) exit 1 ;;
 esac"#;
 
@@ -70,10 +71,12 @@ async fn jail_without_processes_is_started_again() {
 
 async fn services_are_listed_and_restarted() {
     let bench = boot().await;
+    bench.write_file("etc/rc.d/rotate", "command=/bin/rotate\nstop_cmd=\":\"\n");
+    bench.write_file("usr/local/etc/rc.d/mail", "command=/bin/mail\nstop_cmd=\"mail_stop\"\n");
     let services = bench.runtime.services(WEB).await.unwrap();
     let states: Vec<_> = services.iter().map(|it| (it.name.as_str(), it.activity)).collect();
-    let active = Activity::Active;
-    assert_eq!(states, [("mail", Activity::Failed), ("tidy", active), ("web", active)]);
+    let (active, failed) = (Activity::Active, Activity::Failed);
+    assert_eq!(states, [("mail", failed), ("rotate", active), ("tidy", active), ("web", active)]);
     let before = bench.pid_in("web.pid").await;
     bench.runtime.restart_service(WEB, "web").await.unwrap();
     let after = bench.pid_in("web.pid").await;
