@@ -75,7 +75,8 @@ const TOKEN_OUTPUT: &[&str] = &[
 /// Programs that execute their arguments as a script.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "/bin/sh", "/bin/bash"];
 /// Modules with fixed scripts that run in grains.
-const IN_GRAINS: [&str; 5] = [
+const IN_GRAINS: [&str; 6] = [
+    "scrapd/host/src/jail/inside.rs",
     "scrapd/host/src/jail/launcher.rs",
     "scrapd/host/src/jail/services.rs",
     "scrapd/host/src/file_copy.rs",

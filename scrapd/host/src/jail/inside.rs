@@ -30,6 +30,9 @@ const NO_JAIL: u8 = 255;
 /// Exit status of a shell that cannot start a program.
 const NOT_STARTED: u8 = 127;
 const PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin:/usr/local/sbin:/usr/local/bin";
+/// The command of `scrapctl shell`. The shell of FreeBSD 14 rejects `-l`, and is a login shell if its name begins with
+/// a dash.
+const LOGIN_SHELL: [&str; 2] = ["/bin/sh", "-l"];
 /// Time limit for a connection to one address.
 const CONNECT: Duration = Duration::from_secs(5);
 
@@ -107,7 +110,11 @@ fn execute(
 ) -> io::Error {
     let Some((program, arguments)) = command.split_first() else { return Errno::INVAL.into() };
     let mut process = Command::new(program);
-    process.args(arguments).env_clear();
+    match command == LOGIN_SHELL {
+        true => process.arg0("-sh"),
+        false => process.args(arguments),
+    };
+    process.env_clear();
     match user {
         Some((user, group)) => process.uid(user).gid(group),
         None => process.env("HOME", "/root"),

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 
 use scrap_host::runtime::{
-    Activity, InstanceState, Listener, Runtime, RuntimeCause, Start, StopOutcome, System,
+    Activity, Exec, InstanceState, Listener, Runtime, RuntimeCause, Start, StopOutcome, System,
 };
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -19,6 +19,7 @@ jailed! {
     jail_without_processes_is_started_again
     services_are_listed_and_restarted
     jail_gets_its_name_devices_and_secrets
+    login_shell_is_started_without_an_option
     limits_change_and_apply_after_a_restart
     port_is_found_and_reached_inside
     missing_program_is_reported_and_leaves_nothing
@@ -103,6 +104,16 @@ async fn jail_gets_its_name_devices_and_secrets() {
     assert_eq!(fs::metadata(bench.data()).unwrap().permissions().mode() & 0o777, 0o700);
     bench.runtime.stop(WEB, GRACE).await.unwrap();
     bench.assert_gone();
+}
+
+async fn login_shell_is_started_without_an_option() {
+    let bench = boot().await;
+    bench.write_file("etc/profile", "echo \"profile of $0\"");
+    let command = ["/bin/sh", "-l"].map(str::to_owned).into();
+    let exec = Exec { grain: WEB, command, env: [].into(), tty: None, user: None };
+    let mut shell = bench.runtime.exec(exec).await.unwrap().child;
+    drop(shell.stdin.take());
+    assert_eq!(shell.wait_with_output().await.unwrap().stdout, b"profile of -sh\n");
 }
 
 async fn limits_change_and_apply_after_a_restart() {
