@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Command that lists the listening TCP sockets with complete addresses and without a header.
-pub(crate) const SOCKSTAT: [&str; 8] = ["sockstat", "-4", "-6", "-l", "-q", "-w", "-P", "tcp"];
+/// Command that lists the listening TCP sockets with complete addresses and without a header. Users are numbers,
+/// because a long name leaves no space between the program and its pid.
+pub(crate) const SOCKSTAT: [&str; 9] =
+    ["sockstat", "-4", "-6", "-l", "-n", "-q", "-w", "-P", "tcp"];
 
 /// A listening TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub(crate) fn parse_sockstat(
     Ok(receivers(&sockets, destination))
 }
 
-/// Parses a line such as `www nginx 812 6 tcp4 *:80 *:*` from its end, because the name of a program can contain spaces.
+/// Parses a line such as `80 nginx 812 6 tcp4 *:80 *:*` from its end, because the name of a program can contain spaces.
 /// A socket that is not bound has no port.
 fn parse_sockstat_line(line: &str) -> Option<(ListeningSocket, Option<u16>)> {
     let mut fields = line.split_ascii_whitespace().rev().skip(1);
@@ -76,13 +78,17 @@ mod tests {
             root     my server  90    3  tcp6   fe80::1%lo0:25        *:*\n\
             root     sendmail   91    3  tcp4   127.0.0.1:25          *:*\n\
             root     unbound    92    3  tcp4   *:*                   *:*\n\
-            ?        ?          ?     ?  tcp46  *:2049                *:*\n";
+            ?        ?          ?     ?  tcp46  *:2049                *:*\n\
+            80   httpd       93  4 tcp6  [2001:db8::1]:443 *:*\n\
+            ??   ??          ?? ?? tcp4  *:443             *:*\n";
         for (port, destination, expected) in [
             (80, None, &[812][..]),
             (80, Some("::1"), &[]),
             (25, None, &[90, 91]),
             (25, Some("127.0.0.1"), &[91]),
             (2049, Some("10.0.0.1"), &[0]),
+            (443, Some("2001:db8::1"), &[93]),
+            (443, Some("10.0.0.1"), &[0]),
             (22, None, &[]),
         ] {
             let found = parse_sockstat(output, port, destination.map(|it| it.parse().unwrap()));
