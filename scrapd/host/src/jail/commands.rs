@@ -109,9 +109,9 @@ impl JailSpec {
     }
 }
 
-/// Lists the listening sockets in the network of a jail.
+/// Lists the listening sockets in the network of a jail. `sockstat` enters the jail, which can suspend it.
 pub(super) fn list_sockets(jail: &str) -> CommandLine {
-    words(&[&SOCKSTAT[..], &["-j", jail]].concat())
+    words(&[&["timeout", "-s", "KILL", "10"], &SOCKSTAT[..], &["-j", jail]].concat())
 }
 
 #[cfg(test)]

@@ -29,7 +29,9 @@ pub(crate) fn run(command: &[String]) -> io::Result<String> {
         ["ifconfig", "-j", name, "lo0", ..] if is_alive(name) => {
             output(&["nsenter", &namespace_option(name, "net"), "ip", "link", "set", "lo", "up"])
         }
-        ["sockstat", .., "-j", name] if is_alive(name) => list_sockets(name),
+        ["timeout", "-s", "KILL", _, "sockstat", .., "-j", name] if is_alive(name) => {
+            list_sockets(name)
+        }
         ["mount", "-p"] => fs::read_to_string("/proc/self/mounts"),
         ["mount", "-t", "devfs", "-o", option, "devfs", path] => {
             let ruleset = option.strip_prefix("ruleset=").ok_or_else(|| unknown(&words))?;
