@@ -20,6 +20,7 @@ mod commands;
 mod exec;
 mod inside;
 mod launcher;
+mod packages;
 mod resources;
 mod runtime;
 mod services;

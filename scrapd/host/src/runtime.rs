@@ -414,7 +414,8 @@ pub trait Runtime: Send + Sync + 'static {
         addresses: Vec<IpAddr>,
     ) -> impl Future<Output = Result<TcpStream>> + Send;
 
-    /// Returns whether a package manager is changing a container. Only dpkg and apt are detected.
+    /// Returns whether a package manager is changing a grain. Only dpkg and apt are detected in containers, and only
+    /// pkg and freebsd-update in jails.
     fn is_installing(&self, _grain: GrainId) -> impl Future<Output = Result<bool>> + Send {
         std::future::ready(Ok(false))
     }

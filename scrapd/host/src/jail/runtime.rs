@@ -168,6 +168,11 @@ impl Runtime for JailRuntime {
         connected.map_err(runtime_error("connect to", grain))
     }
 
+    async fn is_installing(&self, grain: GrainId) -> Result<bool> {
+        let found = self.runs_installer(grain).await;
+        found.map_err(runtime_error("query the package manager of", grain))
+    }
+
     async fn forget(&self, grain: GrainId) -> Result<()> {
         let _guard = self.keepers.grain_lock(grain).lock_owned().await;
         let forget = async {

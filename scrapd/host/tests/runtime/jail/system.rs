@@ -20,6 +20,7 @@ jailed! {
     services_are_listed_and_restarted
     jail_gets_its_name_devices_and_secrets
     login_shell_is_started_without_an_option
+    package_upgrade_is_detected_while_it_runs
     limits_change_and_apply_after_a_restart
     port_is_found_and_reached_inside
     missing_program_is_reported_and_leaves_nothing
@@ -114,6 +115,20 @@ async fn login_shell_is_started_without_an_option() {
     let mut shell = bench.runtime.exec(exec).await.unwrap().child;
     drop(shell.stdin.take());
     assert_eq!(shell.wait_with_output().await.unwrap().stdout, b"profile of -sh\n");
+}
+
+async fn package_upgrade_is_detected_while_it_runs() {
+    let bench = boot().await;
+    bench.write_file("usr/sbin/pkg", "#!/bin/sh\nread answer");
+    let is_installing = async || bench.runtime.is_installing(WEB).await.unwrap();
+    assert!(!is_installing().await);
+    let command = ["pkg", "upgrade"].map(str::to_owned).into();
+    let exec = Exec { grain: WEB, command, env: [].into(), tty: None, user: None };
+    let mut pkg = bench.runtime.exec(exec).await.unwrap().child;
+    wait_until(is_installing).await;
+    drop(pkg.stdin.take());
+    pkg.wait().await.unwrap();
+    assert!(!is_installing().await);
 }
 
 async fn limits_change_and_apply_after_a_restart() {
