@@ -28,11 +28,16 @@ pub const IS_FILE: &str = "file";
 pub const IS_FOLDER: &str = "folder";
 
 /// Reads the file or folder `$1`. The archive begins with the folder itself, even if `$1` is a link to it. The second
-/// form of `stat` is that of FreeBSD.
+/// form of `stat` is that of FreeBSD. Its tar would write files with holes in a format that `scrapctl` cannot read, and
+/// takes a name that begins with `@` or `-C` for an instruction.
 const READ: &str = r#"if [ -d "$1" ]; then
   cd -P -- "$1" || exit
   [ "$PWD" != / ] || { echo 'cannot copy the root of a running system: use a snapshot' >&2; exit 1; }
-  echo folder; name=${PWD##*/}; cd .. && exec tar -c -f - -- "$name"
+  echo folder; name=${PWD##*/}; format=
+  case $(tar --version 2>/dev/null) in bsdtar*)
+    format=--format=gnutar; case $name in [@-]*) name=./$name ;; esac
+  esac
+  cd .. && exec tar -c $format -f - -- "$name"
 fi
 mode=$(stat -L -c %a "$1" 2>/dev/null || stat -L -f %Lp "$1" 2>/dev/null) || mode=
 echo "file $mode"; exec dd bs=65536 if="$1""#;
@@ -206,6 +211,26 @@ fn with_cause(error: ArchiveError) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn folder_from_bsdtar_contains_plain_files() {
+        let bsdtar = Path::new("/usr/bin/bsdtar");
+        if !bsdtar.exists() {
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(bsdtar, root.path().join("tar")).unwrap();
+        let folder = root.path().join("@types");
+        std::fs::create_dir(&folder).unwrap();
+        File::create(folder.join("holes")).unwrap().set_len(1 << 20).unwrap();
+        let command = FileCopy::Read(folder.display().to_string()).command_in_container();
+        let mut shell = crate::run::command("/bin/sh".as_ref(), &command[1..]);
+        shell.env("PATH", root.path()).stdout(std::process::Stdio::piped());
+        let output = shell.output().await.unwrap().stdout;
+        let mut archive = tar::Archive::new(output.strip_prefix(b"folder\n").unwrap());
+        let file = archive.entries().unwrap().last().unwrap().unwrap();
+        assert_eq!((&*file.path_bytes(), file.size()), (&b"./@types/holes"[..], 1 << 20));
+    }
 
     #[test]
     fn paths_are_never_part_of_a_script() {
