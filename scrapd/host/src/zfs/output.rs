@@ -39,7 +39,7 @@ pub(super) fn parse_error(program: &str, message: &str, pool: &str) -> Cause {
         // The caller adds the snapshots to the error.
         return Cause::Diverged { newest: None, from: None };
     }
-    if has(&["is busy", "target is busy", "resource busy"]) {
+    if has(&["is busy", "target is busy", "resource busy", "device busy"]) {
         return Cause::Busy(text);
     }
     if has(&["does not exist", "could not find any snapshots"]) {

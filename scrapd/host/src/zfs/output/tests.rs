@@ -23,6 +23,7 @@ fn error_messages_are_converted_to_causes() {
     assert_cause!("cannot create snapshot 'ta/a@s1': dataset already exists", Cause::Exists);
     assert_cause!("cannot destroy 'ta/a@s': dataset is busy", Cause::Busy(_));
     assert_cause!("cannot unmount 'W/mnt/a': pool or dataset is busy", Cause::Busy(_));
+    assert_cause!("cannot unmount '/mnt/a': Device busy", Cause::Busy(_));
     assert_cause!(
         "cannot destroy snapshot ta/a@s1: it's being held. Run 'zfs holds -r ta/a@s1' to see holders.",
         Cause::Held(_)
