@@ -7,10 +7,12 @@
 //! | `attach(name)` | moves this process into a jail. Fails with `ENOENT` if the jail is missing or dying |
 //! | `remove(name)` | denies forks in a jail, marks it as dying, and kills its processes. One that is being forked can survive that |
 //! | `has_name(id, name)` | returns whether the jail with this id has this name, also while it is dying |
+//! | `list()` | returns all jails of the machine, also the dying ones |
 //!
 //! On FreeBSD, `remove` and `has_name` allocate no memory, because `scrap-guard` calls them.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 #[cfg(target_os = "linux")]
@@ -19,12 +21,21 @@ mod emulation;
 mod freebsd;
 
 #[cfg(target_os = "linux")]
-pub(crate) use emulation::{IS_EMULATED, attach, has_name, remove, run};
+pub(crate) use emulation::{IS_EMULATED, attach, has_name, list, remove, run};
 #[cfg(target_os = "freebsd")]
-pub(crate) use freebsd::{IS_EMULATED, attach, has_name, remove, run};
+pub(crate) use freebsd::{IS_EMULATED, attach, has_name, list, remove, run};
 
 /// Folders of the programs of the base system.
 const SYSTEM_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
+
+/// A jail of this machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Jail {
+    /// Its root folder. The path contains no links.
+    pub(crate) root: PathBuf,
+    /// Whether it was removed, but the kernel still has references to it.
+    pub(crate) is_dying: bool,
+}
 
 /// Runs a program of the base system, and returns its output.
 #[expect(clippy::disallowed_methods, reason = "keepers have no runtime for `run::command`")]

@@ -39,6 +39,7 @@ mod dataset_lock;
 mod datasets_impl;
 mod destroy;
 mod diff;
+mod dying_jails;
 mod encryption;
 mod flow;
 mod fuzz_entry;

@@ -18,7 +18,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::move_into_link_name_space;
 
-use super::output;
+use super::{Jail, output};
 use crate::cgroups;
 
 mod programs;
@@ -119,6 +119,12 @@ fn members(name: &str) -> io::Result<Vec<Pid>> {
         members.extend(pid.filter(|_| id.is_ok_and(|id| has_name(id, name) == Ok(true))));
     }
     Ok(members)
+}
+
+/// Returns no jails, because Linux cannot unmount a dataset by force, which is the only purpose of the list.
+#[expect(clippy::unnecessary_wraps, reason = "on FreeBSD it can fail")]
+pub(crate) fn list() -> io::Result<Vec<Jail>> {
+    Ok(Vec::new())
 }
 
 pub(crate) fn has_name(id: u64, name: &str) -> Result<bool, Errno> {

@@ -1,14 +1,19 @@
 //! The jails of the FreeBSD kernel: jail(2), and the programs of the base system.
 #![expect(unsafe_code, reason = "rustix has no functions for these system calls")]
 
-use std::ffi::CStr;
+use std::ffi::{CStr, OsStr};
 use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
 
 use rustix::io::Errno;
+
+use super::Jail;
 
 pub(crate) const IS_EMULATED: bool = false;
 /// `MAXHOSTNAMELEN`, the size of a name with its NUL.
 const NAME_SIZE: usize = 256;
+/// `MAXPATHLEN`, the size of a path with its NUL.
+const PATH_SIZE: usize = 1024;
 
 pub(crate) fn run(command: &[String]) -> io::Result<String> {
     super::output(command)
@@ -53,6 +58,24 @@ pub(crate) fn has_name(id: u64, name: &str) -> Result<bool, Errno> {
     let mut parameters = [key(c"jid"), value(&mut id), key(c"name"), value(&mut found)];
     let exists = get(&mut parameters, libc::JAIL_DYING)?.is_some();
     Ok(exists && found.split(|byte| *byte == 0).next() == Some(name.as_bytes()))
+}
+
+pub(crate) fn list() -> io::Result<Vec<Jail>> {
+    let (mut jails, mut last) = (Vec::new(), 0_i32.to_ne_bytes());
+    loop {
+        let (mut path, mut dying) = ([0; PATH_SIZE], 0_i32.to_ne_bytes());
+        let mut parameters = [
+            [key(c"lastjid"), value(&mut last)],
+            [key(c"path"), value(&mut path)],
+            [key(c"dying"), value(&mut dying)],
+        ];
+        let Some(id) = get(parameters.as_flattened_mut(), libc::JAIL_DYING)? else {
+            return Ok(jails);
+        };
+        let root = OsStr::from_bytes(path.split(|byte| *byte == 0).next().unwrap_or_default());
+        jails.push(Jail { root: root.into(), is_dying: i32::from_ne_bytes(dying) != 0 });
+        last = id.to_ne_bytes();
+    }
 }
 
 /// Returns the id of the jail with this name that is not dying.

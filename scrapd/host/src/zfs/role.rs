@@ -11,6 +11,7 @@ use super::dataset::ZfsDataset;
 use super::names::{EPOCH, LIMIT, ROLE};
 use super::{DatasetLockGuard, Result, ZfsBackend, blocking, path_error};
 use crate::datasets::{Cause, Dataset, DatasetId, DatasetOptions, DatasetRole};
+use crate::jail_kernel;
 
 /// Maximum record size. Larger records need a feature that both ends of a stream must have.
 pub(super) const RECORD_MAX: u64 = 128 << 10;
@@ -214,7 +215,9 @@ impl ZfsBackend {
 
     /// Unmounts a dataset. Retries for a limited time while it is in use.
     pub(super) async fn unmount(&self, name: &str) -> Result<()> {
-        match self.tools.zfs(&["unmount", name]).await {
+        let jails = jail_kernel::list()
+            .map_err(|source| Cause::Io { what: "cannot list the jails".to_owned(), source })?;
+        match self.unmount_despite(name, &jails).await {
             Err(Cause::Program { message, .. }) if message.contains("not currently mounted") => {
                 Ok(())
             }
@@ -223,7 +226,7 @@ impl ZfsBackend {
                 true => self.tools.zfs(&["unmount", name]).await.map(drop),
                 false => Err(busy),
             },
-            result => result.map(|_| ()),
+            result => result,
         }
     }
 
