@@ -8,6 +8,7 @@ use super::names::{PARENTS, TEMPORARY};
 use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
 use super::{Result, ZfsBackend, blocking, output, path_error};
 use crate::datasets::{Cause, DatasetId, DatasetRole};
+use crate::os::files::ZFS_ACL_TYPE;
 
 /// Property with which `zfs-auto-snapshot` selects datasets.
 const AUTO_SNAPSHOT: &str = "com.sun:auto-snapshot";
@@ -44,7 +45,7 @@ impl ZfsBackend {
                 UNSHARED[1],
             ]);
             if self.capabilities.modern_properties {
-                properties.extend(pairs(&[("xattr", "sa"), ("acltype", "posixacl")]));
+                properties.extend(pairs(&[("xattr", "sa"), ("acltype", ZFS_ACL_TYPE)]));
             }
             if parent == "incoming" {
                 let shut = STANDBY_PROPERTIES

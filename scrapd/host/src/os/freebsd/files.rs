@@ -18,6 +18,8 @@ pub const IS_SYMLINK: Errno = Errno::MLINK;
 pub const IS_SOCKET: Errno = Errno::OPNOTSUPP;
 /// The error that OpenZFS returns for a wrong checksum.
 pub const WRONG_CHECKSUM: Errno = Errno::from_raw_os_error(libc::EINTEGRITY);
+/// The value of the ZFS property `acltype` that enables the ACLs of this system.
+pub const ZFS_ACL_TYPE: &str = "nfsv4";
 
 /// Opens a path with the folder `root` as the root, so that neither `..` nor a symbolic link leads out of it.
 /// `O_RESOLVE_BENEATH` cannot do this, because it rejects absolute links.

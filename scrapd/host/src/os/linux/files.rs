@@ -14,6 +14,8 @@ pub const IS_SYMLINK: Errno = Errno::LOOP;
 pub const IS_SOCKET: Errno = Errno::NXIO;
 /// The error that OpenZFS returns for a wrong checksum.
 pub const WRONG_CHECKSUM: Errno = Errno::BADE;
+/// The value of the ZFS property `acltype` that enables the ACLs of this system.
+pub const ZFS_ACL_TYPE: &str = "posixacl";
 
 /// Number of attempts to resolve a path. The kernel gives up if another program renames a folder anywhere while it
 /// resolves `..`.
