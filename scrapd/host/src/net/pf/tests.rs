@@ -14,6 +14,7 @@ mod faults;
 mod filter;
 mod isolation;
 mod lifecycle;
+mod listings;
 mod model;
 mod packets;
 mod probes;
