@@ -7,7 +7,7 @@
 //! | FIB | contains the packets | route to a grain | other routes |
 //! |---|---|---|---|
 //! | 0 | of the node and its LAN, and those that may leave a grain | back to the LAN | those of the node |
-//! | 6 | that pf directs to a grain | its epair | none |
+//! | 6 | that pf directs to a grain, and their answers to the node | its epair | to the addresses of the node |
 //! | 7 | of grains, until pf allows them | drops the packet | none |
 //!
 //! The kernel delivers packets for its own addresses without a route. So without pf, a grain can send to its node,

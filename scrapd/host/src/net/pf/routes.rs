@@ -7,13 +7,14 @@ use std::net::IpAddr;
 use serde::Deserialize;
 
 use super::machine::{Machine, parse_mac};
+use super::rules::node_sources;
 use super::system::{Command, System, run};
 use super::{CLOSED_FIB, GRAIN_FIB};
 use crate::net::error::NetError;
 use crate::net::lxc::mac_text;
 use crate::net::policy::Policy;
 use crate::net::second_networks::interface_to;
-use crate::net::{INTERFACE_PREFIX, NetSettings, interface};
+use crate::net::{INTERFACE_PREFIX, NetSettings, Prefix, interface};
 
 const LOOPBACK: &str = "lo0";
 
@@ -27,6 +28,9 @@ enum Entry {
     ToLan { interface: String },
     /// Route in [`GRAIN_FIB`].
     ToGrain { interface: String },
+    /// Route in [`GRAIN_FIB`] to an address of the node. A kernel that counts an address as local only in the table of
+    /// its interface needs it for the answers of grains.
+    ToNode,
     /// IPv6 neighbour on a host end. Without it, the kernel ignores the neighbour solicitations of the grain.
     Neighbour { interface: String, mac: [u8; 6] },
     /// The node answers for the address on its LAN.
@@ -54,6 +58,7 @@ impl Entry {
             Self::Closed => route(CLOSED_FIB, &["-iface", LOOPBACK, "-blackhole"]),
             Self::ToLan { interface } => route(0, &["-iface", interface]),
             Self::ToGrain { interface } => route(GRAIN_FIB, &["-iface", interface]),
+            Self::ToNode => route(GRAIN_FIB, &["-iface", LOOPBACK]),
             Self::Neighbour { mac, .. } => {
                 let command = Command::new("setfib", &[&GRAIN_FIB.to_string(), program]);
                 neighbour(command, &[&mac_text(*mac)])
@@ -78,6 +83,8 @@ pub(super) struct Change {
 #[derive(Debug, Default)]
 pub(super) struct Routes {
     entries: BTreeMap<IpAddr, BTreeSet<Entry>>,
+    /// The addresses with an [`Entry::ToNode`]. All other entries for them can belong to other programs.
+    to_node: BTreeSet<IpAddr>,
     /// A routing table of SCRAP that has a route of another program, and the interface of that route.
     foreign: Option<(u32, String)>,
 }
@@ -115,6 +122,10 @@ impl Routes {
         let entry = match fib {
             CLOSED_FIB if flags.contains('B') => Entry::Closed,
             GRAIN_FIB if is_host_end => Entry::ToGrain { interface },
+            GRAIN_FIB if !Prefix::of(address).is_link_local() => {
+                self.to_node.insert(address);
+                return;
+            }
             0 if interface != LOOPBACK => Entry::ToLan { interface },
             _ => return,
         };
@@ -155,7 +166,24 @@ impl Routes {
         let changes = required.into_iter().map(|(address, required)| {
             change(address, &required, self.entries.get(&address).cloned().unwrap_or_default())
         });
-        changes.filter(|change| !change.commands.is_empty()).collect()
+        let changes = changes.filter(|change| !change.commands.is_empty());
+        // A former address of the node can belong to a grain, so its route is removed first.
+        self.node_changes(machine, policy).into_iter().chain(changes).collect()
+    }
+
+    /// Returns the changes after which exactly the addresses from which the node connects to grains have a route.
+    fn node_changes(&self, machine: &Machine, policy: &Policy) -> Vec<Change> {
+        if self.foreign.is_some() {
+            return Vec::new();
+        }
+        let own = machine.interfaces.own_addresses();
+        let required: BTreeSet<IpAddr> =
+            [true, false].into_iter().flat_map(|v4| node_sources(policy, &own, v4)).collect();
+        let changes = required.symmetric_difference(&self.to_node).map(|&address| {
+            let commands = vec![Entry::ToNode.command(address, required.contains(&address))];
+            Change { address, moves: false, commands }
+        });
+        changes.collect()
     }
 }
 

@@ -118,7 +118,7 @@ fn link_rules() -> Vec<String> {
 /// answer arrives on the host end, so the state is valid on every interface.
 fn node_rules(policy: &Policy, own: &BTreeSet<IpAddr>) -> Vec<String> {
     let rules = [true, false].into_iter().filter_map(|v4| {
-        let own = own.iter().filter(|own| own.is_ipv4() == v4 && !Prefix::of(**own).is_link_local());
+        let own = node_sources(policy, own, v4);
         let grains = policy.grains.values().flat_map(Attachment::addresses);
         let (own, grains) = (list(own)?, list(grains.filter(|grain| grain.is_ipv4() == v4))?);
         Some(format!(
@@ -127,6 +127,16 @@ fn node_rules(policy: &Policy, own: &BTreeSet<IpAddr>) -> Vec<String> {
         ))
     });
     ["# The node reaches its grains".to_owned()].into_iter().chain(rules).collect()
+}
+
+/// Returns the addresses of one family from which the node can connect to its grains.
+pub(super) fn node_sources(policy: &Policy, own: &BTreeSet<IpAddr>, v4: bool) -> Vec<IpAddr> {
+    let mut grains = policy.grains.values().flat_map(Attachment::addresses);
+    if !grains.any(|grain| grain.is_ipv4() == v4) {
+        return Vec::new();
+    }
+    let is_source = |own: &IpAddr| own.is_ipv4() == v4 && !Prefix::of(*own).is_link_local();
+    own.iter().copied().filter(is_source).collect()
 }
 
 /// Returns the rules for the destinations that no `egress` can allow.

@@ -1,5 +1,5 @@
 //! Tests the backend against a model of FreeBSD's programs, routing and pf. The model follows the sources of FreeBSD
-//! 14. It shows that the logic is right, not that a real kernel behaves like the model.
+//! 14 and of its main branch. It shows that the logic is right, not that a real kernel behaves like it.
 
 use std::sync::{Arc, MutexGuard};
 

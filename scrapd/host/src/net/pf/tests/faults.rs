@@ -38,6 +38,7 @@ async fn changes_of_other_programs_are_reported_and_repaired() {
         (format!("ifconfig {host} inet 169.254.0.1 -alias"), passing),
         ("route -n delete -fib 6 -inet -host 192.168.60.41".to_owned(), passing),
         ("route -n delete -fib 7 -inet -host 192.168.60.41".to_owned(), passing),
+        ("route -n delete -fib 6 -inet -host 192.168.60.11".to_owned(), passing),
         ("arp -d 192.168.60.41".to_owned(), passing),
         ("ndp -d fd00:60::41".to_owned(), passing),
         ("setfib 6 ndp -d fd00:60::41".to_owned(), passing),

@@ -55,6 +55,14 @@ async fn only_the_node_reaches_a_grain_without_rules() {
 }
 
 #[tokio::test]
+async fn same_connections_pass_when_addresses_are_local_only_in_their_table() {
+    let node = Node::with([grain(41, vec![], vec![]), grain(42, everything(), everything())]).await;
+    let expected = (passing(&node, Node::delivers), passing(&node, Node::connects));
+    node.kernel().has_addresses_per_fib = true;
+    assert_eq!((passing(&node, Node::delivers), passing(&node, Node::connects)), expected);
+}
+
+#[tokio::test]
 async fn allow_rule_matches_only_its_protocol_port_and_peers() {
     let node = Node::with([
         grain(

@@ -125,6 +125,19 @@ async fn published_address_outside_the_lan_is_removed_without_its_route() {
 }
 
 #[tokio::test]
+async fn route_to_the_node_follows_its_address() {
+    let mut node = Node::with([server(41)]).await;
+    node.kernel().has_addresses_per_fib = true;
+    node.run("ifconfig em0 inet 192.168.60.42/24 alias");
+    node.apply().await;
+    assert!(node.connects(Packet::tcp(lan(42, true), lan(41, true), 80)));
+    node.run("ifconfig em0 inet 192.168.60.42 -alias");
+    node.start(server(42)).await;
+    assert!(node.serves(42));
+    assert_eq!(node.problems().await, [""; 0]);
+}
+
+#[tokio::test]
 async fn entries_of_other_programs_stay() {
     let node = Node::new().await;
     node.run("ifconfig epair create group vms fib 0");

@@ -80,6 +80,8 @@ pub(super) struct Kernel {
     /// `None` if the module is not loaded.
     pub(super) pf: Option<Pf>,
     pub(super) lacks_epair_module: bool,
+    /// Whether an address of the node counts as local only in the table of its interface, as in FreeBSD's main branch.
+    pub(super) has_addresses_per_fib: bool,
     /// Commands that have changed the machine.
     pub(super) log: Vec<String>,
     /// Number of changes that succeed. All later ones fail.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use super::filter::{Hook, Marks};
 use super::model::{HOST, Kernel};
+use crate::net::Prefix;
 
 pub(super) const ICMP: u16 = 1;
 pub(super) const TCP: u16 = 6;
@@ -101,10 +102,9 @@ impl Kernel {
             return None;
         }
         marks.fib = link.fib;
+        let is_local = self.is_local(link.fib, packet.to);
         self.filter(&input, true, &packet, &mut marks)?;
-        // The kernel uses no routing table for its own addresses.
-        let is_broadcast = packet.to == IpAddr::from([255; 4]);
-        if packet.to.is_multicast() || is_broadcast || self.owner(packet.to) == End::Node {
+        if is_local {
             return Some(End::Node);
         }
         let family = if packet.to.is_ipv4() { "inet.ip" } else { "inet6.ip6" };
@@ -112,7 +112,19 @@ impl Kernel {
         let output = self.next_hop(marks.fib, packet.to)?;
         // The route of a forwarded packet does not change if the output filter selects another table.
         self.filter(&output, false, &packet, &mut marks)?;
+        if output == "lo0" && self.owner(packet.to) == End::Node {
+            return self.filter(&output, true, &packet, &mut marks).map(|()| End::Node);
+        }
         self.transmit(&output, &packet)
+    }
+
+    /// Returns whether the kernel delivers a packet without a route. `fib` is the table of the receiving interface.
+    fn is_local(&self, fib: u32, to: IpAddr) -> bool {
+        let is_any_fib = !self.has_addresses_per_fib || Prefix::of(to).is_link_local();
+        let mut links = self.links.iter().filter(|link| link.vnet == HOST);
+        to.is_multicast()
+            || to == IpAddr::from([255; 4])
+            || links.any(|link| link.addresses.contains_key(&to) && (is_any_fib || link.fib == fib))
     }
 
     fn send_from_node(&mut self, packet: &Packet, mut marks: Marks) -> Option<End> {
