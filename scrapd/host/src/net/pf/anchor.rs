@@ -192,17 +192,11 @@ impl Anchor {
     }
 }
 
-/// Returns the rules of an anchor for frames and for packets. One that was never loaded has none.
+/// Returns the rules of an anchor for frames and for packets. For one that does not exist, `pfctl` prints a warning and
+/// ends with success.
 async fn list(system: &impl System, name: &str) -> Result<String, NetError> {
-    let mut listing = String::new();
-    for kind in ["ether", "rules"] {
-        match run(system, PFCTL, &["-a", name, "-s", kind]).await {
-            Ok(text) => listing += &text,
-            Err(NetError::Refused { message, .. }) if message.contains("DIOCGET") => (),
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(listing)
+    let ether = run(system, PFCTL, &["-a", name, "-s", "ether"]).await?;
+    Ok(ether + &run(system, PFCTL, &["-a", name, "-s", "rules"]).await?)
 }
 
 /// Removes the states of all connections from and to an address.

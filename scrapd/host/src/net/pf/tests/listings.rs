@@ -64,10 +64,8 @@ pub(super) fn show(pf: &Pf, options: &[&str], kind: &str) -> Output {
         (["-v"], "Interfaces") => {
             return Ok(pf.skipped.iter().map(|name| format!("{name} (skip)\n")).collect());
         }
-        ([], "ether" | "rules") => &pf.main,
-        (["-a", "scrap"], "ether" | "rules") => {
-            pf.anchor.as_ref().ok_or("pfctl: DIOCGETRULES: Invalid argument")?
-        }
+        ([], "ether" | "rules") => pf.main.as_slice(),
+        (["-a", "scrap"], "ether" | "rules") => pf.anchor.as_deref().unwrap_or_default(),
         _ => panic!("unknown arguments of pfctl: {options:?} -s {kind}"),
     };
     let rules = rules.iter().filter(|rule| rule.is_ether == (kind == "ether"));
