@@ -271,6 +271,7 @@ impl Kernel {
             name: format!("epair{number}{letter}"),
             pair: Some(number),
             groups: ["epair".to_owned()].into(),
+            v6_disabled: true,
             mac: [2, 0xee, 0, 0, 0, letter as u8],
             ..Link::default()
         };
@@ -292,6 +293,7 @@ impl Kernel {
         self.purge(from, name);
         let link = &mut self.links[at];
         (link.vnet, link.up, link.addresses) = (to.to_owned(), false, BTreeMap::new());
+        link.v6_disabled = true;
         Ok(())
     }
 

@@ -165,7 +165,8 @@ impl Kernel {
             }
             IpAddr::V6(_) => !link.v6_disabled && neighbour.is_some_and(|it| it.0 == inner.mac),
         };
-        let is_received = inner.up && inner.addresses.contains_key(&packet.to);
+        let is_enabled = inner.up && !(inner.v6_disabled && packet.to.is_ipv6());
+        let is_received = is_enabled && inner.addresses.contains_key(&packet.to);
         (is_resolved && is_received).then(|| End::Jail(inner.vnet.clone()))
     }
 }
