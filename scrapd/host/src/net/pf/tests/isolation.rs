@@ -194,6 +194,41 @@ async fn grains_are_isolated_without_pf_and_without_the_daemon() {
 }
 
 #[tokio::test]
+async fn allowed_connections_continue_without_the_rules_only_with_their_states() {
+    let with_states = ["41 42", "42 41", "11 41", "41 11", "41 99"];
+    for (fault, expected) in [
+        ("pfctl -F all", &["41 11"][..]),
+        ("pfctl -d", &["41 11"]),
+        ("pfctl -a scrap -F all", &with_states),
+    ] {
+        let node = Node::with([41, 42].map(|last| grain(last, everything(), everything()))).await;
+        let mut packets = Vec::new();
+        for (from, to) in [(41, 42), (NODE, 41), (41, CLIENT)] {
+            let first = Packet::tcp(lan(from, true), lan(to, true), 80);
+            assert!(node.connects(first));
+            packets.push((format!("{from} {to}"), first.continued()));
+            packets.push((format!("{to} {from}"), first.reply()));
+        }
+        node.run(fault);
+        packets.retain(|(_, packet)| node.delivers(*packet));
+        assert_eq!(packets.iter().map(|(name, _)| name).collect::<Vec<_>>(), expected, "{fault}");
+    }
+}
+
+#[tokio::test]
+async fn services_of_the_node_get_no_datagrams_without_pf_if_sockets_keep_to_their_table() {
+    for fault in ["pfctl -F all", "pfctl -a scrap -F all", "pfctl -d"] {
+        let node = Node::with([grain(41, everything(), everything())]).await;
+        node.run("sysctl net.inet.udp.bind_all_fibs=0");
+        node.run(fault);
+        for v4 in [true, false] {
+            let udp = |from| Packet::udp(lan(from, v4), lan(NODE, v4), 7273);
+            assert!(!node.delivers(udp(41)) && node.delivers(udp(CLIENT)), "{fault}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn repair_ends_connections_that_were_opened_without_the_rules() {
     let node = Node::with([grain(41, vec![], vec![])]).await;
     node.run("pfctl -a scrap -F all");

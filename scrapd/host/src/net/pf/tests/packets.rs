@@ -105,7 +105,10 @@ impl Kernel {
         let is_local = self.is_local(link.fib, packet.to);
         self.filter(&input, true, &packet, &mut marks)?;
         if is_local {
-            return Some(End::Node);
+            // The sockets of the node are in table 0. One without a peer can reject the packets of other tables.
+            let is_any_fib = self.sysctls.get("net.inet.udp.bind_all_fibs") != Some(&0);
+            let needs_listener = packet.protocol == UDP && packet.is_first;
+            return (is_any_fib || !needs_listener || marks.fib == 0).then_some(End::Node);
         }
         let family = if packet.to.is_ipv4() { "inet.ip" } else { "inet6.ip6" };
         (self.sysctls[&format!("net.{family}.forwarding")] == 1).then_some(())?;
