@@ -28,6 +28,7 @@ use std::path::PathBuf;
 use scrap_schema::id::{GrainId, Name};
 
 mod any;
+mod broadcast;
 mod check;
 mod error;
 mod frames;
@@ -49,6 +50,7 @@ mod freebsd;
 mod host;
 
 pub use any::AnyNet;
+pub use broadcast::{bind_broadcast, send_broadcast};
 pub use error::{NetError, NetProblem, NetSeverity};
 #[cfg(target_os = "freebsd")]
 pub use freebsd::{Bpf, FreeBsd, PlatformNet};

@@ -10,14 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::str::FromStr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use scrap_host::clock;
+use scrap_host::net::{bind_broadcast, send_broadcast};
 use scrap_schema::id::{ClusterId, NodeId};
-use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
 use super::consensus::Consensus;
@@ -154,16 +154,14 @@ impl Consensus {
     /// Sends an announcement to the ports of all other nodes.
     async fn announce(&self, broadcast: Ipv4Addr) -> io::Result<()> {
         // IPv6 has no broadcast.
-        let Some(own) = self.own_address().filter(SocketAddr::is_ipv4) else { return Ok(()) };
-        // The source address also determines the network interface.
-        let socket = UdpSocket::bind((own.ip(), 0)).await?;
-        socket.set_broadcast(true)?;
+        let Some(SocketAddr::V4(own)) = self.own_address() else { return Ok(()) };
         let cluster = self.inner.settings.cluster;
         let announcement = Announcement { cluster, port: own.port() }.to_string();
         let others = self.addresses_of_others().into_values();
         let ports = others.filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.port()));
         for port in ports.collect::<BTreeSet<u16>>() {
-            socket.send_to(announcement.as_bytes(), (broadcast, port)).await?;
+            let to = SocketAddrV4::new(broadcast, port);
+            send_broadcast(*own.ip(), to, announcement.as_bytes()).await?;
         }
         Ok(())
     }
@@ -214,7 +212,7 @@ impl Consensus {
 
     /// Calls each node that announces itself. Never returns.
     async fn answer_announcements(&self, broadcast: Ipv4Addr, port: u16) {
-        let socket = match UdpSocket::bind((broadcast, port)).await {
+        let socket = match bind_broadcast(SocketAddrV4::new(broadcast, port)) {
             Ok(socket) => socket,
             Err(error) => {
                 tracing::warn!(

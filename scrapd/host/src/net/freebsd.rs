@@ -1,9 +1,11 @@
-//! Gives the backend for pf access to this FreeBSD machine: its programs, and its interfaces through bpf(4).
+//! Gives the backend for pf access to this FreeBSD machine: its programs, and its interfaces through bpf(4). Also
+//! sets the socket options for broadcasts.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::mem::offset_of;
-use std::os::fd::AsRawFd as _;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
@@ -14,10 +16,13 @@ use super::error::NetError;
 use super::name_servers;
 use super::pf::{Command, FrameDevice, PfNet, System};
 use super::program::NetProgram;
+use crate::os::machine::broadcast_address;
 
 /// The network backend of this platform.
 pub type PlatformNet = PfNet<FreeBsd>;
 
+/// Socket option of ip(4) that the crate `libc` lacks.
+const IP_ONESBCAST: libc::c_int = 23;
 /// Number of bytes that the filter keeps of a frame. The target of a neighbour advertisement ends at 78.
 const CAPTURED: u32 = 128;
 /// Classic BPF program that keeps ARP and ICMPv6: code, jump if true, jump if false, operand.
@@ -144,4 +149,36 @@ fn next_frame<'a>(data: &mut &'a [u8]) -> Option<&'a [u8]> {
     let frame = data.get(start..end).filter(|_| start > 0)?;
     *data = data.get(end.next_multiple_of(libc::BPF_ALIGNMENT)..).unwrap_or_default();
     Some(frame)
+}
+
+/// Lets a socket bind to an address that no interface has. 255.255.255.255 is such an address.
+pub(super) fn allow_any_address(socket: impl AsFd) -> io::Result<()> {
+    enable_option(socket, libc::IP_BINDANY)
+}
+
+/// Prepares a socket for a broadcast from `source`, and returns the destination for the call. For 255.255.255.255, the
+/// kernel does not select the interface by the source. The call therefore uses the broadcast address of the source's
+/// network, and the kernel writes 255.255.255.255 into the datagram.
+pub(super) fn direct_broadcast(
+    socket: impl AsFd,
+    source: Ipv4Addr,
+    to: SocketAddrV4,
+) -> io::Result<SocketAddrV4> {
+    if !to.ip().is_broadcast() {
+        return Ok(to);
+    }
+    enable_option(socket, IP_ONESBCAST)?;
+    Ok(SocketAddrV4::new(broadcast_address(source)?, to.port()))
+}
+
+#[expect(unsafe_code, reason = "no dependency has `IP_ONESBCAST`")]
+fn enable_option(socket: impl AsFd, option: libc::c_int) -> io::Result<()> {
+    let on: libc::c_int = 1;
+    let size = size_of_val(&on).try_into().map_err(io::Error::other)?;
+    let (socket, value) = (socket.as_fd().as_raw_fd(), std::ptr::from_ref(&on).cast());
+    // SAFETY: the descriptor is open, and the kernel reads only `size` bytes of `on`.
+    match unsafe { libc::setsockopt(socket, libc::IPPROTO_IP, option, value, size) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
 }

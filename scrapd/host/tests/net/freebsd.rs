@@ -2,12 +2,13 @@
 //! changes neither pf nor the routes of the machine. The client and the grains are jails in that jail.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, NetProblem,
-    NetSettings, jail_connect_commands,
+    NetSettings, bind_broadcast, jail_connect_commands, send_broadcast,
 };
 use scrap_schema::id::GrainId;
 
@@ -237,4 +238,20 @@ async fn removed_jails_leave_nothing_behind() {
             "{listing}: {text}"
         );
     }
+}
+
+#[tokio::test]
+async fn broadcast_has_the_destination_that_linux_nodes_receive() {
+    if !is_in_node("broadcast_has_the_destination_that_linux_nodes_receive") {
+        return;
+    }
+    let _node = Node::new().await;
+    let (source, all) = ([192, 168, 60, NODE].into(), SocketAddrV4::new(Ipv4Addr::BROADCAST, 7273));
+    let socket = bind_broadcast(all).unwrap();
+    // The kernel delivers a copy of a broadcast to its own sockets.
+    send_broadcast(source, all, b"hello").await.unwrap();
+    let mut datagram = [0; 8];
+    let received = tokio::time::timeout(Duration::from_secs(30), socket.recv_from(&mut datagram));
+    let (length, from) = received.await.unwrap().unwrap();
+    assert_eq!((&datagram[..length], from.ip()), (&b"hello"[..], source.into()));
 }
