@@ -18,6 +18,7 @@ mod listings;
 mod model;
 mod packets;
 mod probes;
+mod runtime;
 
 const UPLINK_MAC: [u8; 6] = [0x58, 0x9c, 0xfc, 0, 0, 0x11];
 /// Last bytes of the addresses of this node, another node, a machine in the LAN, and a grain on the other node.
