@@ -1,5 +1,5 @@
-//! Tests the backend for pf on a FreeBSD kernel. Each test runs again in a VNET jail that represents the node, so it
-//! changes neither pf nor the routes of the machine. The client and the grains are jails in that jail.
+//! Tests the backend for pf on a FreeBSD kernel. Each test of this file runs again in a VNET jail that represents the
+//! node, so it changes neither pf nor the routes of the machine. The client and the grains are jails in that jail.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -14,10 +14,15 @@ use scrap_schema::id::GrainId;
 
 use crate::may_run;
 
+mod runtime;
+
 /// Variable that is set in the jail of the node.
 const IN_NODE: &str = "SCRAP_TEST_IN_NODE";
 const NODE: u8 = 11;
 const CLIENT: u8 = 99;
+/// The rules of the manual.
+const PF_CONF: &str =
+    "set skip on lo0\nset reassemble yes\nether anchor \"scrap\"\nanchor \"scrap\"\n";
 
 #[expect(clippy::disallowed_methods, reason = "the test sets up jails with programs")]
 fn output(words: &[&str]) -> Output {
@@ -106,9 +111,7 @@ impl Node {
             run(&format!("ifconfig {end} inet6 {v6}/64"));
         }
         let folder = tempfile::tempdir().unwrap();
-        let rules =
-            "set skip on lo0\nset reassemble yes\nether anchor \"scrap\"\nanchor \"scrap\"\n";
-        std::fs::write(folder.path().join("pf.conf"), rules).unwrap();
+        std::fs::write(folder.path().join("pf.conf"), PF_CONF).unwrap();
         let (table, memory) = ("scrap".to_owned(), folder.path().join("network.json"));
         let net =
             AnyNet::open(NetSettings { uplink, others: BTreeMap::new(), table, memory }).unwrap();
