@@ -229,7 +229,7 @@ verify: tools ## Check format, lints, tests and documentation, without changing 
 	else echo "SKIPPED: dependency bans of deny.toml (cargo-deny is not installed)"; fi
 	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* \
 		$$(grep -rlE '^(#!.*sh$$|# shellcheck shell)' --exclude='*.md' --exclude='*.j2' scrapd/package tests/packages tests/roles playbooks) \
-		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/backups tests/vm/freebsd tests/vm/mixed-cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
+		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/backups tests/vm/freebsd tests/vm/freebsd-machines tests/vm/mixed-cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
 		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run tests/molecule/run; \
 	else echo "SKIPPED: shellcheck of the shell scripts (shellcheck is not installed)"; fi
 
