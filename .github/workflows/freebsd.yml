@@ -22,13 +22,18 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - name: Load OpenZFS for the Linux node of the mixed cluster
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends zfsutils-linux
+          sudo modprobe zfs
       - name: Download the image
         working-directory: ${{ runner.temp }}
         env:
           FOLDER: https://download.freebsd.org/releases/VM-IMAGES/${{ matrix.release }}-RELEASE/amd64/Latest
           IMAGE: FreeBSD-${{ matrix.release }}-RELEASE-amd64-BASIC-CLOUDINIT-ufs.qcow2.xz
         run: |
-          curl -fsS --remote-name-all "$FOLDER/$IMAGE" "$FOLDER/CHECKSUM.SHA256"
+          curl -fsSL --retry 3 --remote-name-all "$FOLDER/$IMAGE" "$FOLDER/CHECKSUM.SHA256"
           sha256sum --check --ignore-missing CHECKSUM.SHA256
           xz --decompress --stdout "$IMAGE" >freebsd.qcow2
       - name: Test
