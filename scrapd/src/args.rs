@@ -25,11 +25,11 @@ pub struct Cli {
 pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     ///
-    /// Creates /etc/scrap/scrapd.toml if it does not exist.
+    /// Creates the configuration file if it does not exist.
     Init(Init),
     /// Join a running cluster as a new node
     ///
-    /// Creates /etc/scrap/scrapd.toml if it does not exist, with the name and the role of the invitation, and with the
+    /// Creates the configuration file if it does not exist, with the name and the role of the invitation, and with the
     /// kind of storage that the cluster uses.
     Join(Join),
     /// Recover from the loss of a majority of the voters, or of the whole cluster

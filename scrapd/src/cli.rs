@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use scrap_host::os::advice::{LIST_INTERFACES, LIST_PORTS, SHOW_MOUNT, START_COMMAND};
 use scrap_schema::problem::Exit;
 use scrap_schema::timing::Preset;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
@@ -21,7 +22,7 @@ use crate::args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recov
 use crate::config::{BadConfig, Config};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::identity::{IdentityError, NodeIdentity};
-use crate::setup::{self, CommandRefusal, START_COMMAND};
+use crate::setup::{self, CommandRefusal};
 use crate::trust::{Files, TrustError};
 use crate::{demo, logging, run};
 
@@ -86,7 +87,7 @@ fn hint(error: &(dyn std::error::Error + 'static)) -> Option<String> {
         return trust.hint().map(str::to_owned);
     }
     if let Some(system) = error.downcast_ref::<std::io::Error>() {
-        return hint_of_system(system.kind()).map(str::to_owned);
+        return hint_of_system(system.kind());
     }
     match error.downcast_ref::<DataDirError>()? {
         DataDirError::InUse { .. } => {
@@ -97,26 +98,26 @@ fn hint(error: &(dyn std::error::Error + 'static)) -> Option<String> {
 }
 
 /// Returns what an operator can do about an error of the operating system.
-fn hint_of_system(kind: std::io::ErrorKind) -> Option<&'static str> {
+fn hint_of_system(kind: std::io::ErrorKind) -> Option<String> {
     use std::io::ErrorKind;
-    match kind {
-        ErrorKind::AddrInUse => Some(
-            "another program uses this address: find it with `ss -ltunp` and stop it, or set another address in the configuration",
+    Some(match kind {
+        ErrorKind::AddrInUse => format!(
+            "another program uses this address: find it with `{LIST_PORTS}` and stop it, or set another address in the configuration"
         ),
-        ErrorKind::AddrNotAvailable => Some(
-            "this machine does not have this address: `ip addr` lists its addresses. If DHCP assigns them, write the interface into `[listen]`, such as \"eth0:7272\"",
+        ErrorKind::AddrNotAvailable => format!(
+            "this machine does not have this address: `{LIST_INTERFACES}` lists its addresses. If DHCP assigns them, write the interface into `[listen]`, such as \"eth0:7272\""
         ),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            Some("free some space on that disk (`df -h`), then try again; committed data is intact")
+            "free some space on that disk (`df -h`), then try again; committed data is intact".to_owned()
         }
-        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Some(
-            "scrapd needs write access there: check the owner (`ls -ld`) and the mount (`findmnt -T`)",
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => format!(
+            "scrapd needs write access there: check the owner (`ls -ld`) and the mount (`{SHOW_MOUNT}`)"
         ),
-        ErrorKind::NotADirectory | ErrorKind::AlreadyExists => Some(
-            "`data_dir` must be a folder, but there is a file in its path: move the file, or use another `data_dir`",
-        ),
-        _ => None,
-    }
+        ErrorKind::NotADirectory | ErrorKind::AlreadyExists => {
+            "`data_dir` must be a folder, but there is a file in its path: move the file, or use another `data_dir`".to_owned()
+        }
+        _ => return None,
+    })
 }
 
 fn block_on(future: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {

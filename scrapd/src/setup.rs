@@ -26,7 +26,7 @@ use new_node::{fresh_data_dir, new_node, remove_setup_mark};
 pub use join::{join, read_invitation};
 pub use recover::{RecoverOptions, recover};
 pub use refusal::CommandRefusal;
-pub(crate) use refusal::{START_COMMAND, refusal};
+pub(crate) use refusal::refusal;
 
 /// Creates a new cluster with this machine as its first node. The daemon must not run.
 ///

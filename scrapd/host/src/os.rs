@@ -21,8 +21,8 @@ use self::freebsd as native;
 pub(crate) use self::freebsd::sysctl;
 #[cfg(target_os = "linux")]
 use self::linux as native;
+pub use self::native::{advice, files, paths, process, xattr};
 pub(crate) use self::native::{clock, machine, scheduler};
-pub use self::native::{files, paths, process, xattr};
 
 /// Whether the resolution of a path can enter other file systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

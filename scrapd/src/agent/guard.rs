@@ -8,6 +8,7 @@ use std::time::Duration;
 use scrap_decide::lease;
 use scrap_host::clock;
 use scrap_host::guard::{AnyGuard, Attestation, LENGTH};
+use scrap_host::os::advice::LIST_PORTS;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::time::BootTime;
 use tokio::net::UdpSocket;
@@ -134,7 +135,7 @@ pub async fn bind_socket(config: &Config) -> Option<UdpSocket> {
             warn!(
                 %address,
                 %error,
-                "cannot receive messages of other nodes' guards (UDP): if `scrapd` fails on another node, its grains can start elsewhere later than necessary; if another program uses the port, `ss -lunp` shows it"
+                "cannot receive messages of other nodes' guards (UDP): if `scrapd` fails on another node, its grains can start elsewhere later than necessary; if another program uses the port, `{LIST_PORTS}` shows it"
             );
             None
         }

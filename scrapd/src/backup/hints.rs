@@ -1,6 +1,7 @@
 //! Advice for operators about the errors of backup targets.
 
 use scrap_host::backup::{TargetError, TargetErrorKind};
+use scrap_host::os::advice::INSTALL_RESTIC;
 use scrap_schema::backup::BackupError;
 use scrap_schema::id::Name;
 use scrap_schema::spec::TargetSpec;
@@ -10,7 +11,7 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
     let edit = format!("`scrapctl edit target {name}`");
     let hint = match error.kind {
         TargetErrorKind::ProgramMissing => {
-            "install it on this node: `apt install restic openssh-client`".to_owned()
+            format!("install it on this node: `{INSTALL_RESTIC}`")
         }
         TargetErrorKind::Unreachable if spec.removable.is_some() => {
             "check the cable of the disk, and plug it in again".to_owned()

@@ -5,6 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use scrap_host::os::advice::{ENABLE_ZFS, LIST_INTERFACES};
+use scrap_host::os::paths::DISKS;
 use scrap_host::os::paths::{DATA_DIR, RUN_DIR};
 use scrap_host::{machine, zfs};
 use scrap_schema::api::InvitationView;
@@ -131,7 +133,9 @@ fn name_of_host(host: &str) -> anyhow::Result<Name> {
 
 /// Returns the interface on which the node listens.
 fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
-    let hint = "add `--interface NAME` with an interface of `ip -4 address`. With `--interface lo`, other machines cannot reach this node";
+    let hint = &format!(
+        "add `--interface NAME` with an interface that has an IPv4 address in `{LIST_INTERFACES}`. With the loopback interface, other machines cannot reach this node"
+    );
     let found = match chosen {
         Some(chosen) => Some(chosen.to_owned()),
         None => machine::main_interface().context("cannot read the routes of this machine")?,
@@ -150,7 +154,7 @@ async fn pools() -> anyhow::Result<Vec<String>> {
     zfs::imported_pools().await.map_err(|error| {
         usage(
             format!("this node needs ZFS, but its pools cannot be listed: {}", chain(&error)),
-            "install ZFS, so that `zpool list` works. On Debian, with the component `contrib`: `apt install linux-headers-generic zfs-dkms zfsutils-linux`",
+            format!("install ZFS, so that `zpool list` works. {ENABLE_ZFS}"),
         )
     })
 }
@@ -160,7 +164,9 @@ fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<String> {
     let Some(first) = pools.first() else {
         return Err(usage(
             "this node needs ZFS, but this machine has no pool".to_owned(),
-            "create one on an empty disk, then repeat this command: `zpool create tank /dev/disk/by-id/DISK`",
+            format!(
+                "create one on an empty disk, then repeat this command: `zpool create tank {DISKS}/DISK`"
+            ),
         ));
     };
     let hint = format!("choose one of the pools {}: `--dataset {first}/scrap`", pools.join(", "));

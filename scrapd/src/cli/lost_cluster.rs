@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use scrap_host::clock;
+use scrap_host::os::advice::START_COMMAND;
 use scrap_schema::api::{
     OperationView, RecoverBody, RecoverPoolsBody, RecoveredGrain, RecoveryView,
 };
@@ -19,7 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::args::Recover;
 use crate::config::Config;
 use crate::identity::NodeIdentity;
-use crate::setup::{START_COMMAND, refusal};
+use crate::setup::refusal;
 use crate::stdout::print_line;
 
 /// Runs the command.

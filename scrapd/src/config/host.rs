@@ -130,7 +130,12 @@ fn interface_name(
         && !value.starts_with(['-', '.']);
     if !is_valid {
         let message = format!("`{value}` is not a valid name of a network interface");
-        section.fault(line, key, message, "`ip link` lists them: \"eth0\", \"enp3s0\"");
+        section.fault(
+            line,
+            key,
+            message,
+            &format!("`{}` lists them", scrap_host::os::advice::LIST_INTERFACES),
+        );
     }
     is_valid.then_some(value)
 }

@@ -399,7 +399,7 @@ fn second_networks_have_an_interface_of_their_own() {
             line 8: `second_networks.devices`: `uplink` names the same interface
                 hint: name the interface to another network
             line 9: `second_networks.cameras`: `a b` is not a valid name of a network interface
-                hint: `ip link` lists them: "eth0", "enp3s0"
+                hint: `ip address` lists them
             line 10: `second_networks.-`: `-` is not a name: it must begin and end with a letter or digit"#]],
     );
     assert_rejected(

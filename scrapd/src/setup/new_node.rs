@@ -1,9 +1,10 @@
 //! Prepares this machine to become a new node: its data folder, and its description for the cluster.
 
 use anyhow::Context as _;
+use scrap_host::os::advice::START_COMMAND;
 use scrap_schema::command::NewNode;
 
-use super::refusal::{START_COMMAND, refusal};
+use super::refusal::refusal;
 use super::rejoin;
 use crate::config::Config;
 use crate::data_dir::DataDir;

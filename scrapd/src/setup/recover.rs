@@ -12,11 +12,12 @@ use anyhow::{Context as _, bail};
 use scrap_decide::cluster::{Cluster, Outcome, generation_after};
 use scrap_decide::preview;
 use scrap_host::clock;
+use scrap_host::os::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem::Exit;
 
-use super::refusal::{CommandRefusal, START_COMMAND, refusal};
+use super::refusal::{CommandRefusal, refusal};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::identity::{IdentityError, NodeIdentity, RECOVERING, STALE_GENERATION};

@@ -3,10 +3,6 @@
 use scrap_schema::problem::Exit;
 use thiserror::Error;
 
-/// How to start a node that was set up, in messages.
-pub(crate) const START_COMMAND: &str =
-    "`service scrapd start`, or in the foreground with `scrapd run`";
-
 /// A refusal with a hint.
 #[derive(Debug, Error)]
 #[error("{what}")]

@@ -46,7 +46,7 @@ fn warn_about_clock(now: UnixTime, not_before: UnixTime) {
         let behind = Span::from_secs(not_before.as_secs().saturating_sub(now.as_secs())).rounded();
         tracing::warn!(
             behind,
-            "accepted a certificate of another node that is not valid yet: the clock of this machine is behind by more than this time, or the clock of the node that signed the certificate was ahead; compare the clocks with `timedatectl`"
+            "accepted a certificate of another node that is not valid yet: the clock of this machine is behind by more than this time, or the clock of the node that signed the certificate was ahead; compare the clocks with `date -u`"
         );
     });
 }

@@ -29,6 +29,23 @@ pub mod paths {
     pub const MEMORY: [&str; 2] = ["/var/run/scrap-memory", "/tmp"];
 }
 
+/// Commands that hints name.
+pub mod advice {
+    /// Lists the network interfaces with their addresses.
+    pub const LIST_INTERFACES: &str = "ifconfig";
+    /// Lists the ports on which programs listen.
+    pub const LIST_PORTS: &str = "sockstat -l";
+    /// Shows the file system of a path that follows as an argument.
+    pub const SHOW_MOUNT: &str = "df -T";
+    /// Starts the daemon, as a part of a sentence.
+    pub const START_COMMAND: &str =
+        "`service scrapd enable && service scrapd start`, or in the foreground with `scrapd run`";
+    /// Installs the programs that backups need.
+    pub const INSTALL_RESTIC: &str = "pkg install restic";
+    /// Makes ZFS available, as a sentence.
+    pub const ENABLE_ZFS: &str = "On FreeBSD: `sysrc zfs_enable=YES; service zfs start`";
+}
+
 /// Converts the result of a C function that returns -1 and sets `errno` if it fails.
 fn checked(result: impl TryInto<usize>) -> Result<usize> {
     result.try_into().map_err(|_| Errno::from_raw_os_error(nix::errno::Errno::last_raw()))
