@@ -85,7 +85,6 @@ pub(crate) async fn console(ctx: &Ctx, args: GrainArgs) -> Result<(), CommandFai
             "a console needs a terminal, but stdin is not a terminal",
         ));
     }
-    ctx.print.note("Ctrl-] detaches from the console");
     let body = ConsoleBody { window: terminal::window() };
     let call = exec_call(&args.grain, "console");
     let sat = terminal::run_interactive(ctx, call, request_line(&body), true).await;

@@ -69,6 +69,9 @@ pub(crate) async fn run_interactive(
     let (frames, queue) = mpsc::channel(QUEUE);
     let call = call.streamed(upload::queue(first, queue)).send_at_most_once();
     let response = ctx.client.open(&call).await?;
+    if leaves {
+        ctx.print.note("Ctrl-] detaches from the console");
+    }
     let raw = RawMode::of(ctx);
     let typing = send_input(frames, leaves, ctx.settings.environment.stdin_tty);
     let status = tokio::select! {
