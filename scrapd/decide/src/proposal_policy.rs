@@ -93,7 +93,7 @@ pub fn require_platform(cluster: &Cluster, command: &Command) -> Result<(), Refu
 }
 
 /// Only the node that will run a grain restores it, so this node has to read the target.
-fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Result<(), Refusal> {
+pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Result<(), Refusal> {
     let Some(entry) = find_backup(cluster, backup) else { return Ok(()) };
     let (target, spec) = (entry.target, &entry.series.record.definition.spec);
     let node = cluster.targets.get(target).and_then(|it| node_of_target(cluster, it));

@@ -5,12 +5,14 @@ use scrap_schema::command::BackupCommand;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::OperationState;
-use scrap_schema::snapshot::Snapshot;
+use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Span;
 
 use super::schedule::{must_yield, next_job};
 use crate::cluster::{Cluster, Grain, Job, Stage, TargetState, Task};
 use crate::leader_plan::{ClusterPlan, PlannerInput};
+use crate::proposal_policy::require_platform_at_target;
+use crate::refusal::Refusal;
 use crate::rules::{awaited_backup, node_of_target, series_id};
 
 /// How long the leader waits until all copies have the snapshot, before it chooses among the nodes that have it.
@@ -60,8 +62,8 @@ pub(crate) fn restore_node(cluster: &Cluster, grain: &Grain) -> Option<NodeId> {
 }
 
 fn step(view: PlannerInput<'_>, name: &Name, target: &TargetState, job: &Job) -> Step {
-    if let Task::Test { copy, operation, .. } = job.task {
-        return test_step(view, copy, operation);
+    if let Task::Test { backup, copy, operation, .. } = job.task {
+        return test_step(view, backup, copy, operation);
     }
     if let Some(error) = target_error(view, name, target).or_else(|| worker_error(view, job)) {
         return Step::Fail(error);
@@ -162,11 +164,15 @@ fn load(view: PlannerInput<'_>, node: NodeId) -> u64 {
 }
 
 /// Ends a restore test with the operation that creates its copy.
-fn test_step(view: PlannerInput<'_>, copy: GrainId, operation: OperationId) -> Step {
+fn test_step(view: PlannerInput<'_>, backup: Guid, copy: GrainId, operation: OperationId) -> Step {
     let copy = view.cluster.grains.get(&copy);
     // The copy cannot be removed while an operator works on it.
     if copy.and_then(|copy| copy.operation).is_some_and(|other| other != operation) {
         return Step::Wait;
+    }
+    if let Err(Refusal::Impossible { why, hint }) = require_platform_at_target(view.cluster, backup)
+    {
+        return Step::Fail(BackupError::new(why).with_hint(hint));
     }
     let fail = |why: &str| Step::Fail(BackupError::new(why));
     let Some(operation) = view.cluster.operations.get(&operation) else {

@@ -18,6 +18,15 @@ fn restore(backup: Guid, new: Option<&str>) -> Command {
     BackupCommand::Restore { operation: OperationId(9), backup, grain, text: new.map(text) }.into()
 }
 
+/// Changes the template in the catalog of backups.
+fn use_linux_template(world: &mut World) {
+    world.test.apply_ok(add_template(TemplateId(7), "debian"));
+    for series in world.test.cluster.series.values_mut() {
+        let spec = &mut std::sync::Arc::make_mut(series).record.definition.spec;
+        spec.template = "debian".parse().unwrap();
+    }
+}
+
 #[test]
 fn restore_is_refused_if_the_owner_cannot_read_the_backup() {
     let mut world = World::new(disks(&["red"]), policy(json!({})));
@@ -39,12 +48,8 @@ fn restore_is_refused_if_the_node_of_the_target_has_another_kernel() {
     world.plug(Some("red"));
     world.settle();
     let command = restore(world.series().last_good().unwrap().id, Some("old"));
-    world.test.apply_ok(add_template(TemplateId(7), "debian"));
+    use_linux_template(&mut world);
     let cluster = &mut world.test.cluster;
-    for series in cluster.series.values_mut() {
-        let spec = &mut std::sync::Arc::make_mut(series).record.definition.spec;
-        spec.template = "debian".parse().unwrap();
-    }
     let expected =
         "only node n2 can read target nas, and it is freebsd, but the template is for linux";
     for (runtime, expected) in [(RuntimeKind::Lxc, None), (RuntimeKind::Jail, Some(expected))] {
@@ -52,6 +57,22 @@ fn restore_is_refused_if_the_node_of_the_target_has_another_kernel() {
         let refusal = require_platform(cluster, &command).err().map(|it| it.to_string());
         assert_eq!(refusal.as_deref(), expected);
     }
+}
+
+#[test]
+fn restore_test_fails_with_a_hint_if_the_node_of_the_target_has_another_kernel() {
+    let mut world = World::new(disks(&["red"]), policy(json!({"testEvery": "30d"})));
+    world.plug(Some("red"));
+    world.settle();
+    assert!(matches!(world.job().map(|job| job.task), Some(Task::Test { .. })));
+    use_linux_template(&mut world);
+    let node = world.test.cluster.nodes.get_mut(&NodeId(2)).unwrap();
+    node.facts.runtimes = [RuntimeKind::Jail].into();
+    let Some(BackupCommand::EndJob { error: Some(error), .. }) = world.lead() else {
+        panic!("the test did not fail")
+    };
+    assert!(error.what.contains("it is freebsd"), "{error:?}");
+    assert!(error.hint.unwrap().contains("scrapctl edit target nas"));
 }
 
 #[test]
