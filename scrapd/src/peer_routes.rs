@@ -127,7 +127,7 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
                     Ok(data.snapshots.iter().map(|snapshot| snapshot.guid).collect())
                 }
                 DatasetRole::Owner => Err(
-                    "the dataset is not a copy yet: its own writes have to become an orphan first",
+                    "the dataset is not a copy yet: this node was its owner and has to convert it first",
                 ),
             },
         });
