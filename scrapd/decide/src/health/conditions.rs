@@ -237,7 +237,9 @@ fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
             (Some(false), "ProgramEnded", unhealthy_reason(input, grain))
         }
         Some(run) => match (run.healthy, &grain.spec.health) {
-            (Some(true), _) => (Some(true), "CheckPassed", "its health check passes".to_owned()),
+            (Some(true), Some(_)) => {
+                (Some(true), "CheckPassed", "its health check passes".to_owned())
+            }
             (Some(false), _) => (Some(false), "CheckFailed", unhealthy_reason(input, grain)),
             (None, Some(_)) if grain.health_error.is_some() => {
                 (Some(false), "CheckFailed", unhealthy_reason(input, grain))
@@ -245,7 +247,7 @@ fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
             (None, Some(_)) => {
                 (None, "NotCheckedYet", "no health check has completed yet".to_owned())
             }
-            (None, None) => {
+            (Some(true) | None, None) => {
                 (Some(true), "ProgramRuns", "its program runs; it has no health check".to_owned())
             }
         },

@@ -36,7 +36,7 @@ fn healthy_grain_is_reported_as_healthy() {
         expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
         Ready yes Running: it is running on n1
-        Healthy yes CheckPassed: its health check passes
+        Healthy yes ProgramRuns: its program runs; it has no health check
         Replicated yes UpToDate: 2 copies, the oldest 500 ms old
         Protected yes FailsOver: at most the last 200 ms of writes would be lost
     "#]],
@@ -141,7 +141,7 @@ fn outdated_copy_is_reported() {
     world.check_web(GrainState::Running, expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
         Ready yes Running: it is running on n1
-        Healthy yes CheckPassed: its health check passes
+        Healthy yes ProgramRuns: its program runs; it has no health check
         Replicated no Behind: a copy is 6 min old, the policy alerts after 2m: copy on n2: connection refused
         Protected yes FailsOver: at most the last 1.0 s of writes would be lost
     "#]]);
@@ -241,7 +241,7 @@ fn migrating_grain_is_reported() {
         expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
         Ready yes Moving: it keeps running while its data are copied to n2
-        Healthy yes CheckPassed: its health check passes
+        Healthy yes ProgramRuns: its program runs; it has no health check
         Replicated yes UpToDate: 2 copies, the oldest 500 ms old
         Protected yes FailsOver: at most the last 200 ms of writes would be lost
     "#]],
@@ -454,7 +454,7 @@ fn data_that_is_not_copied_is_reported() {
         expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
         Ready yes Running: it is running on n1
-        Healthy yes CheckPassed: its health check passes
+        Healthy yes ProgramRuns: its program runs; it has no health check
         Replicated no NotCopied: the copies lack 3.0 MiB in dataset `tank/db` on node n1
         Protected no NotCopied: 3.0 MiB in dataset `tank/db` on node n1 would be lost with the node
     "#]],
