@@ -21,6 +21,7 @@ use platform::lacks_platform;
 pub use platform::stores_only;
 pub(crate) use platform::{
     can_run, mismatch, needed_node, other_system, platform_hint, runs_elsewhere, template_for,
+    wrong_node_hint,
 };
 pub(crate) use round::Loads;
 use round::{NodeCandidate, anti_affinity_conflicts, candidates, grains_with_anti_affinity};

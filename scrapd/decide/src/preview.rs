@@ -17,7 +17,7 @@ use crate::leader_plan::{
 };
 use crate::migrate;
 use crate::observed::Observed;
-use crate::place::Loads;
+use crate::place::{Loads, wrong_node_hint};
 use crate::refusal::Refusal;
 use crate::rules::{changes_needing_restart, data_left_behind};
 
@@ -77,11 +77,15 @@ pub fn migrate(
     let to = match migrate::target(view, grain, to, &loads) {
         Ok(to) => to,
         Err(refusals) => {
-            let refused = match refusals.is_empty() {
-                true => format!("there is no other node that could take grain {}", grain.name),
-                false => format!("no node can take grain {}: {refusals}", grain.name),
+            let name = &grain.name;
+            let refused = match (refusals.is_empty(), to) {
+                (true, _) => format!("there is no other node that could take grain {name}"),
+                (false, None) => format!("no node can take grain {name}: {refusals}"),
+                (false, Some(_)) => format!("grain {name} cannot move there: {refusals}"),
             };
-            return Preview { hint: Some(place_hint(cluster, grain)), ..Preview::refused(refused) };
+            let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
+            let hint = Some(hint.unwrap_or_else(|| place_hint(cluster, grain)));
+            return Preview { hint, ..Preview::refused(refused) };
         }
     };
     let copy = observed.copy(grain, to);
@@ -166,7 +170,9 @@ pub fn failover(
             match fail_over::within_any_limit(view, grain, owner, &loads) {
                 Ok(copy) => (copy, Some(held)),
                 Err(_) => {
-                    let hint = held.hint(&cluster_with_request);
+                    let to = if let Work::Failover { to, .. } = work { *to } else { None };
+                    let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
+                    let hint = hint.or_else(|| held.hint(&cluster_with_request));
                     let waits = failover_waits(view, grain, &held);
                     return Preview { hint, waits, ..Preview::refused(held.reason) };
                 }

@@ -116,3 +116,11 @@ pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> 
     (has_others && has_template && !runs_elsewhere(cluster, grain))
         .then(|| format!("no {other}node can run it: add {}", needed_node(cluster, grain)))
 }
+
+/// Returns a remedy if an operator has chosen a node that can only store the grain, although another node can run it.
+pub(crate) fn wrong_node_hint(cluster: &Cluster, grain: &Grain, node: NodeId) -> Option<String> {
+    let is_wrong = grain.spec.running && !can_run(cluster, grain, node);
+    (is_wrong && runs_elsewhere(cluster, grain)).then(|| {
+        format!("omit `--to`, or name another node: `scrapctl place {}` lists them", grain.name)
+    })
+}

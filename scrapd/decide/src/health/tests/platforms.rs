@@ -170,6 +170,19 @@ fn hint_names_the_missing_node_or_the_way_through_a_stored_copy() {
 }
 
 #[test]
+fn migration_to_the_other_kernel_is_refused_with_the_remaining_choice() {
+    for (kinds, expected) in [("fl", "omit `--to`"), ("ff", "no other node can run it")] {
+        let state = mixed(kinds, &[2]).state;
+        let (web, to) = (state.grain_state(WEB), Some(NodeId(2)));
+        let preview =
+            crate::preview::migrate(&state.cluster, &state.observed, state.now, web, to, None);
+        let (refused, hint) = (preview.refused.unwrap(), preview.hint.unwrap());
+        assert!(refused.starts_with("grain web cannot move there: n2 is freebsd"), "{refused}");
+        assert!(hint.starts_with(expected), "{kinds}: {hint}");
+    }
+}
+
+#[test]
 fn orphan_starts_only_on_a_node_that_can_run_it() {
     for (node, running, is_refused) in [(2, true, true), (2, false, false), (3, true, false)] {
         let mut cluster = mixed("fl", &[2, 3]).state.cluster;
