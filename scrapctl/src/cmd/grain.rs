@@ -146,6 +146,10 @@ fn launch_manifest(args: LaunchArgs) -> Value {
     }
     match (args.health_port, args.health_path) {
         (Some(port), Some(path)) => set("health", json!({"http": {"port": port, "path": path}})),
+        // Without a network, a container has no address for a connection.
+        (Some(port), None) if is_system && args.network.is_none() => {
+            set("health", json!({"listen": {"port": port}}));
+        }
         (Some(port), None) => set("health", json!({"tcp": {"port": port}})),
         (None, _) => (),
     }

@@ -59,6 +59,16 @@ fn bare_port_becomes_tcp_check() {
 }
 
 #[test]
+fn port_of_a_container_without_a_network_becomes_listen_check() {
+    check(
+        "scrapctl launch busybox web --health-port 80",
+        expect![[
+            r#"{"apiVersion":"scrap/v1","kind":"Grain","metadata":{"name":"web"},"spec":{"health":{"listen":{"port":80}},"resources":{"cpu":1,"memory":"512MiB"},"template":"busybox"}}"#
+        ]],
+    );
+}
+
+#[test]
 fn launch_sets_container_address_and_open_ports() {
     check(
         "scrapctl launch debian-13 mail --network grains --ip 10.0.0.7 --ip fd00::7 --expose 25 --expose 8000-8010/udp",
