@@ -3,7 +3,7 @@
 use anyhow::Context;
 use scrap_schema::api::{GrainState, GrainView};
 use scrap_tests::cluster::wait_for;
-use scrap_tests::platform::web_site::{WebServer, WebSite};
+use scrap_tests::platform::web_site::{WebServer, WebSite, policy};
 use scrap_tests::platform::{Lab, LabSpec, SERVERS, SOON};
 
 use crate::{launch, start_prepared_lab};
@@ -169,5 +169,26 @@ async fn jail_migrates_and_fails_over_with_its_files() -> anyhow::Result<()> {
     })
     .await?;
     assert_eq!(inside("read line </letter; echo $line").await?, "first\n");
+    lab.end().await
+}
+
+#[tokio::test]
+async fn restore_test_of_a_jail_fails_with_a_hint_on_a_linux_node() -> anyhow::Result<()> {
+    let Some(lab) = start_lab(1).await? else { return Ok(()) };
+    let folder = lab.dir.display().to_string();
+    lab.sh("client", &format!("cd '{folder}'{PACK_JAIL}")).await?;
+    lab.ctl(&["template", "import", "freebsd", &format!("{folder}/mail.tgz")]).await?;
+    lab.apply(JAIL).await?;
+    lab.wait_for_copies("mail", 1).await?;
+    lab.apply(&format!(
+        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: disk}}\n\
+         spec: {{node: ada, restic: {{repository: {folder}/repository}}}}\n---\n\
+         {}  backup: {{targets: [disk]}}\n",
+        policy(1)
+    ))
+    .await?;
+    lab.wait_for_output(&["status"], "scrapctl backup test mail").await?;
+    let waited = lab.try_ctl(&["target", "wait", "disk"]).await?.combined();
+    assert!(waited.contains("warning: the restore test of mail has failed"), "{waited}");
     lab.end().await
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::TargetView;
+use scrap_schema::api::{BackupSeriesView, TargetView};
 use scrap_schema::id::Name;
 
 use super::names::Noun;
@@ -94,6 +94,7 @@ pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFa
 async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     let view = until_idle(ctx, name, true).await?;
     check_result(ctx, &view)?;
+    note_failed_tests(ctx, name).await?;
     let failing: Vec<&str> = view.status.failing.iter().map(Name::as_str).collect();
     match failing.is_empty() {
         true if view.status.disk.is_some() => Ok(()),
@@ -106,6 +107,20 @@ async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
             hint: Some("`scrapctl status` shows why".to_owned()),
         }),
     }
+}
+
+/// Prints the restore tests of a target that have failed.
+async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+    for status in all.iter().map(|series| &series.status) {
+        if status.target == *name && !status.removed && status.test_failure.is_some() {
+            let grain = &status.grain;
+            ctx.print.note(&format!(
+                "warning: the restore test of {grain} has failed; `scrapctl status` shows why"
+            ));
+        }
+    }
+    Ok(())
 }
 
 async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {

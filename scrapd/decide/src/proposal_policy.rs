@@ -106,7 +106,8 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
     Err(Refusal::Impossible {
         why: format!("only node {} can read target {target}, and it {unfit}", node.name),
         hint: format!(
-            "connect its disk to a node that can run the grain, and name this `node` in `scrapctl edit target {target}`. Single files can be restored as it is"
+            "connect its disk to a node that can run the grain, name this `node` in `scrapctl edit target {target}`, and check it with `scrapctl backup test {}`. Single files can be restored without this",
+            entry.series.record.definition.name
         ),
     })
 }
