@@ -97,7 +97,9 @@ impl Launcher<'_> {
         let booted = wait_for_child(&mut rc)?;
         if let Some(status) = booted {
             if self.wait_until_empty(sigterm::take_received)? {
-                log("no process is left; enable a service in /etc/rc.conf");
+                log(
+                    "no process is left; enable a service in /etc/rc.conf. To edit this file, run the jail with `command: [/bin/sleep, '3600']` in its manifest",
+                );
                 return Ok(status);
             }
         } else {

@@ -65,7 +65,7 @@ async fn jail_without_processes_is_started_again() {
     let bench = boot().await;
     kill(bench.pid_in("web.pid").await);
     kill(bench.pid_in("other.pid").await);
-    let log = "booted\njail: no process is left; enable a service in /etc/rc.conf\nbooted\n";
+    let log = "booted\njail: no process is left; enable a service in /etc/rc.conf. To edit this file, run the jail with `command: [/bin/sleep, '3600']` in its manifest\nbooted\n";
     wait_until(async || bench.log().await == log).await;
     assert_eq!(instance(&bench.runtime).await.unwrap().restarts, 1);
     assert_eq!(bench.mounts(), ["/dev", "/dev/fd"]);
