@@ -23,8 +23,8 @@ on_node() {
 
 # Prints the configuration of a node.
 node_config() {
-  local node=$1 number run=$DIR/nodes/$1/run runtime=$RUNTIME
-  [[ ,${JAIL-}, != *,$node,* ]] || runtime=jail
+  local node=$1 number run=$DIR/nodes/$1/run backend=$RUNTIME
+  [[ ,${JAIL-}, != *,$node,* ]] || backend=jail
   number=$(node_number "$node")
   [ "${#run}" -le 70 ] || die "the path $run is longer than 70 bytes" "choose a shorter --dir"
   cat <<TOML
@@ -42,12 +42,12 @@ peer = "$LAN4.$number:7273"
 
 [host]
 datasets = "$DATASETS"
-runtime = "$runtime"
+runtime = "$backend"
 TOML
   if [ "$DATASETS" = zfs ]; then
     printf 'dataset = "%s/scrap"\nmount = "%s"\n' "$(pool_of "$node")" "$DIR/nodes/$node/pool"
   fi
-  if [ "$runtime" = lxc ]; then
+  if [ "$backend" = lxc ]; then
     printf '\n[network]\nuplink = "eth0"\n'
   fi
   # All clients of the lab use the same token and therefore share its limit.
