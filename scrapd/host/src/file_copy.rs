@@ -29,7 +29,7 @@ pub const IS_FOLDER: &str = "folder";
 
 /// Reads the file or folder `$1`. The archive begins with the folder itself, even if `$1` is a link to it. The second
 /// form of `stat` is that of FreeBSD. Its tar would write files with holes in a format that `scrapctl` cannot read, and
-/// takes a name that begins with `@` or `-C` for an instruction.
+/// takes a name that begins with `@` or `-C` for an option.
 const READ: &str = r#"if [ -d "$1" ]; then
   cd -P -- "$1" || exit
   [ "$PWD" != / ] || { echo 'cannot copy the root of a running system: use a snapshot' >&2; exit 1; }
@@ -216,6 +216,9 @@ mod tests {
     async fn folder_from_bsdtar_contains_plain_files() {
         let bsdtar = Path::new("/usr/bin/bsdtar");
         if !bsdtar.exists() {
+            eprintln!(
+                "SKIPPED: this test needs bsdtar (on Debian: `apt install libarchive-tools`)"
+            );
             return;
         }
         let root = tempfile::tempdir().unwrap();
