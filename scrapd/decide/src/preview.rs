@@ -170,9 +170,7 @@ pub fn failover(
             match fail_over::within_any_limit(view, grain, owner, &loads) {
                 Ok(copy) => (copy, Some(held)),
                 Err(_) => {
-                    let to = if let Work::Failover { to, .. } = work { *to } else { None };
-                    let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
-                    let hint = hint.or_else(|| held.hint(&cluster_with_request));
+                    let hint = held.hint(&cluster_with_request);
                     let waits = failover_waits(view, grain, &held);
                     return Preview { hint, waits, ..Preview::refused(held.reason) };
                 }
