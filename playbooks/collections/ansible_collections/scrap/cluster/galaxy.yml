@@ -1,7 +1,7 @@
 ---
 namespace: scrap
 name: cluster
-version: 0.1.4
+version: 0.1.5
 readme: README.md
 authors:
   - The SCRAP authors
