@@ -295,6 +295,9 @@ impl LocalCluster {
         let manifests = format!("{}---\n{}", grain::policy(copies), book.manifest()?);
         self.api.apply(&manifests).await?;
         self.wait_for_copies(&book.name, copies).await?;
+        // Until its creation has ended, the grain rejects other operations.
+        self.wait_for_grain(&book.name, "is created", |grain| grain.status.operation.is_none())
+            .await?;
         Ok(book)
     }
 
