@@ -235,11 +235,13 @@ impl HostNet {
     async fn apply_plan(&self, state: &mut HostNetState, plan: &NetworkPlan) -> Vec<NetError> {
         // Set up the routing first: it blocks packets, and the table allows them. Both families and all queries run
         // concurrently.
-        let (routing4, routing6, is_loaded, unfiltered) = tokio::join!(
+        let new = &plan.grain_interfaces - &state.known_interfaces(plan);
+        let (routing4, routing6, is_loaded, unfiltered, ()) = tokio::join!(
             apply_routing(plan.routing.first()),
             apply_routing(plan.routing.get(1)),
             self.is_loaded(state, &plan.table),
-            filter::find_unfiltered(&plan.grain_interfaces)
+            filter::find_unfiltered(&plan.grain_interfaces),
+            flush_unresolved_neighbours(&new)
         );
         let mut errors: Vec<NetError> = routing4.err().into_iter().chain(routing6.err()).collect();
         if !is_loaded {
@@ -349,6 +351,19 @@ async fn run_ip_commands(v4: bool, commands: &[String]) -> Result<(), NetError> 
     let mut lines = commands.join("\n");
     lines.push('\n');
     IP.run(&[family(v4), "-batch", "-"], &lines).await.map(drop)
+}
+
+/// Removes the unanswered ARP and NDP queries at new interfaces. A packet for a container can arrive before LXC has given
+/// it its addresses. The kernel would then repeat its query only after a second, and hold all packets until then.
+async fn flush_unresolved_neighbours(interfaces: &BTreeSet<String>) {
+    let flush = |name| format!("neigh flush dev {name} nud incomplete\n");
+    let lines: String = interfaces.iter().map(flush).collect();
+    if !lines.is_empty()
+        && let Err(error) = IP.run(&["-force", "-batch", "-"], &lines).await
+    {
+        // An interface can have disappeared meanwhile.
+        tracing::debug!(%error, "cannot flush the neighbours of a new interface");
+    }
 }
 
 fn family(v4: bool) -> &'static str {

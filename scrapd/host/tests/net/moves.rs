@@ -5,7 +5,7 @@ use std::net::{IpAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, interface};
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
 use crate::may_run;
@@ -92,4 +92,25 @@ fn address_moves_with_its_grain() {
         });
         println!("{address}: no response for {gap:?}");
     }
+}
+
+#[test]
+fn node_forgets_unanswered_queries_for_a_grain_that_has_just_started() {
+    if !may_run() {
+        return;
+    }
+    let lab = Lab::new();
+    let (mut node, grain) = (lab.node("a"), attachment(41, vec![], vec![]));
+    node.wanted.insert(grain.grain, grain.clone());
+    node.apply();
+    lab.create_namespace("a1");
+    lab.attach("a", "a1", &grain);
+    let device = interface(&grain).host;
+    for address in [IpAddr::from(lan4(41)), lan6(41).into()] {
+        lab.ip("a", &format!("neigh replace {address} dev {device} nud incomplete"));
+    }
+    let unanswered = || lab.ip("a", &format!("neigh show dev {device} nud incomplete"));
+    assert_eq!(unanswered().lines().count(), 2, "{}", unanswered());
+    node.apply();
+    assert_eq!(unanswered(), "");
 }
