@@ -211,6 +211,15 @@ pub struct Limits {
     pub pids: u32,
 }
 
+impl Limits {
+    /// Returns the limits with which a container starts: whole processors. With a small limit, the kernel would pause
+    /// the start again and again, for up to a tenth of a second each time.
+    #[must_use]
+    pub fn during_start(self) -> Self {
+        Self { cpu: MilliCpu(self.cpu.0.div_ceil(1000).saturating_mul(1000)), ..self }
+    }
+}
+
 /// Requirements and preferences for the node of a grain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]

@@ -1,4 +1,4 @@
-//! A container is created with a generous processor limit. These tests check that it gets the one of its manifest.
+//! A container starts with a generous processor limit. These tests check that it gets the one of its manifest.
 
 use anyhow::ensure;
 use scrap_tests::cluster::wait_for;

@@ -11,7 +11,7 @@ use scrap_host::secrets::INSIDE;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
-use scrap_schema::unit::{MilliCpu, Span};
+use scrap_schema::unit::Span;
 
 use crate::agent_state::update::{ActionResult, Update};
 use crate::datasets::id_range;
@@ -92,7 +92,7 @@ pub(super) async fn start(
     });
     let data = host.datasets.path(grain);
     let limits = desired.spec.limits();
-    let limits = if system.is_some() { limits.map(limits_during_creation) } else { limits };
+    let limits = if system.is_some() { limits.map(Limits::during_start) } else { limits };
     let Limits { cpu, memory, pids } = limits.unwrap_or_default();
     let mut env = desired.spec.env;
     let instance_env = [
@@ -127,13 +127,6 @@ pub(super) async fn start(
     // A program also starts if its limits cannot be set. The agent sets them again, and reports the error.
     let limits = limits.filter(|_| users.is_some());
     Ok(vec![Update::Started(grain, epoch, deadline.is_some()), Update::Limits(grain, limits)])
-}
-
-/// Returns the limits with which a container is created: whole processors. The work of LXC counts as that of the
-/// container, and a small limit would pause it for a tenth of a second. The agent sets the limits of the spec in its
-/// next round, as soon as the init runs.
-fn limits_during_creation(limits: Limits) -> Limits {
-    Limits { cpu: MilliCpu(limits.cpu.0.div_ceil(1000).saturating_mul(1000)), ..limits }
 }
 
 /// Records when the start of a grain begins, and where its output begins in the log. `index` is the log index of the

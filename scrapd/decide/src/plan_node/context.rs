@@ -3,9 +3,13 @@
 use scrap_schema::id::NodeId;
 use scrap_schema::operation::Operation;
 use scrap_schema::time::Now;
+use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain};
 use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, RunFacts};
+
+/// Longest time for which a grain that has not answered yet takes precedence over other work.
+const WARM_UP_MAX: Span = Span::from_secs(3);
 
 /// A grain, its data on this node, and everything else that the decisions about it need.
 #[derive(Clone, Copy)]
@@ -57,6 +61,13 @@ impl GrainContext<'_> {
         !self.is_alive()
             && !self.host.failed.contains_key(&lock)
             && (self.host.busy.contains(&lock) || is_planned())
+    }
+
+    /// Returns whether the grain was started here a moment ago, and has not answered yet.
+    pub(crate) fn is_warming_up(self) -> bool {
+        self.run.is_some_and(|run| {
+            run.alive && run.ready.is_none() && self.now.boot.since(run.since) < WARM_UP_MAX
+        })
     }
 
     /// Returns whether its program runs here now.

@@ -180,7 +180,8 @@ fn in_restart_backoff(context: GrainContext<'_>) -> bool {
     context.now.boot < stopped + Span::from_ms(rest.min(REST_MAX.ms()))
 }
 
-/// Changes the limits of a running grain that has other ones than its spec.
+/// Changes the limits of a running grain that has other ones than its spec. A container keeps the limits of its start
+/// while it warms up.
 fn set_limits(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let (grain, Some(run)) = (context.grain.id, context.run) else { return };
     let limits = match context.grain.spec.limits() {
@@ -190,7 +191,8 @@ fn set_limits(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         None => return,
     };
     let is_starting_or_stopping = context.host.busy.contains(&ActionLock::Run(grain));
-    if run.limits != Some(limits) && !is_starting_or_stopping {
+    let keeps_start_limits = run.limits == Some(limits.during_start()) && context.is_warming_up();
+    if run.limits != Some(limits) && !is_starting_or_stopping && !keeps_start_limits {
         actions.push(HostAction::SetLimits { grain, limits });
     }
 }

@@ -6,7 +6,7 @@ use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::snapshot::{Guid, Purpose};
 use scrap_schema::spec::{Check, GrainNetwork, Health, Limits, Resources, TcpCheck};
 use scrap_schema::time::{BootTime, Timestamp};
-use scrap_schema::unit::{Bytes, Span};
+use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::{CopyFacts, HostFacts, RunFacts, TestCluster, head, host, orders, running};
 use crate::cluster::{Grain, Stage};
@@ -213,6 +213,29 @@ fn limits_of_a_container_change_while_it_runs() {
     assert_eq!(orders(&world, 1, &facts), change);
     facts.busy.insert(ActionLock::Run(WEB));
     assert_eq!(orders(&world, 1, &facts), [""; 0], "the container is being started or stopped");
+}
+
+#[test]
+fn container_keeps_whole_processors_until_it_answers_or_for_three_seconds() {
+    let mut world = TestCluster::web(&[]);
+    grain(&mut world).spec.template = "debian-13".parse().unwrap();
+    grain(&mut world).spec.resources.cpu = MilliCpu(1100);
+    let exact = world.grain_state(WEB).spec.limits().unwrap();
+    let whole = Limits { cpu: MilliCpu(2000), ..exact };
+    assert_eq!(exact.during_start(), whole);
+    let mut facts = host(&world, 1_000);
+    facts.data.insert(WEB, head("1.1", 1));
+    for (case, limits, ready, age_ms, is_changed) in [
+        ("it starts", whole, None, 2_999, false),
+        ("it answers", whole, Some(Timestamp(1)), 100, true),
+        ("its start takes long", whole, None, 3_000, true),
+        ("its spec has changed", Limits { memory: Bytes(1), ..whole }, None, 100, true),
+    ] {
+        let since = BootTime(world.now.boot.0 - age_ms);
+        facts.runs.insert(WEB, RunFacts { limits: Some(limits), ready, since, ..running(1, true) });
+        let found = orders(&world, 1, &facts).contains(&"change the limits of web".to_owned());
+        assert_eq!(found, is_changed, "{case}");
+    }
 }
 
 #[test]
