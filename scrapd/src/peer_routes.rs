@@ -4,6 +4,7 @@ mod backups;
 pub mod trust;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, Query, RawQuery, State};
@@ -20,6 +21,8 @@ use scrap_host::runtime::RuntimeCause;
 use scrap_schema::id::{GrainId, NodeId, TemplateId};
 use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 use crate::agent::refresh_child_datasets;
 use crate::leader::{self, LeaderState};
@@ -37,6 +40,8 @@ use crate::{grain_log, secrets, snapshots};
 const RENEWAL_MAX: usize = 16 << 20;
 /// Maximum size of the reason why a node is not ready.
 const REASON_MAX: usize = 16 << 10;
+/// Longest time for which the query of a copy waits for a demotion. The caller waits longer.
+const DEMOTION_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the routes for other nodes, except those of the consensus and of certificates.
 pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
@@ -118,6 +123,7 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
         Ok(grain) => grain,
         Err(response) => return *response,
     };
+    wait_for_demotion(&local, grain).await;
     let copy: Result<Vec<Guid>, &str> =
         local.agent.with(|state| match state.facts.data.get(&grain) {
             // The first stream can be an increment from a template that this node has.
@@ -134,6 +140,20 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
     match copy {
         Ok(snapshots) => Json(snapshots).into_response(),
         Err(why) => refusal(StatusCode::CONFLICT, why.to_owned()),
+    }
+}
+
+/// Waits briefly until this node has converted its writable dataset to a copy. After a migration, the new owner queries
+/// the copy at about the same time.
+async fn wait_for_demotion(local: &LocalNode, grain: GrainId) {
+    let is_writable = || {
+        local.agent.with(|state| {
+            state.facts.data.get(&grain).is_some_and(|data| data.role == DatasetRole::Owner)
+        })
+    };
+    let limit = Instant::now() + DEMOTION_WAIT;
+    while is_writable() && Instant::now() < limit {
+        tokio::time::sleep(DEMOTION_WAIT / 50).await;
     }
 }
 

@@ -100,8 +100,13 @@ fn may_send_to(context: GrainContext<'_>, node: NodeId) -> bool {
     if let Some(to) = context.grain.stage.final_increment_to() {
         return to == node || has_failed(ActionLock::Copy(context.grain.id, to));
     }
-    let is_starting = matches!(context.grain.stage, Stage::Starting { .. });
-    !is_starting || context.is_alive() || has_failed(ActionLock::Run(context.grain.id))
+    !is_starting_after_migration(context) || has_failed(ActionLock::Run(context.grain.id))
+}
+
+/// Returns whether the new owner of a migrating grain has not started it yet, or only a moment ago.
+fn is_starting_after_migration(context: GrainContext<'_>) -> bool {
+    matches!(context.grain.stage, Stage::Starting { .. })
+        && (!context.is_alive() || context.is_warming_up())
 }
 
 fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut Vec<HostAction>) {
@@ -294,9 +299,7 @@ fn check_for_writes(
     actions: &mut Vec<HostAction>,
 ) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    // Nothing is written before the new owner runs the grain.
-    let is_unchanged = matches!(context.grain.stage, Stage::Starting { .. }) && !context.is_alive();
-    if is_unchanged || context.grain.stage.reserves_snapshots() {
+    if is_starting_after_migration(context) || context.grain.stage.reserves_snapshots() {
         return;
     }
     let name = || data.next_name(epoch, Purpose::Replication);

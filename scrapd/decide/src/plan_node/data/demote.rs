@@ -12,6 +12,8 @@ use crate::replicate::{OrphanAction, orphan_snapshot_name};
 
 /// Time within which the leader commits that an owner is offline, or that it has lost its data.
 const LOSS_KNOWN_AFTER: Span = Span::from_secs(45);
+/// Time after its stop for which the old owner of a migrating grain waits for the start on the new one.
+const START_AWAITED_FOR: Span = Span::from_secs(1);
 
 /// Handles data of a grain that another node owns: a copy, or the writable dataset of a former owner.
 pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
@@ -27,6 +29,7 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
         // The data is of the present epoch, and the owner is online. It stays unchanged until the grain is in a later
         // epoch.
         DatasetRole::Owner if data.epoch == context.grain.epoch => (),
+        DatasetRole::Owner if awaits_start(context) && is_on_line(context, data) => (),
         DatasetRole::Owner => demote_old_head(context, data, actions),
         DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
             // If the history does not show whether a copy has diverged, its owner compares the snapshots.
@@ -46,6 +49,14 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
             }
         }
     }
+}
+
+/// Returns whether the grain has just migrated away from this node, and has not answered on the new one yet. If both
+/// nodes share processors or disks, as virtual machines do, the demotion would delay the start.
+fn awaits_start(context: GrainContext<'_>) -> bool {
+    let stopped = context.run.and_then(|run| run.stopped);
+    matches!(context.grain.stage, Stage::Starting { from, .. } if from == context.me)
+        && stopped.is_some_and(|stopped| context.now.boot.since(stopped) < START_AWAITED_FOR)
 }
 
 /// Returns whether a writable dataset may be the newest data that is left. Either its owner is stale, or the owner is

@@ -1,7 +1,7 @@
 //! Table tests of datasets: creation, promotion, demotion, orphans and removal.
 
 use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::id::{Epoch, GrainId, NodeId};
+use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
@@ -10,7 +10,7 @@ use super::{head, host, orders, running, standby};
 use crate::cluster::{EpochRejection, Grain, Stage};
 use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::plan_node::{
-    ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts, accepts_files_at_rest,
+    ActionLock, DataFacts, Dirty, HostFacts, OrphanFacts, RunFacts, accepts_files_at_rest,
 };
 
 /// Creates the second epoch of the grain, on n2, from this snapshot.
@@ -30,6 +30,25 @@ fn existing_grain_never_gets_an_empty_dataset() {
     assert_eq!(orders(&world, 1, &host), [""; 0]);
     world.cluster.grains.get_mut(&WEB).unwrap().has_dataset = false;
     assert_eq!(orders(&world, 1, &host), ["create dataset of web, epoch 1"]);
+}
+
+#[test]
+fn old_owner_waits_one_second_for_the_start_on_the_new_one() {
+    let mut world = second_epoch("1.5");
+    let starting =
+        Stage::Starting { from: NodeId(1), operation: OperationId(1), stopping: Timestamp(1) };
+    let mut host = host(&world, 1_000);
+    let dirty = Some(Dirty { bytes: Bytes(0), at: world.now.wall, probed: world.now.boot });
+    host.data.insert(WEB, DataFacts { dirty, ..head("1.5", 1) });
+    for (stage, stopped_ms_ago, is_demoted) in
+        [(starting.clone(), 999, false), (starting, 1_000, true), (Stage::Stable, 0, true)]
+    {
+        world.cluster.grains.get_mut(&WEB).unwrap().stage = stage.clone();
+        let stopped = Some(BootTime(world.now.boot.0 - stopped_ms_ago));
+        host.runs.insert(WEB, RunFacts { epoch: Epoch(1), stopped, ..RunFacts::default() });
+        let found = orders(&world, 1, &host).contains(&"demote web to a copy".to_owned());
+        assert_eq!(found, is_demoted, "{stage:?} {stopped_ms_ago}");
+    }
 }
 
 #[test]

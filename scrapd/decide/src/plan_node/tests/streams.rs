@@ -9,7 +9,8 @@ use super::{head, held, host, orders, running};
 use crate::cluster::Stage;
 use crate::fixture::{TestCluster, WEB, line, registration, snapshot};
 use crate::plan_node::{
-    ActionFailure, ActionLock, CopyFacts, DataFacts, Dirty, HostAction, HostFacts, plan_node,
+    ActionFailure, ActionLock, CopyFacts, DataFacts, Dirty, HostAction, HostFacts, RunFacts,
+    plan_node,
 };
 
 #[test]
@@ -247,6 +248,10 @@ fn only_the_target_gets_streams_while_the_grain_is_stopped() {
     world.cluster.grains.get_mut(&WEB).unwrap().stage = quiescing;
     assert_eq!(sent(&world, &cut), [to_one(to), to_one(from)]);
     world.cluster.grains.get_mut(&WEB).unwrap().stage = starting_on_target;
+    let mut warming_up = facts.clone();
+    let since = world.now.boot;
+    warming_up.runs.insert(WEB, RunFacts { ready: None, since, ..running(1, true) });
+    assert_eq!(sent(&world, &warming_up), [""; 0], "the grain has not answered yet");
     // The grain does not start, or it runs.
     let mut failing = facts.clone();
     failing.failed.insert(ActionLock::Run(WEB), failure);
