@@ -59,7 +59,7 @@ pub mod trust;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -87,8 +87,6 @@ use peer::client::PeerClient;
 use raft::{Consensus, RaftSettings};
 use trust::Files;
 
-/// Number of worker threads for the consensus and the leases.
-const CORE_THREADS: usize = 2;
 /// Limit for the commit of a clean shutdown, and for closing the API listeners.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 
@@ -104,15 +102,12 @@ pub async fn run(
     identity: NodeIdentity,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    let workers = AtomicUsize::new(0);
+    let has_worker = AtomicBool::new(false);
     let modest = priority::PriorityThreads::start().context("a thread cannot be started")?;
-    let core = threads("core", CORE_THREADS, move || {
-        match workers.fetch_add(1, Ordering::Relaxed) < CORE_THREADS {
-            true => raise_priority(&modest),
-            // The other threads of this runtime write the data of streams. They would inherit the priority of the
-            // worker that starts them.
-            false => priority::reset(),
-        }
+    let core = threads("core", 1, move || match has_worker.swap(true, Ordering::Relaxed) {
+        false => raise_priority(&modest),
+        // The other threads of this runtime do blocking work. They would inherit the priority of the worker.
+        true => priority::reset(),
     })?;
     // API requests can keep threads busy, so they do not run on the threads of the agent and the host backends.
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -123,23 +118,22 @@ pub async fn run(
     result
 }
 
-/// Gives a worker thread of the consensus and the leases priority over grains. The threads that write its databases
+/// Gives the worker thread of the consensus and the leases priority over grains. The threads that write its databases
 /// inherit this.
 fn raise_priority(modest: &priority::PriorityThreads) {
-    static REFUSED: std::sync::Once = std::sync::Once::new();
     match modest.register() {
         Ok(Priority::RealTime) => (),
-        Ok(Priority::Nice) => REFUSED.call_once(|| {
+        Ok(Priority::Nice) => {
             warn!(
                 "real-time priority was refused for consensus and leases: under load, the leader can change and grains can be stopped; if the unit of the daemon contains `RestrictRealtime=yes`, remove this line"
             );
-        }),
-        Err(error) => REFUSED.call_once(|| {
+        }
+        Err(error) => {
             warn!(
                 %error,
                 "cannot raise the priority of consensus and leases: under load, the leader can change and grains can be stopped; run the daemon as root or with CAP_SYS_NICE"
             );
-        }),
+        }
     }
 }
 
@@ -386,7 +380,7 @@ async fn assemble(
         consensus: consensus.clone(),
         peers: PeerClient::new(consensus.clone())?,
     };
-    core.spawn(keeper.clone().run(shutdown.clone()));
+    tokio::spawn(keeper.clone().run(shutdown.clone()));
     let Some(opened) = backends::open(config, &keeper, listeners, core, &shutdown).await? else {
         consensus.close().await;
         return Ok(None);

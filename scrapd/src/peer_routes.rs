@@ -31,6 +31,7 @@ use crate::logging::chain;
 use crate::peer::messages::{
     HEADER_FEATURES, HEADER_OFFER, LogQuery, OfferBody, PREFETCH, PoolFeatures,
 };
+use crate::peer::relocation::move_connection;
 use crate::raft::require_cluster_node;
 use crate::transfer::{self, CATCH_UP, IDLE};
 use crate::trust::Caller;
@@ -43,12 +44,11 @@ const REASON_MAX: usize = 16 << 10;
 /// Longest time for which the query of a copy waits for a demotion. The caller waits longer.
 const DEMOTION_WAIT: Duration = Duration::from_secs(2);
 
-/// Returns the routes for other nodes, except those of the consensus and of certificates.
+/// Returns the routes for other nodes, except those of the consensus and of certificates. Except for the renewals and
+/// reports of nodes, their requests are handled on the runtime of the caller.
 pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
     let cluster_guard = from_fn_with_state(local.consensus.clone(), require_cluster_node);
     Router::new()
-        .route("/peer/renew", post(renew).layer(DefaultBodyLimit::max(RENEWAL_MAX)))
-        .route("/peer/not-ready", post(not_ready).layer(DefaultBodyLimit::max(REASON_MAX)))
         .route("/peer/copies/{grain}", get(copy))
         .route("/peer/snapshots/{grain}", get(snapshots_of))
         .route("/peer/snapshots/{grain}/{guid}", post(reserve_snapshot))
@@ -63,6 +63,9 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
         .route("/peer/targets/{target}/{known}", get(backups::target_keys))
         .route("/peer/lock-owner", post(backups::lock_owner))
         .route("/peer/found-datasets", get(backups::found_datasets))
+        .layer(from_fn_with_state(Handle::current(), move_connection))
+        .route("/peer/renew", post(renew).layer(DefaultBodyLimit::max(RENEWAL_MAX)))
+        .route("/peer/not-ready", post(not_ready).layer(DefaultBodyLimit::max(REASON_MAX)))
         .layer(Extension(leader))
         .layer(cluster_guard)
         .with_state(local)

@@ -24,6 +24,7 @@ use super::limits::client_prefix;
 use super::linger;
 use super::stream_guard::StreamGuard;
 use crate::config::ConnectionLimits;
+use crate::peer::relocation::{Relocation, serve_movably};
 use crate::trust::{Caller, ClusterTlsAcceptor};
 
 /// Time limit for the TLS handshake.
@@ -239,7 +240,17 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         caller: Caller,
     ) {
+        serve_movably(|relocation| self.serve_requests(stream, caller, relocation)).await;
+    }
+
+    async fn serve_requests(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        caller: Caller,
+        relocation: Relocation,
+    ) {
         let router = self.router.layer(Extension(caller)).layer(Extension(self.slot.clone()));
+        let router = router.layer(Extension(relocation));
         let service = TowerToHyperService::new(router);
         let (stream, discard_input) = linger::lend(stream);
         let connection = http1::Builder::new()
@@ -265,6 +276,44 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+    use crate::peer::relocation::move_connection;
+
+    /// Sends a request, and returns the name of the thread that has handled it.
+    async fn thread_of(client: &mut UnixStream, path: &str) -> String {
+        let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut response = Vec::new();
+        while !response.ends_with(b">") {
+            response.push(client.read_u8().await.unwrap());
+        }
+        String::from_utf8(response).unwrap().rsplit("\r\n").next().unwrap().to_owned()
+    }
+
+    #[test]
+    fn request_moves_only_its_own_connection_to_another_runtime() {
+        let [first, second] = ["first", "second"].map(|name| {
+            let mut builder = tokio::runtime::Builder::new_multi_thread();
+            builder.worker_threads(1).thread_name(name).enable_all().build().unwrap()
+        });
+        let name =
+            axum::routing::get(async || format!("<{}>", std::thread::current().name().unwrap()));
+        let moving = axum::middleware::from_fn_with_state(second.handle().clone(), move_connection);
+        let router = Router::new().route("/move", name.clone()).layer(moving).route("/stay", name);
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        first.block_on(async {
+            let listener = UnixListener::bind(&path).unwrap();
+            let listener = ApiListener::Local(listener, ConnectionLimits::default());
+            tokio::spawn(serve(listener, router, CancellationToken::new()));
+            let mut moved = UnixStream::connect(&path).await.unwrap();
+            let mut other = UnixStream::connect(&path).await.unwrap();
+            assert_eq!(thread_of(&mut moved, "/stay").await, "<first>");
+            for path in ["/move", "/move", "/stay"] {
+                assert_eq!(thread_of(&mut moved, path).await, "<second>", "{path}");
+            }
+            assert_eq!(thread_of(&mut other, "/stay").await, "<first>");
+        });
+    }
 
     #[tokio::test]
     async fn client_can_send_after_the_end_of_the_response() {

@@ -9,11 +9,13 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use tokio::runtime::Handle;
 
 use super::refusal;
 use crate::certificates::CertificateManager;
 use crate::logging::chain;
 use crate::peer::messages::CertificateRequest;
+use crate::peer::relocation::move_connection;
 use crate::raft::require_cluster_node;
 use crate::trust::Caller;
 
@@ -21,7 +23,7 @@ use crate::trust::Caller;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const QUESTION_MAX: usize = 64 << 10;
 
-/// Returns the routes.
+/// Returns the routes. They read and write files, so their requests are handled on the runtime of the caller.
 pub fn routes(keeper: CertificateManager) -> Router {
     let cluster_guard = from_fn_with_state(keeper.consensus.clone(), require_cluster_node);
     let with_time_limit = from_fn(limit_time);
@@ -33,6 +35,7 @@ pub fn routes(keeper: CertificateManager) -> Router {
         // Also for nodes whose certificate has expired, which cannot authenticate with it.
         .route("/peer/certificate", post(certificate).layer(with_time_limit))
         .layer(DefaultBodyLimit::max(QUESTION_MAX))
+        .layer(from_fn_with_state(Handle::current(), move_connection))
         .with_state(keeper)
 }
 

@@ -168,7 +168,10 @@ pub(crate) async fn name_snapshot(dir: &Path, from: &Path, to: &Path) -> Result<
     tokio::fs::rename(from, to).await.map_err(fail("renaming the temporary file"))?;
     sync_file(dir).await?;
     crash::point(Point::SnapshotAfterRename);
-    keep_newest(dir).map_err(fail("removing older snapshots"))
+    // A slow disk must not block the thread of the consensus.
+    let dir = dir.to_owned();
+    let removed = tokio::task::spawn_blocking(move || keep_newest(&dir)).await;
+    removed.unwrap_or_else(|error| Err(error.into())).map_err(fail("removing older snapshots"))
 }
 
 /// Syncs a file, or the names in a folder, to disk.
