@@ -80,6 +80,7 @@ const RULES: &[DependencyRule] = &[
         external: &[
             "blake3",
             "flate2",
+            "futures-util",
             "libc",
             "liblzma",
             "nix",

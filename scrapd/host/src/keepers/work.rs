@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
@@ -51,8 +52,10 @@ impl Keepers {
     /// See [`crate::runtime::Runtime::list`].
     pub(crate) async fn list(&self) -> CauseResult<Listing> {
         let mut listing = Listing::default();
-        for (grain, stored) in self.read_all_records().await? {
-            match self.get_instance(grain, stored).await {
+        let records = self.read_all_records().await?.into_iter();
+        let query = async |(grain, stored)| (grain, self.get_instance(grain, stored).await);
+        for (grain, instance) in join_all(records.map(query)).await {
+            match instance {
                 Ok(found) => listing.instances.extend(found),
                 Err(cause) => {
                     listing.unclear.push(runtime_error("read the state of", grain)(cause))
@@ -63,23 +66,14 @@ impl Keepers {
     }
 
     /// See [`crate::runtime::Runtime::extend`].
-    pub(crate) async fn extend(
-        self: &Arc<Self>,
-        deadline: BootTime,
-    ) -> CauseResult<Vec<RuntimeError>> {
-        // One task for each grain, so that a keeper that does not answer delays no other grain.
-        let extend = |grain| {
-            let keepers = Arc::clone(self);
-            (grain, tokio::spawn(async move { keepers.extend_one(grain, deadline).await }))
+    pub(crate) async fn extend(&self, deadline: BootTime) -> CauseResult<Vec<RuntimeError>> {
+        // Concurrently, so that a keeper that does not answer delays no other grain.
+        let extend = async |grain| {
+            let extended = self.extend_one(grain, deadline).await;
+            extended.map_err(runtime_error("extend the lease of", grain)).err()
         };
-        let tasks: Vec<_> = self.grains().await?.into_iter().map(extend).collect();
-        let mut silent = Vec::new();
-        for (grain, task) in tasks {
-            let extended = flatten_task_result(task.await)
-                .map_err(runtime_error("extend the lease of", grain));
-            silent.extend(extended.err());
-        }
-        Ok(silent)
+        let errors = join_all(self.grains().await?.into_iter().map(extend)).await;
+        Ok(errors.into_iter().flatten().collect())
     }
 
     /// Returns the state of a grain, and cleans up first if its keeper was killed.
