@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::cluster::Cluster;
+use scrap_decide::pace::listing_interval;
 use scrap_decide::plan_node::{ActionLock, HostAction};
 use scrap_host::clock;
 use scrap_host::runtime::Runtime;
@@ -40,7 +41,7 @@ use crate::datasets::scan_datasets;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 use crate::{backup, execute, grain_network};
-use actions::{plan, run_action, sleep_until_next_round, take_snapshots};
+use actions::{plan, run_action, sleep_past_next_renewal, sleep_until_next_round, take_snapshots};
 use measure::{list_runs, measure};
 
 pub(crate) use child_datasets::refresh_child_datasets;
@@ -52,8 +53,6 @@ pub use renew::{Renewer, renewals};
 
 /// Shortest pause after a round, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(2);
-/// Shortest time between two listings of what runs. It is less than the long pause between two rounds.
-const LIST_INTERVAL: Span = Span::from_ms(900);
 /// Interval in which the agent measures the resources that are used.
 const MEASURE_EVERY: Span = Span::from_secs(15);
 
@@ -104,7 +103,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         let now = clock::now();
         // In its own task, because a keeper that answers slowly must not delay the new deadlines of the other grains.
         let is_listing = listing.as_ref().is_some_and(|listing| !listing.is_finished());
-        if now.boot.since(listed_at) >= LIST_INTERVAL && !is_listing {
+        if now.boot.since(listed_at) >= time_between_listings(&local, now.boot) && !is_listing {
             listed_at = now.boot;
             listing = Some(tasks.spawn(list_runs(local.clone())));
         }
@@ -150,6 +149,12 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     starts.is_empty()
 }
 
+fn time_between_listings(local: &LocalNode, now: BootTime) -> Span {
+    local.consensus.read(|cluster| {
+        local.agent.with(|state| listing_interval(local.me, cluster, &state.facts, now))
+    })
+}
+
 /// Returns when the state or the facts have changed, or when the next round is due.
 async fn wait_for_next_round(
     local: &LocalNode,
@@ -158,7 +163,7 @@ async fn wait_for_next_round(
 ) {
     let settled = Instant::now() + SETTLE;
     tokio::select! {
-        () = sleep_until_next_round(local) => (),
+        () = sleep_past_next_renewal(local) => (),
         _ = changes.changed() => (),
         () = local.agent.news.notified() => (),
         () = shutdown.cancelled() => (),

@@ -144,7 +144,7 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         HostAction::RestartService { grain, service } => {
             Ok(run::restart_service(local, grain, service).await)
         }
-        HostAction::ExtendDeadlines { deadline } => run::extend_deadlines(host, deadline).await,
+        HostAction::ExtendDeadlines { deadline } => run::extend_deadlines(local, deadline).await,
         HostAction::Report { command } => propose_report(local, *command).await,
     }
 }

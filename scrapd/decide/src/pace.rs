@@ -8,7 +8,7 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain};
-use crate::host::HostFacts;
+use crate::host::{ActionLock, HostFacts, RunFacts};
 use crate::leader_plan::ClusterPlan;
 use crate::observed::Observed;
 
@@ -18,6 +18,11 @@ pub const SHORT_PAUSE: Span = Span::from_ms(500);
 pub const LONG_PAUSE: Span = Span::from_secs(1);
 /// Shortest replication interval to which the long pause adds little.
 const LONG_INTERVAL: Span = Span::from_secs(5);
+/// Shortest times between two listings of what runs: while grains start or stop, and afterwards. Both are slightly less
+/// than a multiple of the long pause.
+const LISTING_INTERVALS: (Span, Span) = (Span::from_ms(900), Span::from_ms(2_900));
+/// Time after which the start or stop of a program is no reason for frequent listings any more.
+const STEADY_AFTER: Span = Span::from_secs(10);
 
 /// Returns the pause after a round of the agent.
 #[must_use]
@@ -33,6 +38,32 @@ pub fn agent_pause(me: NodeId, cluster: &Cluster, host: &HostFacts, now: BootTim
             && host.failed.is_empty()
             && cluster.grains.values().all(is_quiet),
     )
+}
+
+/// Returns the shortest time between two listings of what runs on this node. Keepers restart programs and enforce
+/// deadlines without the agent, so a late listing only delays the reports.
+#[must_use]
+pub fn listing_interval(me: NodeId, cluster: &Cluster, host: &HostFacts, now: BootTime) -> Span {
+    let is_old = |time: BootTime| now.since(time) >= STEADY_AFTER;
+    let is_steady = |run: &RunFacts| match run.alive {
+        true => run.healthy == Some(true) && run.up_since.is_some_and(is_old),
+        false => run.stopped.is_none_or(is_old),
+    };
+    let is_quiet = agent_pause(me, cluster, host, now) == LONG_PAUSE
+        && !is_starting_or_stopping(host)
+        && host.runs.values().all(is_steady);
+    if is_quiet { LISTING_INTERVALS.1 } else { LISTING_INTERVALS.0 }
+}
+
+/// Returns whether a keeper can exist on this node. If not, there are no deadlines to extend.
+#[must_use]
+pub fn may_have_keepers(host: &HostFacts) -> bool {
+    host.runs.values().any(|run| run.alive) || is_starting_or_stopping(host)
+}
+
+/// Returns whether an action on the process of a grain is in progress, or has failed.
+fn is_starting_or_stopping(host: &HostFacts) -> bool {
+    host.busy.iter().chain(host.failed.keys()).any(|lock| matches!(lock, ActionLock::Run(_)))
 }
 
 /// Returns the pause after a round of the leader that has resulted in `plan`.
@@ -98,6 +129,33 @@ mod tests {
         let name = world.grain_state(WEB).spec.policy.clone();
         world.apply_ok(Command::PutPolicy { name, if_index: None, policy });
         assert_eq!([agent(&world, 1, 0), agent(&world, 2, 0)], [SHORT_PAUSE, LONG_PAUSE]);
+    }
+
+    #[test]
+    fn agent_lists_rarely_while_all_programs_are_steady() {
+        let world = TestCluster::web(&[2]);
+        let now = world.now.boot + STEADY_AFTER;
+        let (old, recent) = (Some(world.now.boot), Some(world.now.boot + Span::from_ms(1)));
+        let steady =
+            RunFacts { alive: true, healthy: Some(true), up_since: old, ..RunFacts::default() };
+        let stopped = |stopped| RunFacts { stopped, ..RunFacts::default() };
+        for (case, run, is_busy, is_rare, has_keepers) in [
+            ("steady", steady.clone(), false, true, true),
+            ("just started", RunFacts { up_since: recent, ..steady.clone() }, false, false, true),
+            ("has ended", RunFacts { up_since: None, ..steady.clone() }, false, false, true),
+            ("unhealthy", RunFacts { healthy: Some(false), ..steady }, false, false, true),
+            ("stopped long ago", stopped(old), false, true, false),
+            ("just stopped", stopped(recent), false, false, false),
+            ("being started", stopped(old), true, false, true),
+        ] {
+            let mut host =
+                HostFacts { lease: Lease { granted: Some(now) }, ..HostFacts::default() };
+            host.runs.insert(WEB, run);
+            host.busy.extend(is_busy.then_some(ActionLock::Run(WEB)));
+            let interval = listing_interval(NodeId(1), &world.cluster, &host, now);
+            assert_eq!(interval == LISTING_INTERVALS.1, is_rare, "{case}");
+            assert_eq!(may_have_keepers(&host), has_keepers, "{case}");
+        }
     }
 
     #[test]

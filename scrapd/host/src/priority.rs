@@ -11,11 +11,11 @@ use crate::os::scheduler;
 pub(crate) use crate::os::scheduler::set_scheduler;
 
 /// Interval between two measurements of the threads in [`PriorityThreads`].
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Share of a processor in per cent above which a thread loses its priority.
 const MAX_CPU_PERCENT: u128 = 25;
 /// Number of consecutive measurements below [`MAX_CPU_PERCENT`] after which a thread regains its priority.
-const RECOVERY_SAMPLES: u32 = 6;
+const RECOVERY_SAMPLES: u32 = 3;
 
 /// Nice value that is used if real-time scheduling is refused. It gives about nine times the share of an ordinary
 /// program.

@@ -4,12 +4,13 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::pace::agent_pause;
+use scrap_decide::pace::{LONG_PAUSE, agent_pause};
 use scrap_decide::plan_node::{ActionFailure, ActionLock, HostAction, plan_node};
 use scrap_host::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
+use scrap_schema::unit::Span;
 use tracing::{debug, warn};
 
 use crate::agent_state::update::{ActionResult, Update};
@@ -19,13 +20,27 @@ use crate::host_alerts::report_problem;
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 
+/// Time within which the leader usually answers a renewal.
+const RENEWAL_ANSWERED: Duration = Duration::from_millis(50);
+
+fn pause(local: &LocalNode) -> Span {
+    let now = clock::boot_time();
+    local
+        .consensus
+        .read(|cluster| local.agent.with(|state| agent_pause(local.me, cluster, &state.facts, now)))
+}
+
 /// Waits until the next round is due.
 pub(super) fn sleep_until_next_round(local: &LocalNode) -> tokio::time::Sleep {
-    let now = clock::boot_time();
-    let pause = local.consensus.read(|cluster| {
-        local.agent.with(|state| agent_pause(local.me, cluster, &state.facts, now))
-    });
-    clock::sleep_aligned(Duration::from_millis(pause.ms()))
+    clock::sleep_aligned(Duration::from_millis(pause(local).ms()))
+}
+
+/// Like [`sleep_until_next_round`], for a loop that the answer to each renewal wakes. On a quiet node it waits slightly
+/// longer, so that this answer begins the round instead of causing a second one.
+pub(super) fn sleep_past_next_renewal(local: &LocalNode) -> tokio::time::Sleep {
+    let pause = pause(local);
+    let delay = if pause == LONG_PAUSE { RENEWAL_ANSWERED } else { Duration::ZERO };
+    tokio::time::sleep(clock::until_multiple(Duration::from_millis(pause.ms())) + delay)
 }
 
 /// Plans the actions of this round and returns those that `is_selected` accepts. Takes their locks.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use scrap_decide::cluster::Grain;
+use scrap_decide::pace::may_have_keepers;
 use scrap_decide::plan_node::StopReason;
 use scrap_host::clock;
 use scrap_host::datasets::Datasets;
@@ -33,8 +34,11 @@ pub(super) async fn disarm(host: &Host, grain: GrainId) -> ActionResult {
 }
 
 /// Extends the deadlines of all running grains that have one.
-pub(super) async fn extend_deadlines(host: &Host, deadline: BootTime) -> ActionResult {
-    let silent = host.runtime.extend(deadline).await?;
+pub(super) async fn extend_deadlines(local: &LocalNode, deadline: BootTime) -> ActionResult {
+    let silent = match local.agent.with(|state| may_have_keepers(&state.facts)) {
+        true => local.host.runtime.extend(deadline).await?,
+        false => Vec::new(),
+    };
     let silent = silent.iter().map(|error| (error.grain, chain(error))).collect();
     Ok(vec![Update::Extended(deadline, silent)])
 }
