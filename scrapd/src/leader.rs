@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::certificates::CertificateManager;
-use crate::raft::{Consensus, MembersError, NotLeader, ProposeError};
+use crate::raft::{COMMON_ROUND, Consensus, MembersError, NotLeader, ProposeError};
 use power::Fencer;
 use state::LeaderMemory;
 
@@ -63,6 +63,8 @@ pub async fn renew(
         .change(|leader_memory| leader_memory.observed.record_renewal(&renewal, present, now));
     if has_news {
         memory.inner.news.notify_one();
+    } else {
+        clock::sleep_aligned(COMMON_ROUND).await;
     }
     let index = consensus.confirm_leadership().await?;
     let (node, boot) = (renewal.node, renewal.boot);

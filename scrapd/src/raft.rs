@@ -32,6 +32,7 @@ mod wire;
 
 pub use consensus::{Consensus, Leadership};
 pub use error::{FormError, MembersError, NotLeader, ProposeError, RaftOpenError};
+pub(crate) use heartbeats::COMMON_ROUND;
 pub use membership::Members;
 pub use recover::{OfflineRaftState, SurvivorReport, become_only_voter, read_state};
 pub use server::feed;

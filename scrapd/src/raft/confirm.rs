@@ -25,6 +25,10 @@ pub(super) async fn confirm_rounds(
 ) {
     let mut callers = Vec::with_capacity(16);
     while requests.recv_many(&mut callers, ROUND).await > 0 {
+        // Callers that were woken together with the first one would otherwise need a second round.
+        tokio::task::yield_now().await;
+        let room = ROUND.saturating_sub(callers.len());
+        callers.extend(std::iter::from_fn(|| requests.try_recv().ok()).take(room));
         let round = tokio::time::timeout(limit, confirm(&raft)).await;
         let result = round.unwrap_or(Err(NotLeader { leader: None }));
         for caller in callers.drain(..) {

@@ -8,25 +8,63 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use scrap_host::clock;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::consensus::ConsensusInner;
+use super::types::Metrics;
+
+/// Regular renewals are confirmed at the next multiple of this time on the wall clock. So those of all nodes share one
+/// round of messages with the heartbeat of the leader.
+pub(crate) const COMMON_ROUND: Duration = Duration::from_millis(10);
+/// Time without log entries and without late answers after which a cluster counts as quiet.
+const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs once for each heartbeat until the consensus is closed.
 ///
-/// The timer of `openraft` runs again three heartbeats after the last contact at the latest. An election is not due
-/// before four.
+/// The timer of `openraft` runs again one heartbeat after `Timers::overdue` at the latest. An election is not due
+/// before four heartbeats.
 pub(super) async fn send_heartbeats(inner: Weak<ConsensusInner>) {
+    let (mut quiet_since, mut index, mut interval) = (Instant::now(), None, Duration::ZERO);
     while let Some(inner) = inner.upgrade() {
         let (timers, metrics) = (inner.settings.timers, inner.metrics());
         let follows = metrics.current_leader.is_some_and(|leader| leader != metrics.id);
-        let needed = needs_timer(metrics.state, follows, inner.silence(&metrics), timers.overdue());
+        let (leads, silence) = (metrics.state == ServerState::Leader, inner.silence(&metrics));
+        let needed = needs_timer(metrics.state, follows, silence, timers.overdue());
         inner.raft.runtime_config().tick(needed);
-        if metrics.state == ServerState::Leader && inner.raft.trigger().heartbeat().await.is_err() {
+        let is_requested = leads
+            && interval > timers.heartbeat
+            && !needed
+            && request_confirmation(&inner, &metrics);
+        if leads && !is_requested && inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
+        let is_on_time = silence.is_some_and(|silence| silence < interval + timers.jitter());
+        if !leads || !is_on_time || index != metrics.last_log_index {
+            quiet_since = Instant::now();
+        }
+        let renew =
+            Duration::from_millis(inner.published.read(|cluster| cluster.timing().renew.ms()));
+        index = metrics.last_log_index;
+        interval = heartbeat_interval(timers.heartbeat, renew, quiet_since.elapsed());
         drop(inner);
-        clock::sleep_aligned(timers.heartbeat).await;
+        let delay = if interval > timers.heartbeat { COMMON_ROUND } else { Duration::ZERO };
+        tokio::time::sleep(clock::until_multiple(interval) + delay).await;
     }
+}
+
+/// Requests a confirmation of leadership, which sends a heartbeat to all nodes and shares it with the renewals. Returns
+/// `false` if this is not possible: a single voter confirms its leadership without messages.
+fn request_confirmation(inner: &ConsensusInner, metrics: &Metrics) -> bool {
+    metrics.membership_config.voter_ids().count() > 1
+        && inner.confirmations.try_send(oneshot::channel().0).is_ok()
+}
+
+/// Returns the time between two heartbeats. The leader of a quiet cluster sends them together with the renewals of the
+/// leases, if this at most doubles their interval.
+fn heartbeat_interval(heartbeat: Duration, renew: Duration, quiet_for: Duration) -> Duration {
+    let fits = (heartbeat..=heartbeat * 2).contains(&renew);
+    if fits && quiet_for >= QUIET_AFTER { renew } else { heartbeat }
 }
 
 /// Returns whether the timer of `openraft` has to run. `follows` states whether another node is known as the leader.
@@ -48,6 +86,22 @@ fn needs_timer(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn quiet_leader_sends_heartbeats_with_the_renewals() {
+        let ms = Duration::from_millis;
+        for (case, heartbeat, renew, quiet_for, expected) in [
+            ("standard", 500, 1_000, 10_000, 1_000),
+            ("not quiet yet", 500, 1_000, 9_999, 500),
+            ("calm", 500, 2_000, 60_000, 500),
+            ("swift", 500, 500, 60_000, 500),
+            ("short heartbeats", 250, 1_000, 60_000, 250),
+            ("long heartbeats", 2_000, 1_000, 60_000, 2_000),
+        ] {
+            let found = heartbeat_interval(ms(heartbeat), ms(renew), ms(quiet_for));
+            assert_eq!(found, ms(expected), "{case}");
+        }
+    }
 
     #[test]
     fn timer_stops_only_while_a_leader_is_in_contact() {

@@ -65,10 +65,17 @@ impl Timers {
         self.election_max * 2
     }
 
-    /// Returns the time without a message of the leader after which a heartbeat is certainly missing.
+    /// Returns by how much a heartbeat may be delayed before it counts as late.
+    #[must_use]
+    pub fn jitter(&self) -> Duration {
+        self.heartbeat / 5
+    }
+
+    /// Returns the time without a message of the leader after which a heartbeat is missing. A quiet leader omits every
+    /// second one.
     #[must_use]
     pub fn overdue(&self) -> Duration {
-        self.heartbeat * 2
+        self.heartbeat * 2 + self.jitter()
     }
 }
 

@@ -31,11 +31,11 @@ pub(super) async fn watch_leader(inner: Weak<ConsensusInner>) {
 async fn check_leader(inner: &Arc<ConsensusInner>, gone: &mut Option<NodeId>) -> Duration {
     let timers = inner.settings.timers;
     let max_silence = timers.overdue();
-    let regular = clock::until_multiple(timers.heartbeat);
+    let regular = clock::until_multiple(timers.heartbeat * 2);
     let Some((leader, silent)) = silent_leader(inner) else { return regular };
     if silent < max_silence {
         *gone = None;
-        return regular.min(max_silence - silent);
+        return clock::until_multiple(timers.heartbeat).min(max_silence - silent);
     }
     if *gone != Some(leader) {
         *gone = inner.peers.refuses_connections(leader).await.then_some(leader);
