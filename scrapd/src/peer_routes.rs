@@ -44,8 +44,8 @@ const REASON_MAX: usize = 16 << 10;
 /// Longest time for which the query of a copy waits for a demotion. The caller waits longer.
 const DEMOTION_WAIT: Duration = Duration::from_secs(2);
 
-/// Returns the routes for other nodes, except those of the consensus and of certificates. Except for the renewals and
-/// reports of nodes, their requests are handled on the runtime of the caller.
+/// Returns the routes for other nodes, except those of the consensus and of certificates. Renewals and reports
+/// stay on the runtime of the listener. All other requests move to the runtime that calls this function.
 pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
     let cluster_guard = from_fn_with_state(local.consensus.clone(), require_cluster_node);
     Router::new()

@@ -23,7 +23,7 @@ use crate::trust::Caller;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const QUESTION_MAX: usize = 64 << 10;
 
-/// Returns the routes. They read and write files, so their requests are handled on the runtime of the caller.
+/// Returns the routes. They read and write files, so their requests move to the runtime that calls this function.
 pub fn routes(keeper: CertificateManager) -> Router {
     let cluster_guard = from_fn_with_state(keeper.consensus.clone(), require_cluster_node);
     let with_time_limit = from_fn(limit_time);

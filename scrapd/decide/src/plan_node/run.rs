@@ -181,7 +181,7 @@ fn in_restart_backoff(context: GrainContext<'_>) -> bool {
 }
 
 /// Changes the limits of a running grain that has other ones than its spec. A container keeps the limits of its start
-/// while it warms up.
+/// until it answers, for a limited time.
 fn set_limits(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let (grain, Some(run)) = (context.grain.id, context.run) else { return };
     let limits = match context.grain.spec.limits() {
