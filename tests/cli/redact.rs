@@ -77,8 +77,21 @@ impl Redact {
         if let Some(field) = measured(&line) {
             return field;
         }
+        let line = without_pending_data(&line);
         shorten_spaces(&replace_words(&line, numbers)).replace("<[span]", "[span]")
     }
+}
+
+/// Removes `, 1.8K to send` from the line of a copy. The text is only there between a write and its replication, and
+/// the node itself writes to a dataset when it updates the metadata of the grain.
+fn without_pending_data(line: &str) -> String {
+    let is_pending = |part: &&str| part.strip_suffix(" to send").is_some_and(is_size);
+    line.split(", ").filter(|part| !is_pending(part)).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns whether a word is a short size, such as `512B` or `1.8K`.
+fn is_size(word: &str) -> bool {
+    is_number(word.trim_end_matches(['B', 'K', 'M', 'G', 'T']))
 }
 
 /// Replaces the number in a line such as `"lagMs": 1234,` or `lagMs: 1234`.
@@ -245,6 +258,11 @@ mod tests {
         check("  snapshot: '0123456789012345'", "  snapshot: [measured]");
         check("     49  grain book, epoch 4", "     [n]  grain book, epoch 4");
         check("  cpu  1.05 used of 64 cores", "  cpu  [n] used of [n] cores");
+        check("  bob   <1 s behind, 1.8K to send", "  bob  [span] behind");
+        check(
+            "  bob   2 s behind, 3M to send, not reachable",
+            "  bob  [span] behind, not reachable",
+        );
     }
 
     #[test]
@@ -252,6 +270,7 @@ mod tests {
         let check = |line| check(Level::Usual, line, line);
         check("grain web is on node ada, epoch 2");
         check("  copies: 2");
+        check("it waits, nothing to send");
         check("at 127.0.0.1:1 no process listens");
     }
 
