@@ -59,7 +59,7 @@ impl Tools {
     fn find() -> Result<Self, OpenError> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let find = |program: &'static str| {
-            machine::find(program, &path).ok_or(OpenError::NoTool { program })
+            crate::run::find_program(program.as_ref(), &path).ok_or(OpenError::NoTool { program })
         };
         Ok(Self {
             start: find("lxc-start")?,

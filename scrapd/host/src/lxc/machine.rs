@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::cgroups::Hierarchy;
 use crate::runtime::{IdRange, RuntimeCause};
@@ -123,11 +123,6 @@ fn raise_limit(path: &Path, min: u64) -> io::Result<()> {
     let present = fs::read_to_string(path)?;
     let present: u64 = present.trim().parse().map_err(io::Error::other)?;
     if present < min { fs::write(path, min.to_string()) } else { Ok(()) }
-}
-
-/// Returns the path of a program, given a list of folders.
-pub(super) fn find(program: &str, path: &std::ffi::OsStr) -> Option<PathBuf> {
-    std::env::split_paths(path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
 /// Returns true if a line of `/etc/subuid` assigns these ids to root.
