@@ -24,8 +24,6 @@ use crate::client::call::{ApiCall, Repeat};
 use crate::client::retry::{AttemptResult, Pause};
 use crate::failure::{CommandFailure, NodeAttempt};
 
-/// Time limit for a connection. A machine that is off does not refuse connections, it does not respond at all.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 /// Time limit for one request including all retries, unless `--timeout` is shorter.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// Time that a cluster without a majority gets to find one. Voters that have failed come back after minutes, not
@@ -128,6 +126,8 @@ impl ApiClient {
                 scrap_wire::client_for_server(client, url.host_str()?, port)
             }
         };
+        let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let builder = builder.connect_timeout(retry::connect_limit(left, self.servers().len()));
         let way = (apply_common_options(builder).build().ok()?, url);
         ways.insert(server.to_owned(), way.clone());
         Some(way)
@@ -423,7 +423,6 @@ fn origin(response: &reqwest::Response) -> String {
 fn apply_common_options(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
     builder
         .redirect(reqwest::redirect::Policy::none())
-        .connect_timeout(CONNECT_WITHIN)
         .user_agent(concat!("scrapctl/", env!("CARGO_PKG_VERSION")))
 }
 

@@ -96,6 +96,14 @@ fn retry_class(code: Code) -> RetryClass {
     }
 }
 
+/// Returns the time limit for a connection. A machine that is off does not refuse connections, it does not respond at
+/// all. If `--timeout` has little time `left`, half of it remains for the other servers.
+pub(super) fn connect_limit(left: Option<Duration>, servers: usize) -> Duration {
+    const SHORTEST: Duration = Duration::from_millis(500);
+    const LONGEST: Duration = Duration::from_secs(2);
+    left.filter(|_| servers > 1).map_or(LONGEST, |left| (left / 2).clamp(SHORTEST, LONGEST))
+}
+
 /// Stores the last outcome of each node. Ignores an attempt that our own time limit cut short, because it shows nothing
 /// about the node.
 pub(super) fn record_attempt(tried: &mut Vec<NodeAttempt>, attempt: NodeAttempt, cut_short: bool) {
@@ -176,6 +184,22 @@ impl Pause {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_timeout_leaves_time_for_other_servers() {
+        let cases = [
+            (None, 3, 2000),
+            (Some(60_000), 3, 2000),
+            (Some(3000), 3, 1500),
+            (Some(1000), 3, 500),
+            (Some(200), 3, 500),
+            (Some(1000), 1, 2000),
+        ];
+        for (left, servers, expected) in cases {
+            let limit = connect_limit(left.map(Duration::from_millis), servers);
+            assert_eq!(limit.as_millis(), expected, "{left:?} ms, {servers} servers");
+        }
+    }
 
     #[test]
     fn pauses_are_short_during_an_election_and_long_afterwards() {

@@ -21,6 +21,15 @@ fn client_tries_next_node_when_one_is_unreachable() {
 }
 
 #[test]
+fn node_that_is_off_does_not_use_up_a_short_timeout() {
+    // No process accepts the connection, so the TLS handshake gets no response.
+    let off = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let (off, good) = (off.local_addr().unwrap().to_string(), healthy_node());
+    let ran = run(&[&off, &good.address], &["status", "--timeout", "2s"]);
+    assert_eq!((ran.status, ran.stderr.as_str()), (0, ""));
+}
+
+#[test]
 fn client_exits_with_6_when_no_node_responds() {
     let gone = unused_address();
     let ran = run(&[&gone], &["status"]);
