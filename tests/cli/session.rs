@@ -139,6 +139,9 @@ async fn cli_manages_grain_from_manifest_to_trash() -> anyhow::Result<()> {
     t.golden("rm", &["rm", "book", "--yes"])?;
     t.golden("ls-trashed", &["ls", "--trashed", "-o", "name"])?;
     t.golden("undelete", &["undelete", "book"])?;
+    let again = t.run(&["undelete", "book"], "")?;
+    assert_eq!(again.status, 0, "{again:?}");
+    assert!(again.stderr.starts_with("book is not in the trash; it is "), "{again:?}");
     t.golden("rm-purge", &["rm", "book", "--purge", "--yes"])?;
     session.cluster.end().await
 }

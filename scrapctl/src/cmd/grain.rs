@@ -361,15 +361,17 @@ pub(crate) async fn undelete(
     ctx: &Ctx,
     args: &crate::cli::GrainsArgs,
 ) -> Result<(), CommandFailure> {
+    // The API also succeeds for a grain that is not in the trash, so that clients can repeat the request.
+    let trashed: Vec<GrainView> =
+        ctx.client.send_for_json(&ApiCall::get(&["grains"]).query("trashed", true)).await?;
     for grain in &args.grains {
         let answer =
             ctx.client.send_for_json(&ApiCall::post(&["grains", grain.as_str(), "undelete"])).await;
         let view: GrainView = ctx.with_name_hint(answer, &[(Noun::Grain, grain)]).await?;
-        let name = &view.metadata.name;
-        ctx.print.note(&format!(
-            "{name} is restored from the trash; it is {}",
-            grains::state(view.status.state).0
-        ));
+        let (name, state) = (&view.metadata.name, grains::state(view.status.state).0);
+        let was_trashed = trashed.iter().any(|it| it.metadata.id == view.metadata.id);
+        let result = if was_trashed { "restored from" } else { "not in" };
+        ctx.print.note(&format!("{name} is {result} the trash; it is {state}"));
         if !ctx.is_for_people() {
             show_one(ctx, &view)?;
         }
