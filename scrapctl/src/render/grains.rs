@@ -302,7 +302,12 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("created", &format!("{} ({})", clock.format_time(created), clock.ago(created)));
     }
     if let Some(started) = status.started.filter(|_| status.state != GrainState::Lost) {
-        field("running for", &clock.now.since(started).rounded());
+        // The time does not change when the node restarts a program that has ended.
+        if status.usage.is_some_and(|used| used.restarts > 0) {
+            field("started", &format!("{}, before the restarts", clock.ago(started)));
+        } else {
+            field("running for", &clock.now.since(started).rounded());
+        }
     }
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));

@@ -106,6 +106,15 @@ fn grain_renders_in_detail() {
 }
 
 #[test]
+fn restarted_grain_does_not_claim_to_run_since_its_first_start() {
+    let mut grain = grain("xmpp");
+    grain.status.usage.as_mut().unwrap().restarts = 1;
+    let text = grains::info(&grain, &clock(), PLAIN);
+    assert!(text.contains("  started     2 h ago, before the restarts\n"), "{text}");
+    assert!(!text.contains("running for"), "{text}");
+}
+
+#[test]
 fn age_of_a_copy_is_unknown_without_a_report_of_the_owner() {
     let mut grain = grain("xmpp");
     grain.status.copies = vec![copy("bob", None)];
