@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use hyper_util::service::TowerToHyperService;
@@ -107,6 +110,7 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
             connection_limits: limits,
             counted,
             slot: limiter.add(client_key, limits.of_one),
+            from: arrival.from().map(ClientAddress),
             router: router.clone(),
             watcher: graceful.watcher(),
         };
@@ -145,6 +149,7 @@ struct Connection {
     /// The place among all connections. Root needs none, and nodes need none after the handshake.
     counted: Option<OwnedSemaphorePermit>,
     slot: ConnectionSlot,
+    from: Option<ClientAddress>,
     router: Router,
     watcher: Watcher,
 }
@@ -154,9 +159,6 @@ async fn handle_connection(
     mut served: Connection,
     shutdown: CancellationToken,
 ) {
-    if let Some(from) = arrival.from() {
-        served.router = served.router.layer(Extension(ClientAddress(from)));
-    }
     match arrival {
         AcceptedStream::Local(stream) => {
             let user = stream.peer_cred().map(|peer| (peer.uid(), peer.gid()));
@@ -249,9 +251,18 @@ impl Connection {
         caller: Caller,
         relocation: Relocation,
     ) {
-        let router = self.router.layer(Extension(caller)).layer(Extension(self.slot.clone()));
-        let router = router.layer(Extension(relocation));
-        let service = TowerToHyperService::new(router);
+        // `Router::layer` would copy every route for each connection, so a flood of them would stall this thread.
+        let (router, slot) = (TowerToHyperService::new(self.router), self.slot.clone());
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            let extensions = request.extensions_mut();
+            extensions.insert(caller);
+            extensions.insert(slot.clone());
+            extensions.insert(relocation.clone());
+            if let Some(from) = self.from {
+                extensions.insert(from);
+            }
+            router.call(request)
+        });
         let (stream, discard_input) = linger::lend(stream);
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
