@@ -1,5 +1,6 @@
 //! An idle cluster must write nothing to disk, because SD cards wear out.
 
+use std::path::Path;
 use std::time::Duration;
 
 use scrap_tests::cluster::api::ApiRequest;
@@ -36,6 +37,7 @@ async fn idle_cluster_writes_nothing_to_disk() -> anyhow::Result<()> {
         Ok(is_unchanged.then_some(()))
     })
     .await?;
+    read_metadata_files(cluster.root())?;
     let index = async || cluster.api.hash(&cluster.node("ada")?.server()).await.map(|it| it.index);
     let indexed = index().await?;
     // This is not a pause between two checks: the test is that nothing happens in this time.
@@ -49,4 +51,18 @@ async fn idle_cluster_writes_nothing_to_disk() -> anyhow::Result<()> {
     assert_eq!(after, before, "{message}");
     assert_eq!(after.len(), 4, "expected the processes of three daemons and a keeper");
     cluster.end().await
+}
+
+/// Reads the metadata of all datasets. With `relatime`, the first read after a change writes the access time. A daemon
+/// may do this read much later, and the write would count as its own.
+fn read_metadata_files(folder: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            read_metadata_files(&entry.path())?;
+        } else if entry.file_name() == "meta.json" {
+            std::fs::read(entry.path())?;
+        }
+    }
+    Ok(())
 }
