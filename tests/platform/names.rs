@@ -92,13 +92,14 @@ fn manifests(text: &str) -> Vec<String> {
 
 /// Returns command lines with the text in every place that accepts text, and the exit statuses that are allowed for
 /// each.
-fn command_lines(text: &str, archive: &str) -> Vec<(Vec<String>, &'static [i32])> {
+fn command_lines(text: &str, archive: &str, file: &str) -> Vec<(Vec<String>, &'static [i32])> {
     let refused: &[i32] = &[1, 2, 3];
     // The text can be a valid file name in the grain, an argument of a program, or a value.
     let harmless: &[i32] = &[0, 1, 2, 3];
     // As in shells: the program ran, or it could not be started (125, 126) or found (127).
     let program: &[i32] = &[0, 2, 125, 126, 127];
-    let inside = format!("web:/tmp/{text}");
+    // The empty text would name the folder, which `pull` prints as a binary archive.
+    let inside = format!("web:/tmp/{}", if text.is_empty() { "empty" } else { text });
     let (set, key) = (format!("X={text}"), format!("--env={text}=x"));
     let (user, snapshot) = (format!("--user={text}"), format!("--snapshot={text}"));
     let to = format!("--to={text}");
@@ -122,8 +123,8 @@ fn command_lines(text: &str, archive: &str) -> Vec<(Vec<String>, &'static [i32])
         (&["clone", "web", "d", &snapshot], refused),
         (&["migrate", "web", &to], refused),
         (&["push", "--", text, "web:/tmp/x"], refused),
-        (&["push", "--", "/etc/hostname", text], refused),
-        (&["push", "--", "/etc/hostname", &inside], harmless),
+        (&["push", "--", file, text], refused),
+        (&["push", "--", file, &inside], harmless),
         (&["pull", "--", text, "-"], refused),
         (&["pull", "--", &inside, "-"], harmless),
         (&["exec", "web", "--", text], program),
@@ -230,6 +231,9 @@ async fn user_input_is_never_executed() -> anyhow::Result<()> {
     launch(&lab, &web, 1).await?;
     let archive = scrap_tests::platform::template::build(WebServer::Busybox, &[]).await?;
     let archive = archive.display().to_string();
+    // `push` keeps the mode, and one text names the pushed file as a program. Only a new file is never executable.
+    let file = lab.dir.join("pushed").display().to_string();
+    std::fs::write(&file, "text\n")?;
     for text in hostile_texts() {
         for manifest in manifests(&text) {
             let output = lab.ctl_with_input(&["apply", "--no-wait", "-f", "-"], &manifest).await?;
@@ -239,7 +243,7 @@ async fn user_input_is_never_executed() -> anyhow::Result<()> {
         if text.contains('\0') {
             continue;
         }
-        for (line, ends) in command_lines(&text, &archive) {
+        for (line, ends) in command_lines(&text, &archive, &file) {
             let line: Vec<&str> = line.iter().map(String::as_str).collect();
             check_clear_result(&format!("{line:?}"), &lab.ctl_with_input(&line, "").await?, ends);
         }
