@@ -116,11 +116,10 @@ async fn copy_catches_up_after_being_offline_during_migration() -> anyhow::Resul
         OperationState::Succeeded
     );
     let before = snapshots_on_disk(&cluster, "bob", id)?;
-    wait_for(SOON, "node bob has pruned its old snapshots", async || {
+    // The policy keeps one snapshot. Node bob cannot know at which one the copy ends, so it has to keep the older ones.
+    wait_for(SOON, "node bob has more new snapshots than the policy keeps", async || {
         let present = snapshots_on_disk(&cluster, "bob", id)?;
-        // The snapshot v1 is never pruned, and the last snapshot of cy is pinned.
-        let new_count = present.difference(&before).count();
-        Ok((new_count > 0 && present.intersection(&before).count() <= 4).then_some(()))
+        Ok((present.difference(&before).count() > 1).then_some(()))
     })
     .await?;
 
