@@ -11,6 +11,8 @@ impl DaemonVersion {
     pub const V0_1_2: Self = Self(0, 1, 2);
     /// The fourth release.
     pub const V0_1_3: Self = Self(0, 1, 3);
+    /// The seventh release.
+    pub const V0_1_6: Self = Self(0, 1, 6);
 
     /// Parses `1.2.3` and ignores anything after it.
     #[must_use]

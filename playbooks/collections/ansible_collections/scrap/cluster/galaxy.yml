@@ -1,7 +1,7 @@
 ---
 namespace: scrap
 name: cluster
-version: 0.1.5
+version: 0.1.6
 readme: README.md
 authors:
   - The SCRAP authors
