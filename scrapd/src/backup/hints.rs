@@ -45,6 +45,7 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
         TargetErrorKind::ReadOnly => {
             format!("check that {} is mounted read-write, and that its user may write there", spec.location())
         }
+        TargetErrorKind::Damaged => "follow docs/reference/repair-a-backup-target.md".to_owned(),
         TargetErrorKind::Unencrypted => format!(
             "use a pool of OpenZFS 0.8 or later without this dataset, or accept this with `allowPlaintext: true`: {edit}"
         ),

@@ -38,6 +38,8 @@ pub enum TargetErrorKind {
     Full,
     /// The target cannot be written.
     ReadOnly,
+    /// Stored data are missing, or differ from their checksum.
+    Damaged,
     /// The target would store data without encryption.
     Unencrypted,
     /// A path does not exist in a backup.
