@@ -184,27 +184,32 @@ finish_installation() {
 print_first_steps() {
   pools=$(timeout 20 zpool list -H -o name 2>/dev/null | tr '\n' ' ')
   pools=${pools% }
-  options='' note=''
-  if [ -e "$CONFIG" ]; then
-    note="The node uses the settings in $CONFIG."
-  elif [ -z "$pools" ] || [ "$pools" != "${pools%% *}" ] || ! has_program lxc-start; then
-    note="These commands are for evaluation: grains run without isolation, in ordinary directories. For containers on ZFS,
-$(missing_for_containers) add \"--dataset POOL/scrap\" to the first one. This cannot be changed later."
-  else
-    options=" --dataset $pools/scrap"
-  fi
   if print_earlier_data; then echo 'Then run as root:'; else
     printf '\nTo start a cluster with this machine as its first node, run as root:\n'
   fi
-  printf '\n  scrapd init%s\n  service scrapd start\n\n' "$options"
-  [ -z "$note" ] || printf '%s\n' "$note"
+  if [ -e "$CONFIG" ]; then
+    printf '\n  scrapd init\n  service scrapd start\n\nThe node uses the settings in %s.\n' "$CONFIG"
+  else
+    print_steps_for_containers
+  fi
   echo 'On a node, "scrapctl node add NAME" prints the command that joins another machine.'
   echo "The manual begins at $PREFIX/share/doc/scrap/README.md."
 }
 
-missing_for_containers() {
-  has_program lxc-start || printf 'install lxc, '
-  if [ -z "$pools" ]; then printf 'create a ZFS pool, and'; else printf 'choose a pool (%s), and' "$pools"; fi
+# The backends of a node cannot be changed later, so the commands always select containers on ZFS.
+print_steps_for_containers() {
+  page=$PREFIX/share/doc/scrap/docs/containers.md
+  case $pools in '') pool=tank ;; *' '*) pool=POOL ;; *) pool=$pools ;; esac
+  echo
+  [ -n "$pools" ] || echo '  zpool create tank /dev/disk/by-id/DISK'
+  printf '  scrapd init --dataset %s/scrap\n  service scrapd start\n\n' "$pool"
+  has_program zpool || echo "Before that, install ZFS as $page describes."
+  has_program lxc-start || echo "Before that, install LXC and the other packages that $page lists."
+  [ "$pool" != POOL ] || echo "Replace POOL with one of: $pools."
+  [ -n "$pools" ] || cat <<'TEXT'
+Replace DISK with an empty disk, which is erased. To try SCRAP without ZFS, use "scrapd init --containers" instead of
+the first two commands. The storage cannot be changed later.
+TEXT
 }
 
 # Prints how to move the data of an earlier node out of the way of a new cluster. Fails if there is none.

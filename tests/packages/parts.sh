@@ -19,6 +19,12 @@ run_printed_commands() {
   on "$1" "$commands"
 }
 
+# Runs the printed commands on a machine that has neither ZFS nor LXC.
+run_printed_commands_for_processes() {
+  output=$(sed '/^  zpool create/d; s/^\(  scrapd init\) --dataset.*/\1/' <<<"$output")
+  run_printed_commands "$1"
+}
+
 launch_grain() {
   on ada "$LAUNCH"
   eventually ada "$GRAIN_PID"
@@ -81,9 +87,12 @@ test_debian() {
 }
 
 debian_creates_cluster() {
-  step 'installation prints two commands, and starts nothing'
+  step 'installation prints commands for containers on ZFS, and starts nothing'
   on ada "$INSTALL"
-  equal "$(printed_commands)" $'scrapd init\nservice scrapd start'
+  equal "$(printed_commands)" \
+    $'zpool create tank /dev/disk/by-id/DISK\nscrapd init --dataset tank/scrap\nservice scrapd start'
+  printed 'install ZFS'
+  printed 'install LXC'
   printed 'scrapctl node add NAME'
   local first_steps=$output
   on ada "$NOTHING_RUNS"
@@ -94,7 +103,7 @@ debian_creates_cluster() {
 
   step 'the printed commands start a cluster that runs a grain'
   output=$first_steps
-  run_printed_commands ada
+  run_printed_commands_for_processes ada
   launch_grain
   on ada 'service scrapd status && service scrapd start'
   printed 'already running'
@@ -178,7 +187,7 @@ debian_purges() {
 
   step 'after a purge, the printed commands start a new cluster beside the old data'
   on ada "$INSTALL"
-  run_printed_commands ada
+  run_printed_commands_for_processes ada
   on ada "scrapctl status >/dev/null; ${checksums/scrap/scrap-old-*} | sed 's/-old-[0-9-]*//'"
   equal "$output" "$before"
 
@@ -220,7 +229,7 @@ test_archive() {
   connect ada
   step 'the archive prints commands that start a cluster'
   on ada "$UNPACK && ./install"
-  run_printed_commands ada
+  run_printed_commands_for_processes ada
   launch_grain
 
   step 'a second installation replaces the daemon, and deletes files of the old version'
