@@ -120,6 +120,7 @@ test: tools ## Run the tests that every change needs (with cargo-nextest if it i
 # One step after the other, because two installations of packages at the same time fail.
 test-background:
 	@tests/lab/platform --prepare
+	@tests/packages/recipes
 	@$(MAKE) test-playbooks
 	@target/debug/scrap-sim --seeds $(TEST_SEEDS) --from $(SEED)
 	@tests/packages/freebsd
@@ -153,9 +154,10 @@ test-cross: tools ## Run the unit tests of the static programs, for ARM in an em
 test-roles: build packages ## As root: set up nodes and services in labs with the roles of the Ansible collection
 	@./.ci/tools platform
 	@./.ci/tools role-tests
-	@tests/roles/nodes
-	@tests/roles/nodes --datasets dir machines site
-	@tests/roles/services
+	@for suite in trixie bookworm; do \
+		tests/roles/nodes --suite $$suite && tests/roles/nodes --suite $$suite --datasets dir machines site && \
+		tests/roles/services --suite $$suite || exit 1; \
+	done
 
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
 	@./.ci/tools playbooks
