@@ -48,7 +48,7 @@ from typing import TYPE_CHECKING, Any
 
 from ansible.errors import AnsibleParserError
 from ansible.plugins.inventory import BaseInventoryPlugin, Cacheable, Constructable
-from ansible.utils.unsafe_proxy import wrap_var
+from ansible.release import __version__ as ansible_version
 from ansible_collections.scrap.cluster.plugins.module_utils.scrapctl import command_line
 
 if TYPE_CHECKING:
@@ -59,6 +59,16 @@ if TYPE_CHECKING:
 SHARED = {"scrapctl_path": "scrapctl_path", "server": "scrap_server", "context": "scrap_context"}
 #: The beginning of the error of a scrapctl that has neither a context nor a local node.
 NO_CLUSTER = "error: no cluster is configured"
+
+
+def literal(value: object) -> object:
+    """Return a value whose texts Ansible never evaluates as templates."""
+    # From 2.19 on, Ansible evaluates only texts that are marked as trusted, and deprecates the opposite mark.
+    if tuple(int(part) for part in ansible_version.split(".")[:2]) >= (2, 19):
+        return value
+    from ansible.utils.unsafe_proxy import wrap_var  # noqa: PLC0415
+
+    return wrap_var(value)
 
 
 class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
@@ -122,8 +132,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             options = {SHARED[option]: self.get_option(option) for option in SHARED}
             given = {name: value for name, value in options.items() if value is not None}
             variables = {**variables, **given}
-        # Texts of the cluster are never templates.
-        values = {name: wrap_var(value) for name, value in variables.items()}
+        values = {name: literal(value) for name, value in variables.items()}
         for name, value in values.items():
             self.inventory.set_variable(host, name, value)
         strict = self.get_option("strict")
