@@ -1,9 +1,16 @@
 //! Plays random clusters with random faults. Checks safety after every step, and liveness after the end of all faults.
 //! A failing case prints a complete scenario. Use `PROPTEST_CASES=5000` for a long run.
+//!
+//! Also plays each way to lose a node with every preset and every built-in policy.
 
+use anyhow::ensure;
 use proptest::prelude::*;
 use proptest::test_runner::FileFailurePersistence;
+use scrap_schema::spec::Policy;
+use scrap_schema::timing::Preset;
+use scrap_tests::sim::initial_cluster::{GrainSetting, InitialCluster};
 use scrap_tests::sim::random::{HistoryKind, case, orphan_case};
+use scrap_tests::sim::script::Script;
 
 fn config() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
@@ -36,5 +43,59 @@ proptest! {
     #[test]
     fn orphan_operations_lose_no_data(case in orphan_case()) {
         case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
+    }
+}
+
+/// Ways to lose node n1, which owns all grains: the leader, and commands with their seconds after the loss.
+const LOSSES: [(&str, &[(u64, &str)]); 7] = [
+    ("n2", &[(0, "kill n1")]),
+    ("n1", &[(0, "kill n1")]),
+    ("n1", &[(0, "network n1 off")]),
+    // The grains write until their keepers have killed them.
+    ("n1", &[(0, "network n1 off"), (0, "pause n1 daemon 1h")]),
+    ("n1", &[(0, "kill n1"), (3, "flap 1s"), (30, "flap off")]),
+    ("n1", &[(0, "kill-all"), (90, "start n2"), (90, "start n3")]),
+    ("n1", &[(0, "new-disk n1"), (5, "start n1")]),
+];
+
+/// Loses node n1 at this second. It owns a busy and an idle grain of each built-in policy. The simulator compares each
+/// reported loss with the real one.
+fn lose_owner(preset: Preset, (leader, loss): (&str, &[(u64, &str)]), at: u64) -> anyhow::Result<()> {
+    let nodes = vec!["n1".parse()?, "n2".parse()?, "n3".parse()?];
+    let mut initial = InitialCluster { nodes, timing: preset.timing(), ..Default::default() };
+    for (policy, _) in Policy::built_in() {
+        for (kind, quiet) in [("busy", false), ("idle", true)] {
+            let (home, policy) = (Some("n1".parse()?), policy.clone());
+            let name = format!("{policy}-{kind}").parse()?;
+            initial.grain.insert(name, GrainSetting { home, policy, quiet, ..Default::default() });
+        }
+    }
+    let lines = loss.iter().map(|(after, command)| format!("at {} {command}\n", at + after));
+    let (lines, kill) = (lines.collect::<String>(), preset.timing().kill.ms() - 1_000);
+    let script = format!("at 0 elect {leader}\nat 0 slow-kills {kill}ms\n{lines}end {}", at + 90);
+    let mut sim = initial.build(at)?;
+    sim.play(&Script::parse(&script)?)?;
+    let limit = sim.now + 900_000;
+    while sim.machines[1..].iter().map(|it| it.instances.len()).sum::<usize>() < initial.grain.len()
+    {
+        sim.step();
+        let violation = sim.judge.violations.first();
+        ensure!(violation.is_none(), "{violation:?}\n{}", sim.log());
+        ensure!(sim.now < limit, "a grain does not fail over\n{}", sim.log());
+    }
+    Ok(())
+}
+
+#[test]
+fn grains_with_copies_on_schedule_fail_over_with_every_preset_and_built_in_policy() {
+    for preset in Preset::ALL {
+        for loss in LOSSES {
+            // The age of the copies depends on the moment within their interval.
+            for at in [30, 35, 40] {
+                if let Err(error) = lose_owner(preset, loss, at) {
+                    panic!("{preset}, {loss:?} at second {at}: {error:#}");
+                }
+            }
+        }
     }
 }

@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::Confirmation;
 use scrap_schema::snapshot::Snapshot;
-use scrap_schema::spec::Policy;
+use scrap_schema::spec::{FailoverMode, Policy};
 use scrap_schema::time::Timestamp;
+use scrap_schema::timing::Timing;
 use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{Cluster, Grain};
+use crate::cluster::{Cluster, DaemonVersion};
 use crate::observed::Observed;
 
 /// Minimum time by which the age of a copy must exceed its interval to count as behind.
@@ -70,20 +71,39 @@ pub fn confirmations(
 
 /// Returns the age at which a copy counts as behind. A healthy copy is never much older than one interval of its
 /// policy.
+///
+/// Long lease timeouts add more to a reported loss, so a copy counts as behind earlier. Otherwise [`lacks_at_most`]
+/// would exceed the limit of the policy `standard` with the preset `calm`.
 #[must_use]
-pub fn behind_after(policy: &Policy) -> Span {
-    let every = policy.replicate.every.ms();
-    Span::from_ms(every.saturating_add(SLACK_MIN.ms().max(every / 2)))
+pub fn behind_after(policy: &Policy, timing: Timing) -> Span {
+    interval_with_slack(policy, timing.suspect.ms().saturating_sub(SLACK_MIN.ms()))
+}
+
+/// Returns one and a half intervals of a policy minus `earlier_ms`, but at least [`SLACK_MIN`] more than one interval.
+fn interval_with_slack(policy: &Policy, earlier_ms: u64) -> Span {
+    let every = policy.replicate.every;
+    every + SLACK_MIN.max(Span::from_ms((every.ms() / 2).saturating_sub(earlier_ms)))
 }
 
 /// Returns the longest time for which the owner can have written after the state of a copy, if the log does not name
 /// this copy as behind. This applies only to owners that run the grain under the lease: the leader that renews the
 /// lease also commits which copies are behind, within the time of a suspicion.
-pub(crate) fn lacks_at_most(cluster: &Cluster, grain: &Grain) -> Span {
+pub(crate) fn lacks_at_most(cluster: &Cluster, policy: &Policy) -> Span {
     let timing = cluster.timing();
-    let after = [timing.suspect, timing.lease, timing.kill];
-    let after: u64 = after.iter().map(|span| span.ms()).sum();
-    Span::from_ms(behind_after(&cluster.policy_of(grain)).ms().saturating_add(after))
+    let age = match cluster.all_run(DaemonVersion::V0_1_6) {
+        true => behind_after(policy, timing),
+        // Older leaders ignore the lease timeouts when they name copies.
+        false => interval_with_slack(policy, 0),
+    };
+    age + timing.suspect + timing.lease + timing.kill
+}
+
+/// Returns the `maxDataLoss` with which every copy on schedule can take over automatically, if the policy allows less.
+pub(crate) fn needed_loss_limit(cluster: &Cluster, policy: &Policy) -> Option<Span> {
+    let is_automatic = policy.failover.mode == FailoverMode::Auto && policy.replicate.copies > 0;
+    let needed = lacks_at_most(cluster, policy);
+    (is_automatic && needed > policy.failover.max_data_loss)
+        .then(|| Span::from_secs(needed.ms().div_ceil(1000)))
 }
 
 #[cfg(test)]

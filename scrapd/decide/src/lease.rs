@@ -11,6 +11,7 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::node::RenewalStatus;
 use scrap_schema::time::{Now, Timestamp};
+use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Liveness, Node};
 pub use crate::host::{Lease, LeaseHolder};
@@ -18,6 +19,9 @@ use crate::leader_plan::{BlockedReason, ClusterPlan, Subject};
 use crate::mutant::{self, Mutant};
 use crate::observed::{Observed, TimerKey};
 pub use crate::rules::too_many_nodes_silent;
+
+/// How far the wall clock of a node may be ahead of the leader's, if the leader has no renewal to compare them.
+const CLOCKS_DIFFER_BY: Span = Span::from_secs(3);
 
 /// Returns the leader's answer to a renewal; `None`: the leader must not answer.
 ///
@@ -97,16 +101,20 @@ fn plan_node_fencing(
     let timing = cluster.timing();
     match node.liveness {
         Liveness::Online => {
-            let silent = observed.silence(node.id, node.boot, now.boot) >= timing.suspect;
-            if silent || observed.suspects(node.id, boot) {
+            let silence = observed.silence(node.id, node.boot, now.boot);
+            if silence >= timing.suspect || observed.suspects(node.id, boot) {
                 let report = observed.nodes.get(&node.id).filter(|report| report.boot == boot);
                 // The received renewal can have been delayed, and the previous leader can have granted later ones until
                 // this leader began.
                 let began = observed.began_at_latest(now);
                 let granted_before = mutant::is(Mutant::ForgetsGrants);
                 let newest = |wall: Timestamp| if granted_before { wall } else { wall.max(began) };
-                // This leader has received no renewal of the node, so the only upper bound for its last write is now.
-                let last_contact = report.map_or(now.wall, |report| newest(report.wall));
+                // Without a renewal of this registration, the last grant was before it or before this leader began.
+                let unreported = || {
+                    let registered = observed.elapsed(TimerKey::Online(node.id, boot), now.boot);
+                    now.wall.min(began.max(now.wall - registered) + CLOCKS_DIFFER_BY)
+                };
+                let last_contact = report.map_or_else(unreported, |report| newest(report.wall));
                 plan.commands.push(Command::SuspectNode { node: node.id, boot, last_contact });
             }
         }

@@ -48,6 +48,7 @@ impl Sim {
             newly.into_iter().for_each(|(node, _)| self.judge_silence(node));
         }
         self.log_blocked_reasons(at, &plan.waiting);
+        self.judge_waiting(at, &plan.waiting);
         self.judge_cuts(at, &plan.cuts);
         self.start_fence_agents(at, plan.cuts);
         let source = format!("{}/lead", self.machines[at].name);

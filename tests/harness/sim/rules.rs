@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::plan_cluster::{Blocked, BlockedReason, Subject};
 use scrap_decide::plan_node::DatasetRole;
 use scrap_decide::power::FencingRequest;
 use scrap_schema::command::{AssignCause, Command, Proposal};
@@ -11,6 +12,7 @@ use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::node::Renewal;
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Snapshot;
+use scrap_schema::spec::Policy;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
@@ -210,6 +212,39 @@ impl Sim {
         (waited.ms() * 100 < AWAITED.ms() * 98).then(|| {
             format!("the leader has waited only {waited} for its owner since the cold start")
         })
+    }
+
+    /// Checks that the limit for lost data never blocks the failover to a copy on schedule. This applies to the built-in
+    /// policies, and to others with the limit that `docs/policies.md` recommends.
+    pub(super) fn judge_waiting(&mut self, at: usize, waiting: &[Blocked]) {
+        for Blocked { subject, reason } in waiting {
+            let (Subject::Grain(id), BlockedReason::LossTooLarge { node, .. }) = (subject, reason)
+            else {
+                continue;
+            };
+            let cluster = &self.machines[at].cluster;
+            let Some(grain) = cluster.grains.get(id) else { continue };
+            let (policy, timing) = (cluster.policy_of(grain), cluster.timing());
+            let every = policy.replicate.every;
+            let slack = Span::from_secs(5).max(Span::from_ms(every.ms() / 2));
+            let recommended = every + slack + timing.suspect + timing.lease + timing.kill;
+            let is_covered = policy.failover.max_data_loss >= recommended
+                || Policy::built_in().iter().any(|(_, built_in)| *built_in == *policy);
+            let observed = self.machines[at].leader_state.as_ref().map(|it| &it.observed);
+            let is_on_schedule = grain.standbys.iter().any(|standby| {
+                let report = observed.and_then(|it| it.report(*standby, *id));
+                let head = report.and_then(|it| it.data.as_ref()?.head.as_ref());
+                cluster.node_name(*standby) == *node
+                    && !grain.pinned_copy_bases.contains_key(standby)
+                    && head.is_some_and(|head| head.name.epoch == grain.epoch)
+            });
+            if is_covered && is_on_schedule && grain.armed && !has_operator_request(cluster, grain) {
+                let name = self.name(*id);
+                self.report_violation(format!(
+                    "grain {name} has a copy on schedule, but does not fail over: {reason}"
+                ));
+            }
+        }
     }
 
     /// Checks that the leader had no report of a newer copy in the same line on another suitable node.

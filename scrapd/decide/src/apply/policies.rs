@@ -6,7 +6,6 @@ use scrap_schema::spec::Policy;
 
 use super::change::{EventSubject, StateChange, unchanged_since};
 use crate::cluster::{Cluster, DaemonVersion, Grain, Key, Outcome, PolicyState};
-use crate::freshness::behind_after;
 use crate::refusal::Refusal;
 
 pub(super) fn put(
@@ -52,7 +51,7 @@ pub(super) fn put(
 /// Returns whether copies that were in step under the old policy can be behind under the new one. The log names copies
 /// that are behind by the policy of that time, so they have to be marked.
 pub(super) fn shortens_limit_of_copies(cluster: &Cluster, old: &Policy, new: &Policy) -> bool {
-    behind_after(new) < behind_after(old) && cluster.all_run(DaemonVersion::V0_1_1)
+    new.replicate.every < old.replicate.every && cluster.all_run(DaemonVersion::V0_1_1)
 }
 
 pub(super) fn delete(

@@ -103,7 +103,7 @@ pub(super) fn copies(
         let from = if late { written.until.max(from) } else { from };
         let until = written.until.max(from);
         let most = in_step(view, grain, node, &head)
-            .then(|| freshness::lacks_at_most(view.cluster, grain));
+            .then(|| freshness::lacks_at_most(view.cluster, &view.cluster.policy_of(grain)));
         // If the copy seems to be newer than the last possible write, the clocks of the nodes disagree.
         let disagree = written.until < from && !written.is_exact;
         let is_behind = grain.pinned_copy_bases.contains_key(&node);

@@ -7,9 +7,11 @@ use scrap_schema::node::Confirmation;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::Policy;
 use scrap_schema::time::Timestamp;
+use scrap_schema::timing::Preset;
 use scrap_schema::unit::Span;
 
-use super::{Confirmed, behind_after, confirmations};
+use super::{Confirmed, behind_after, confirmations, lacks_at_most, needed_loss_limit};
+use crate::cluster::Cluster;
 use crate::fixture::{TestCluster, WEB, copy, copy_seen, data, snapshot};
 
 #[test]
@@ -59,12 +61,40 @@ fn confirmation_applies_to_one_snapshot() {
 }
 
 #[test]
-fn copy_is_behind_after_one_and_a_half_intervals() {
-    let after = |seconds| {
+fn copy_is_behind_after_one_and_a_half_intervals_or_earlier_with_long_timeouts() {
+    for (preset, every, expected_ms) in [
+        (Preset::Standard, 15, 22_500),
+        (Preset::Swift, 15, 22_500),
+        (Preset::Standard, 1, 6_000),
+        (Preset::Calm, 1, 6_000),
+        (Preset::Calm, 15, 20_000),
+        (Preset::Calm, 300, 446_000),
+    ] {
         let mut policy = Policy::standard();
-        policy.replicate.every = Span::from_secs(seconds);
-        behind_after(&policy)
-    };
-    assert_eq!(after(15), Span::from_ms(22_500));
-    assert_eq!(after(1), Span::from_secs(6), "the margin is not at least 5 s");
+        policy.replicate.every = Span::from_secs(every);
+        assert_eq!(behind_after(&policy, preset.timing()).ms(), expected_ms, "{preset} {every}");
+    }
+}
+
+fn with_preset(preset: Preset) -> Cluster {
+    let mut cluster = TestCluster::nodes(3).cluster;
+    cluster.identity.as_mut().unwrap().timing = preset.timing();
+    cluster
+}
+
+#[test]
+fn built_in_policies_accept_every_copy_on_schedule() {
+    for preset in Preset::ALL {
+        for (name, policy) in Policy::built_in() {
+            assert_eq!(needed_loss_limit(&with_preset(preset), &policy), None, "{preset} {name}");
+        }
+    }
+}
+
+#[test]
+fn limit_of_the_loss_is_longer_while_an_older_version_can_lead() {
+    let mut cluster = with_preset(Preset::Calm);
+    assert_eq!(lacks_at_most(&cluster, &Policy::standard()), Span::from_secs(60));
+    cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.5".to_owned();
+    assert_eq!(lacks_at_most(&cluster, &Policy::standard()), Span::from_ms(62_500));
 }

@@ -1,16 +1,18 @@
-//! Warnings about a set of applied manifests: too few nodes for copies, too little memory, unknown nodes, and data in
-//! the trash.
+//! Warnings about a set of applied manifests: too few nodes for copies, a limit for lost data that blocks failovers,
+//! too little memory, unknown nodes, and data in the trash.
 
 use std::collections::BTreeSet;
 
 use scrap_schema::api::{ApplyAction, ApplyResult, data_in_trash};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::Name;
+use scrap_schema::spec::Policy;
 
 use super::copies::storing_nodes;
 use super::input::ViewInput;
 use super::limits::above_memory_limit;
 use crate::cluster::Cluster;
+use crate::freshness::needed_loss_limit;
 
 /// Returns the warnings about an applied set. `before` is the state before it. `exist`: the set was applied, so its new
 /// grains exist.
@@ -40,8 +42,9 @@ pub fn apply_notes(
                     false => lowered_memory(input, before, text),
                 });
             }
-            ApplyItem::Policy { name, .. } => {
+            ApplyItem::Policy { name, policy } => {
                 policies.insert(name);
+                notes.extend(low_loss_limit(before, name, policy));
             }
             ApplyItem::Node { .. } | ApplyItem::Network { .. } | ApplyItem::Target { .. } => (),
         }
@@ -56,6 +59,15 @@ fn unknown_preferred_node(before: &Cluster, text: &GrainDefinition) -> Option<St
     Some(format!(
         "grain {} prefers node {node}, which does not exist; to list the nodes: scrapctl node ls",
         text.name
+    ))
+}
+
+/// Describes a policy under which a grain with copies on schedule may not fail over automatically.
+fn low_loss_limit(before: &Cluster, name: &Name, policy: &Policy) -> Option<String> {
+    let needed = needed_loss_limit(before, policy)?;
+    Some(format!(
+        "policy {name} allows a loss of {}, but a node that is cut off writes until its lease has expired, so a failover can wait for you even if the copies are on schedule; set `maxDataLoss` to at least {needed}",
+        policy.failover.max_data_loss
     ))
 }
 

@@ -10,6 +10,7 @@ use super::grain::fails_to_start;
 use super::input::ViewInput;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
+use crate::freshness::needed_loss_limit;
 use crate::leader_plan::BlockedReason;
 use crate::place::{needed_node, runs_elsewhere, stores_only};
 use crate::rules::{data_left_behind, missing_label};
@@ -407,7 +408,14 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
             "NeedsAPerson",
             format!("{message}; with fewer than three members an operator must start the failover"),
         ),
-        FailoverMode::Auto => (Some(true), "FailsOver", message),
+        FailoverMode::Auto => match needed_loss_limit(input.cluster, &policy) {
+            None => (Some(true), "FailsOver", message),
+            Some(needed) => (
+                Some(true),
+                "NeedsAPerson",
+                format!("{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"),
+            ),
+        },
         FailoverMode::Manual => {
             (Some(true), "NeedsAPerson", format!("{message}; an operator must start the failover"))
         }

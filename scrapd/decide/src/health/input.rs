@@ -189,7 +189,7 @@ impl<'a> ViewInput<'a> {
     /// Returns whether the age of a copy can include a time in which the owner was off and wrote nothing. A daemon that
     /// has just started has no record of when its grain stopped. It checks the copies within their usual age.
     fn includes_downtime(&self, grain: &Grain, lag: Span) -> bool {
-        let usual = behind_after(&self.cluster.policy_of(grain));
+        let usual = behind_after(&self.cluster.policy_of(grain), self.cluster.timing());
         let owner = grain.owner.and_then(|owner| self.cluster.nodes.get(&owner));
         let has_just_started = owner.is_some_and(|owner| {
             // Daemons that were there before this leader have checked their copies.

@@ -153,6 +153,8 @@ fn loss_includes_grants_of_the_previous_leader() {
     // since.
     world.wait(20_000);
     world.observed.since = world.now.boot;
+    world.observed.timers.clear();
+    world.observed.refresh(&world.cluster, world.now);
     let began = world.now.wall;
     world.wait(5_000);
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
@@ -164,7 +166,9 @@ fn loss_includes_grants_of_the_previous_leader() {
         suspects.unwrap()
     };
     assert_ne!(verdict_for(1), sent);
-    assert_eq!((verdict_for(1), verdict_for(2), verdict_for(3)), (began, began, world.now.wall));
+    assert_eq!((verdict_for(1), verdict_for(2)), (began, began));
+    // Node 3 has sent nothing to this leader, and its clock may be ahead.
+    assert_eq!(verdict_for(3), began + super::CLOCKS_DIFFER_BY);
     // A renewal that was sent after the leader began counts with its own time.
     world.report(1, Default::default());
     let sent = world.now.wall;

@@ -102,7 +102,7 @@ fn ends_of_other_copies<'a>(
     data: &'a DataFacts,
 ) -> &'a [Snapshot] {
     let Some(newest) = data.snapshots.last() else { return &[] };
-    let since = newest.created - lacks_at_most(cluster, grain);
+    let since = newest.created - lacks_at_most(cluster, &cluster.policy_of(grain));
     let first = data.snapshots.iter().rposition(|snapshot| snapshot.created <= since);
     data.snapshots.get(first.unwrap_or(0)..).unwrap_or_default()
 }

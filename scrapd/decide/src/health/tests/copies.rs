@@ -1,12 +1,13 @@
 //! Tests of clusters with fewer copies than usual: the health depends only on what can be repaired.
 
 use scrap_schema::api::ClusterHealth;
-use scrap_schema::command::Command;
+use scrap_schema::command::{ApplyItem, Command};
 use scrap_schema::id::NodeId;
+use scrap_schema::unit::Span;
 
 use super::world::Fixture;
 use crate::fixture::WEB;
-use crate::health::lacks_only_nodes;
+use crate::health::{apply_notes, conditions, grain_state, lacks_only_nodes};
 use crate::leader_plan::{Blocked, BlockedReason, Subject};
 
 /// Returns a cluster that has only the first nodes, and whose policy requires two copies.
@@ -84,5 +85,27 @@ fn missing_copies_do_not_keep_a_grain_from_starting() {
         world.waiting.push(blocked);
         world.state.cluster.grains.get_mut(&WEB).unwrap().started = None;
         assert_eq!(world.cluster().health, ClusterHealth::Degraded, "the grain is starting");
+    }
+}
+
+#[test]
+fn policy_that_can_block_a_failover_is_reported() {
+    // 22.5 s until a copy counts as behind, 3 s until this is committed, 13 s until the owner has stopped.
+    for (limit, is_reported) in [(30, true), (38, true), (39, false)] {
+        let mut world = Fixture::with_web();
+        let name = world.state.grain_state(WEB).spec.policy.clone();
+        let stored = &mut world.state.cluster.policies.get_mut(&name).unwrap().policy;
+        stored.failover.max_data_loss = Span::from_secs(limit);
+        let items = [ApplyItem::Policy { name: name.clone(), policy: stored.clone() }];
+        let result = serde_json::json!({"kind": "Policy", "name": name, "action": "updated"});
+        let results = [serde_json::from_value(result).unwrap()];
+        world.with_view_input(|input| {
+            let notes = apply_notes(input, input.cluster, &items, &results, true);
+            let has_note = notes.iter().any(|note| note.ends_with("to at least 39s"));
+            assert_eq!(has_note, is_reported, "{notes:?}");
+            let web = &input.cluster.grains[&WEB];
+            let all = conditions(input, web, grain_state(input, web));
+            assert_eq!(all.iter().any(|it| it.reason == "FailsOver"), !is_reported, "{all:?}");
+        });
     }
 }
