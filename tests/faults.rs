@@ -60,7 +60,11 @@ const LOSSES: [(&str, &[(u64, &str)]); 7] = [
 
 /// Loses node n1 at this second. It owns a busy and an idle grain of each built-in policy. The simulator compares each
 /// reported loss with the real one.
-fn lose_owner(preset: Preset, (leader, loss): (&str, &[(u64, &str)]), at: u64) -> anyhow::Result<()> {
+fn lose_owner(
+    preset: Preset,
+    (leader, loss): (&str, &[(u64, &str)]),
+    at: u64,
+) -> anyhow::Result<()> {
     let nodes = vec!["n1".parse()?, "n2".parse()?, "n3".parse()?];
     let mut initial = InitialCluster { nodes, timing: preset.timing(), ..Default::default() };
     for (policy, _) in Policy::built_in() {

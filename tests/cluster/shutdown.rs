@@ -4,10 +4,34 @@ use rustix::process::Signal;
 use scrap_schema::api::{GrainState, GrainView, NodeState};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Span;
-use scrap_tests::cluster::grain::policy;
+use scrap_tests::cluster::grain::{idle_grain, policy};
 use scrap_tests::cluster::writer::Writer;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
+
+const ALL_ELSEWHERE: &str = "the last states of all grains are on other nodes";
+
+#[tokio::test]
+async fn shutdown_logs_last_states_that_stay_on_the_node() -> anyhow::Result<()> {
+    for (nodes, expected) in
+        [(1, "without copies are only on this node"), (2, "has not reached another node")]
+    {
+        let spec = LocalClusterSpec { on_shutdown: "stop", ..LocalClusterSpec::new(nodes) };
+        let mut cluster = LocalCluster::start(spec).await?;
+        let grain = format!("{}  place: {{prefer: ada}}\n", idle_grain("idle", "test"));
+        cluster.api.apply(&format!("{}---\n{grain}", policy(1))).await?;
+        cluster.wait_for_grain("idle", "runs", |it| it.status.state == GrainState::Running).await?;
+        if nodes == 2 {
+            cluster.wait_for_copies("idle", 1).await?;
+            cluster.node_mut("bob")?.kill9_with_grains()?;
+        }
+        cluster.node_mut("ada")?.stop().await?;
+        let log = cluster.node("ada")?.read_log();
+        assert!(log.contains(expected) && !log.contains(ALL_ELSEWHERE), "{nodes} nodes: {log}");
+        cluster.end().await?;
+    }
+    Ok(())
+}
 
 /// With `on_shutdown = "keep"`, as after `systemctl reboot`. The file is for init systems that SCRAP cannot query.
 #[tokio::test]
@@ -25,6 +49,7 @@ async fn shutdown_of_a_machine_hands_its_grains_over_without_loss() -> anyhow::R
     let guard = bob.dir.join("run/guard");
     assert!(guard.symlink_metadata().is_err(), "scrap-guard runs without a daemon and grains");
     assert_eq!(cluster.api.node("bob").await?.status.state, NodeState::ShutDown);
+    assert!(cluster.node("bob")?.read_log().contains(ALL_ELSEWHERE));
     let moved = |grain: &GrainView| {
         let node = grain.status.node.as_ref();
         grain.status.state == GrainState::Running && node.is_some_and(|it| it.as_str() != "bob")

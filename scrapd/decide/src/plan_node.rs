@@ -36,7 +36,7 @@ pub use crate::rules::stop_duration;
 pub use at_rest::{accepts_files_at_rest, has_present_data};
 pub use failed_start::has_failed_after_move;
 pub use holds::hold_tag;
-pub use leave::{last_states, unsaved};
+pub use leave::{last_states, only_here, unsaved};
 pub use streams::copy_of;
 pub use templates::needs_template;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::pace::SHORT_PAUSE;
-use scrap_decide::plan_node::{HostAction, last_states, stop_duration, unsaved};
+use scrap_decide::plan_node::{HostAction, last_states, only_here, stop_duration, unsaved};
 use scrap_host::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::id::GrainId;
@@ -31,27 +31,39 @@ pub fn shutdown_time(local: &LocalNode) -> Duration {
 }
 
 /// Takes snapshots of the last states of this node's grains, which must be stopped, and sends them. Returns when each
-/// snapshot is on another node, or after two minutes.
+/// snapshot is on another node or cannot get there, or after two minutes.
 pub async fn send_last_states(local: &Arc<LocalNode>) {
     let facts = local.agent.facts();
     let last = local.consensus.read(|cluster| last_states(local.me, cluster, &facts));
-    if last.is_empty() {
-        return;
+    if !last.is_empty() {
+        info!(grains = last.len(), "taking snapshots of the last states of the grains");
+        if tokio::time::timeout(LAST_STATES, save_all(local, &last)).await.is_err() {
+            for action in missing_snapshots(local, &last) {
+                warn!(action = local.with_names(&action.to_string()), "snapshot not taken");
+            }
+        }
+        report_last_states(local).await;
     }
-    info!(grains = last.len(), "sending the last states of the grains of this node");
-    if tokio::time::timeout(LAST_STATES, save_all(local, &last)).await.is_ok() {
+    log_last_states(local, &last);
+}
+
+/// Logs where the last states are. Only a grain that has copies gets a warning.
+fn log_last_states(local: &LocalNode, last: &[HostAction]) {
+    let facts = local.agent.facts();
+    let (with_copies, without): (Vec<_>, Vec<_>) = local.consensus.read(|cluster| {
+        let has_copies =
+            |id: &GrainId| cluster.grains.get(id).is_some_and(|it| !it.standbys.is_empty());
+        only_here(local.me, cluster, &facts, last).into_iter().partition(has_copies)
+    });
+    for grain in &with_copies {
+        let grain = local.grain_name(*grain);
+        warn!(grain, "the last state of the grain has not reached another node");
+    }
+    if !without.is_empty() {
+        info!(grains = without.len(), "the data of grains without copies are only on this node");
+    } else if with_copies.is_empty() && !last.is_empty() {
         info!("the last states of all grains are on other nodes");
-    } else {
-        for action in missing_snapshots(local, &last) {
-            let action = local.with_names(&action.to_string());
-            warn!(action, "snapshot not taken: the last state of the grain stays on this node");
-        }
-        for grain in unsaved_grains(local) {
-            let grain = local.grain_name(grain);
-            warn!(grain, "the last state of the grain has not reached another node");
-        }
     }
-    report_last_states(local).await;
 }
 
 /// Takes the snapshots in `last` and sends them, until each is on another node. The storage can refuse a snapshot while

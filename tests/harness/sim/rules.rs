@@ -238,7 +238,8 @@ impl Sim {
                     && !grain.pinned_copy_bases.contains_key(standby)
                     && head.is_some_and(|head| head.name.epoch == grain.epoch)
             });
-            if is_covered && is_on_schedule && grain.armed && !has_operator_request(cluster, grain) {
+            if is_covered && is_on_schedule && grain.armed && !has_operator_request(cluster, grain)
+            {
                 let name = self.name(*id);
                 self.report_violation(format!(
                     "grain {name} has a copy on schedule, but does not fail over: {reason}"

@@ -413,7 +413,9 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
             Some(needed) => (
                 Some(true),
                 "NeedsAPerson",
-                format!("{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"),
+                format!(
+                    "{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
+                ),
             ),
         },
         FailoverMode::Manual => {

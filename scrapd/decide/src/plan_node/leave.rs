@@ -2,7 +2,7 @@
 //! have them.
 
 use scrap_schema::id::{GrainId, NodeId};
-use scrap_schema::snapshot::Purpose;
+use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
@@ -43,6 +43,32 @@ pub fn unsaved(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Timestamp) 
         copies.iter().any(could_take) && !copies.iter().any(has_newest)
     };
     owned_data(me, cluster, host).filter(lacks).map(|(grain, _)| grain.id).collect()
+}
+
+/// Returns the grains of this node whose last state is not known to be on another node, for whatever reason. `last` is
+/// the result of [`last_states`] before the snapshots were taken.
+#[must_use]
+pub fn only_here(
+    me: NodeId,
+    cluster: &Cluster,
+    host: &HostFacts,
+    last: &[HostAction],
+) -> Vec<GrainId> {
+    let is_copied = |grain: &Grain| {
+        let newest = host.data.get(&grain.id).and_then(|data| data.snapshots.last());
+        let is_last = |newest: &&Snapshot| {
+            // The owner of a released grain has taken its last snapshot for the migration.
+            matches!(grain.stage, Stage::Released { .. })
+                || last
+                    .contains(&HostAction::Snapshot { grain: grain.id, name: newest.name.clone() })
+        };
+        newest.filter(is_last).is_some_and(|newest| {
+            let copies = grain.each_receiver().filter_map(|it| host.copies.get(&(grain.id, it)));
+            copies.filter_map(CopyFacts::last_known).any(|guids| guids.contains(&newest.guid))
+        })
+    };
+    let owned = cluster.grains.values().filter(|it| it.owner == Some(me) && it.has_dataset);
+    owned.filter(|grain| !is_copied(grain)).map(|grain| grain.id).collect()
 }
 
 /// Returns the grains whose present writable dataset is here, and on which nothing else works.

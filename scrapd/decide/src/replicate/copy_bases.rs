@@ -77,7 +77,9 @@ fn copy_state(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> CopyState 
         _ if view.observed.is_in_step(view.cluster, grain, node, view.now.boot) => {
             CopyState::InStep
         }
-        Some(lag) if lag <= freshness::behind_after(&policy, view.cluster.timing()) => CopyState::Unclear,
+        Some(lag) if lag <= freshness::behind_after(&policy, view.cluster.timing()) => {
+            CopyState::Unclear
+        }
         Some(_) | None => CopyState::Behind,
     }
 }

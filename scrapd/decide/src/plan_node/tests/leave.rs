@@ -6,7 +6,7 @@ use scrap_schema::time::BootTime;
 
 use super::{CopyFacts, HostFacts, TestCluster, WEB, head, host, line};
 use crate::cluster::Stage;
-use crate::plan_node::{last_states, unsaved};
+use crate::plan_node::{last_states, only_here, unsaved};
 
 #[test]
 fn only_the_owner_takes_last_snapshots() {
@@ -45,4 +45,28 @@ fn unsaved_names_grains_whose_copy_could_take_the_last_state() {
     assert!(!waits(&world, silent), "the node waits for a node that shuts down, too");
     world.fence(2);
     assert!(!waits(&world, copy("1.1")), "the node waits for a fenced node");
+}
+
+#[test]
+fn last_state_is_elsewhere_only_if_a_copy_has_the_last_snapshot() {
+    for (case, standbys, own, copied, is_only_here) in [
+        ("copied", &[2][..], "1.1 1.2", Some("1.1 1.2"), false),
+        ("no copies", &[], "1.1 1.2", None, true),
+        ("copy never reached", &[2], "1.1 1.2", None, true),
+        ("first copy not complete", &[2], "1.1 1.2", Some(""), true),
+        ("copy behind", &[2], "1.1 1.2", Some("1.1"), true),
+        ("snapshot refused", &[2], "1.1", Some("1.1"), true),
+    ] {
+        let world = TestCluster::web(standbys);
+        let mut facts = HostFacts::default();
+        facts.data.insert(WEB, head("1.1", 1));
+        let last = last_states(NodeId(1), &world.cluster, &facts);
+        facts.data.insert(WEB, head(own, 1));
+        if let Some(copied) = copied {
+            let copy = facts.copies.entry((WEB, NodeId(2))).or_default();
+            copy.record_answer(line(copied).iter().map(|it| it.guid).collect(), BootTime(1));
+        }
+        let found = only_here(NodeId(1), &world.cluster, &facts, &last);
+        assert_eq!(found == [WEB], is_only_here, "{case}");
+    }
 }
