@@ -3,13 +3,18 @@
 use scrap_schema::event::{Severity, Topic};
 use scrap_schema::id::{Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Summary, Work};
+use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Key, OrphanKey, Outcome};
+use crate::cluster::{DaemonVersion, Key, OrphanKey, Outcome};
 use crate::refusal::Refusal;
 
-/// Maximum number of finished operations that are kept.
-const FINISHED_MAX: usize = 500;
+/// Number of finished operations that are kept however old they are.
+const FINISHED_KEPT: usize = 500;
+/// How long further ones are kept, so that the clients that wait for them can read their results.
+const RESULTS_KEPT: Span = Span::from_secs(3600);
+/// Maximum number of finished operations.
+const FINISHED_MAX: usize = 10_000;
 
 /// Adds a new operation.
 pub(super) fn begin(
@@ -154,14 +159,60 @@ fn withdraw_discard(change: &mut StateChange<'_>, operation: OperationId) {
 }
 
 fn forget_old(change: &mut StateChange<'_>) {
+    // Older versions keep no results for a time, and remove the operations that began first.
+    let keeps_results = change.cluster.all_run(DaemonVersion::V0_1_6);
     let finished =
         change.cluster.operations.values().filter(|operation| operation.state.is_final());
-    let mut finished: Vec<_> =
-        finished.map(|operation| (operation.created_index, operation.id)).collect();
+    let mut finished: Vec<_> = finished
+        .map(|it| (it.finished.filter(|_| keeps_results), it.created_index, it.id))
+        .collect();
     finished.sort_unstable();
-    let surplus = finished.len().saturating_sub(FINISHED_MAX);
-    for (_, id) in finished.into_iter().take(surplus) {
+    let expired = Some(change.at - RESULTS_KEPT);
+    let old = finished.partition_point(|(finished, ..)| *finished < expired);
+    let kept = finished.len().saturating_sub(old).clamp(FINISHED_KEPT, FINISHED_MAX);
+    let surplus = finished.len().saturating_sub(kept);
+    for (.., id) in finished.into_iter().take(surplus) {
         change.cluster.operations.remove(&id);
         change.touch(Key::Operation(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use scrap_schema::command::{Command, Proposal};
+    use scrap_schema::id::NodeId;
+
+    use super::*;
+    use crate::fixture::{TestCluster, WEB};
+
+    #[test]
+    fn results_of_operations_are_kept_for_an_hour() {
+        // The oldest operation ends, some minutes after a number of newer ones.
+        for (version, newer, minutes, kept, keeps_result) in [
+            ("0.1.6", 900, 59, 901, true),
+            ("0.1.6", 900, 61, FINISHED_KEPT, true),
+            ("0.1.6", 100, 61, 101, true),
+            ("0.1.6", 10_000, 1, FINISHED_MAX, true),
+            ("0.1.5", 900, 1, FINISHED_KEPT, false),
+        ] {
+            let mut world = TestCluster::web(&[2]);
+            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = version.to_owned();
+            let operation = world.begin(Work::Stop { grain: WEB });
+            world.cluster.operations.retain(|id, _| *id == operation);
+            let mut other = world.cluster.operations[&operation].clone();
+            (other.state, other.finished) = (OperationState::Succeeded, Some(world.now.wall));
+            other.created_index += 1;
+            for id in (0..newer).map(|number| OperationId(1_000_000 + number)) {
+                world.cluster.operations.insert(id, Operation { id, ..other.clone() });
+            }
+            let summary = Summary::default();
+            let end =
+                Command::FinishOperation { operation, failed: true, cancelled: false, summary };
+            let at = world.now.wall + Span::from_secs(60 * minutes);
+            world.propose(Proposal::own(at, end)).outcome.unwrap();
+            let left = &world.cluster.operations;
+            let found = (left.len(), left.contains_key(&operation));
+            assert_eq!(found, (kept, keeps_result), "{version} {newer} {minutes}");
+        }
     }
 }
