@@ -10,6 +10,9 @@ use crate::render::operations::{changes_since, progress_line, short_target};
 use crate::render::text::{LocalClock, Theme, clean_json};
 use crate::settings::ProgressDisplay;
 
+/// Maximum number of lines that are updated in place. Each one needs a thread and a line of the screen.
+const LIVE_MAX: usize = 40;
+
 /// Shows the progress of one or more operations.
 pub(crate) struct ProgressView {
     print: Print,
@@ -34,6 +37,7 @@ impl ProgressView {
             ProgressDisplay::None => ProgressOutput::None,
             ProgressDisplay::Plain => ProgressOutput::Plain,
             ProgressDisplay::Json => ProgressOutput::Json,
+            ProgressDisplay::Live if operations > LIVE_MAX => ProgressOutput::Plain,
             ProgressDisplay::Live => live_output(operations, theme, print),
         };
         Self { print: print.clone(), theme, form, several: operations > 1 }

@@ -13,6 +13,8 @@ mod hints;
 mod inventory;
 #[path = "cli/manifests.rs"]
 mod manifests;
+#[path = "cli/many_operations.rs"]
+mod many_operations;
 #[path = "cli/names.rs"]
 mod names;
 #[path = "cli/operations.rs"]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use scrap_schema::api::{ApplyView, OperationView};
+use scrap_schema::api::ApplyView;
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::operation::OperationState;
@@ -43,19 +43,19 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
     if ctx.is_for_people() {
         print(&applied)?;
     }
-    let mut begun: Vec<OperationView> = Vec::new();
-    for id in ids {
-        begun
-            .push(ctx.client.send_for_json(&ApiCall::get(&["operations", &id.to_string()])).await?);
-    }
-    for grain in later {
-        begun.extend(changed_grain::start_of(ctx, grain.as_str()).await?);
-    }
+    let begun = async {
+        let mut begun = operation::read_all(ctx, &ids, ids.len()).await?;
+        for grain in later {
+            begun.extend(changed_grain::start_of(ctx, grain.as_str()).await?);
+        }
+        Ok::<_, CommandFailure>(begun)
+    };
     if ctx.is_for_people() {
-        return operation::finish_start(ctx, begun, args.wait).await;
+        return operation::finish_start(ctx, begun.await?, args.wait).await;
     }
     // Programs get one JSON or YAML document with the changes. The exit status shows whether the operations succeeded.
-    let ended = operation::watch(ctx, begun, Some(operation::START_LIMIT)).await;
+    let ended = async { operation::watch(ctx, begun.await?, Some(operation::START_LIMIT)).await };
+    let ended = ended.await;
     print(&applied)?;
     operation::check_ended(ctx, ended?, OperationState::Succeeded).await
 }

@@ -8,6 +8,7 @@ use futures_util::future::try_join_all;
 use scrap_schema::api::{GrainState, GrainView, NodeView, OperationView};
 use scrap_schema::id::OperationId;
 use scrap_schema::operation::{OperationState, Phase};
+use scrap_schema::problem::Code;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 use tokio::time::Instant;
@@ -18,6 +19,10 @@ use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, LogEnd};
 use crate::progress::ProgressView;
 use crate::render::operations;
+
+mod many;
+
+pub(crate) use many::read_all;
 
 /// How long a node delays its response while an operation is running. Short, so that progress is visible.
 const POLL: Duration = Duration::from_secs(1);
@@ -253,18 +258,28 @@ pub(crate) async fn watch(
     let interrupted = wait_for_interrupt();
     let progress = ProgressView::new(ctx.settings.progress, &ctx.print, begun.len());
     let open: Mutex<Vec<OperationId>> = Mutex::new(begun.iter().map(|it| it.id).collect());
-    let all = begun.into_iter().enumerate().map(|(place, operation)| {
-        let (progress, open) = (&progress, &open);
-        async move {
-            let ended = watch_one(ctx, progress, place, operation).await?;
-            let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
-            open.retain(|id| *id != ended.id);
-            Ok::<_, CommandFailure>(ended)
-        }
+    let followed = begun.into_iter().enumerate().map(|(place, current)| Followed {
+        place,
+        current,
+        shown: None,
+        waits: WaitReasonFilter::default(),
     });
+    let show = |followed: &mut Followed| {
+        followed.show(ctx, &progress);
+        if followed.current.state.is_final() {
+            let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
+            open.retain(|id| *id != followed.current.id);
+        }
+    };
+    let all = async {
+        match followed.len() > many::FEW {
+            true => watch_many(ctx, followed.collect(), &show).await,
+            false => try_join_all(followed.map(|it| watch_one(ctx, it, &show))).await,
+        }
+    };
     let all = async {
         // Request the addresses of the nodes now: the given node may fail later.
-        let (ended, ()) = tokio::join!(try_join_all(all), update_node_addresses(ctx));
+        let (ended, ()) = tokio::join!(all, update_node_addresses(ctx));
         ended
     };
     let left = || open.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -347,31 +362,64 @@ pub(crate) async fn update_node_addresses(ctx: &Ctx) {
     }
 }
 
+/// An operation that a command waits for.
+struct Followed {
+    /// Its position among the operations of the command.
+    place: usize,
+    current: OperationView,
+    /// The state that was shown last.
+    shown: Option<OperationView>,
+    waits: WaitReasonFilter,
+}
+
+impl Followed {
+    fn show(&mut self, ctx: &Ctx, progress: &ProgressView) {
+        let shown = self.waits.should_print(&self.current, Instant::now());
+        progress.update(self.place, self.shown.as_ref(), &shown, &ctx.clock());
+        self.shown = Some(shown);
+    }
+}
+
 async fn watch_one(
     ctx: &Ctx,
-    progress: &ProgressView,
-    place: usize,
-    begun: OperationView,
+    mut followed: Followed,
+    show: &impl Fn(&mut Followed),
 ) -> Result<OperationView, CommandFailure> {
-    let id = begun.id.to_string();
-    let call = ApiCall::get(&["operations", &id])
+    let id = followed.current.id;
+    let call = ApiCall::get(&["operations", &id.to_string()])
         .query("wait", format!("{}s", POLL.as_secs()))
         .with_node_wait(POLL)
         .with_total_limit(RETRY_FOR);
-    let mut before: Option<OperationView> = None;
-    let mut current = begun;
-    let mut waits = WaitReasonFilter::default();
     loop {
-        let shown = waits.should_print(&current, Instant::now());
-        progress.update(place, before.as_ref(), &shown, &ctx.clock());
-        if current.state.is_final() {
-            return Ok(current);
+        show(&mut followed);
+        if followed.current.state.is_final() {
+            return Ok(followed.current);
         }
         let requested_at = Instant::now();
         let next = ctx.client.send_for_json(&call).await;
-        current = next.map_err(|failure| print_reattach_hint(failure, current.id))?;
-        before = Some(shown);
+        followed.current = next.map_err(|failure| describe_lost_contact(failure, id))?;
         tokio::time::sleep_until(requested_at + POLL_PAUSE).await;
+    }
+}
+
+async fn watch_many(
+    ctx: &Ctx,
+    mut all: Vec<Followed>,
+    show: &impl Fn(&mut Followed),
+) -> Result<Vec<OperationView>, CommandFailure> {
+    all.iter_mut().for_each(show);
+    let begun = all.len();
+    loop {
+        let open: Vec<_> = all.iter_mut().filter(|it| !it.current.state.is_final()).collect();
+        if open.is_empty() {
+            return Ok(all.into_iter().map(|it| it.current).collect());
+        }
+        tokio::time::sleep(POLL).await;
+        let ids: Vec<OperationId> = open.iter().map(|it| it.current.id).collect();
+        for (followed, next) in open.into_iter().zip(read_all(ctx, &ids, begun).await?) {
+            followed.current = next;
+            show(followed);
+        }
     }
 }
 
@@ -404,8 +452,9 @@ impl WaitReasonFilter {
     }
 }
 
-/// If no node responds any more, adds the command with which the user can follow the operation later.
-fn print_reattach_hint(failure: CommandFailure, id: OperationId) -> CommandFailure {
+/// Describes a failed request for an operation that the cluster has accepted: how the user can follow it later, or find
+/// out its result.
+fn describe_lost_contact(failure: CommandFailure, id: OperationId) -> CommandFailure {
     match failure {
         CommandFailure::Unreachable { mut tried, .. } => {
             tried.push(crate::failure::NodeAttempt {
@@ -415,6 +464,16 @@ fn print_reattach_hint(failure: CommandFailure, id: OperationId) -> CommandFailu
                 problem: None,
             });
             CommandFailure::Unreachable { tried, sent: false }
+        }
+        CommandFailure::Problem { problem, .. } if problem.code == Code::NotFound => {
+            CommandFailure::Local {
+                message: format!(
+                    "the request was accepted, but the result of operation {id} is unknown: the cluster does not keep it any more"
+                ),
+                hint: Some(
+                    "`scrapctl ls` shows the states of the grains, and `scrapctl op ls --state running` what is still in progress".to_owned(),
+                ),
+            }
         }
         other => other,
     }
