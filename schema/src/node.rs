@@ -14,10 +14,12 @@ use crate::unit::{Bytes, MilliCpu};
 mod child_datasets;
 mod migration_facts;
 mod power;
+mod restart;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
+pub use restart::NodeRestart;
 
 /// Role of a node.
 #[derive(
@@ -470,6 +472,9 @@ pub struct RunReport {
     /// Why its limits could not be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits_error: Option<String>,
+    /// Set if the node has started the grain again by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_restart: Option<NodeRestart>,
 }
 
 /// State of a copy, as the owner reports it.

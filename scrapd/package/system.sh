@@ -281,7 +281,7 @@ purge_data_dir() {
   [ -d "$data" ] || return 0
   delete "$data"/node.json* "$data"/node.key* "$data"/node.pem* "$data"/ca.key* "$data"/ca.pem* "$data"/raft.db* \
     "$data"/state.db* "$data"/snapshot-*.db "$data"/snapshot-*.tmp "$data"/last-run.json* "$data/left.behind" \
-    "$data/init.unfinished" "$data/recover.unfinished" "$data/lock"
+    "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data/lock"
   for path in "$data"/* "$data"/.[!.]*; do
     case $path in
       "$data/lost+found" | "$run") ;;

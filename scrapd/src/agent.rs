@@ -17,6 +17,7 @@ mod probes;
 mod renew;
 mod report;
 mod scrub;
+mod start_report;
 mod storage_scan;
 
 use std::sync::Arc;
@@ -50,6 +51,7 @@ pub use guard::bind_socket as bind_guard_socket;
 pub use guard::close_guard;
 pub use guard::receive_confirmations as receive_guard_confirmations;
 pub use renew::{Renewer, renewals};
+pub use start_report::report_start;
 
 /// Shortest pause after a round, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(2);

@@ -25,6 +25,7 @@ use self::durations::{Durations, SMALL_STREAM};
 use self::failures::SpecVersion;
 use self::prepared_copies::PreparedCopies;
 use self::update::{NodeUsageSample, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use crate::restarts::Restarts;
 use runs::LogStart;
 
 /// Time after which the data on failed storage counts as lost.
@@ -80,6 +81,8 @@ pub struct AgentState {
     /// Grains with a health check task, by epoch and number of starts.
     pub(crate) watched: BTreeMap<GrainId, (Epoch, u64)>,
     pub(crate) restarts: BTreeMap<GrainId, (u32, Option<String>)>,
+    /// Why the daemon has started, and which grains this node has started again by itself.
+    pub(crate) node_restarts: Restarts,
     pub(crate) measured: BTreeMap<GrainId, ResourceUsage>,
     /// Number of starts of each grain, so that the task of an earlier start ends.
     pub(crate) starts: BTreeMap<GrainId, u64>,

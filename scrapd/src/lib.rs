@@ -43,6 +43,7 @@ pub mod orphans;
 pub mod peer;
 pub mod peer_routes;
 pub mod raft;
+mod restarts;
 pub mod secrets;
 pub mod setup;
 pub mod snapshots;
@@ -65,7 +66,7 @@ use std::time::Duration;
 use anyhow::Context;
 use scrap_decide::cluster::Cluster;
 use scrap_host::priority::{self, Priority};
-use scrap_host::{clock, shutdown};
+use scrap_host::{clock, machine, shutdown};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::node::{NodeFacts, NodeRole};
 use scrap_schema::time::Timestamp;
@@ -85,6 +86,7 @@ use last_run::LastRun;
 use local_node::LocalNode;
 use peer::client::PeerClient;
 use raft::{Consensus, RaftSettings};
+use restarts::Restarts;
 use trust::Files;
 
 /// Limit for the commit of a clean shutdown, and for closing the API listeners.
@@ -190,6 +192,8 @@ async fn run_node(
     let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
+    let data_dir = config.data_dir.clone();
+    let start = tokio::spawn(agent::report_start(local.clone(), data_dir, stop.peers.clone()));
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         let routes = api::routes(daemon.clone());
         front.spawn(api::serve(api_listener, routes, stop.listeners.clone()))
@@ -212,9 +216,10 @@ async fn run_node(
         error!(why, "the consensus of this node has failed");
         anyhow::bail!("the consensus of this node has failed: {why}");
     }
-    let tasks =
-        Tasks { agent, leader, renewals, peers, listeners: [("API", api), ("local", socket)] };
-    tasks.shut_down(&config, &local, &stop).await
+    let listeners = [("API", api), ("local", socket)];
+    Tasks { agent, leader, renewals, peers, start, listeners }
+        .shut_down(&config, &local, &stop)
+        .await
 }
 
 /// Returns the reason when the consensus has failed. Waits on its runtime, because every message of another node wakes
@@ -234,7 +239,7 @@ struct ShutdownTokens {
     lease: CancellationToken,
     /// Ends the API listeners.
     listeners: CancellationToken,
-    /// Ends the listeners for other nodes and their guards.
+    /// Ends the listeners for other nodes and their guards, and records the clean end of the daemon.
     peers: CancellationToken,
 }
 
@@ -244,6 +249,7 @@ struct Tasks {
     leader: JoinHandle<()>,
     renewals: JoinHandle<()>,
     peers: JoinHandle<()>,
+    start: JoinHandle<()>,
     listeners: [(&'static str, JoinHandle<()>); 2],
 }
 
@@ -299,6 +305,7 @@ impl Tasks {
         // Incoming streams are interrupted, because the next daemon has to renew the lease soon.
         let _ = tokio::time::timeout(PEER_DRAIN_LIMIT, self.peers).await;
         consensus.close().await;
+        self.start.await.context("the task that reports the start of the daemon failed")?;
         let generation = consensus.read(Cluster::generation);
         let confirmed = local.agent.with(|state| state.confirmed.clone());
         LastRun { ended: Some(clock::wall()), generation, confirmed }.store(&config.data_dir);
@@ -389,7 +396,9 @@ async fn assemble(
         // The datasets can be on another disk than the databases.
         facts.disk = opened.space;
     }
+    let restarts = Restarts::read(&config.data_dir, machine::boot_identity().ok());
     opened.agent.with(|state| {
+        state.node_restarts = restarts;
         state.disk = facts.disk;
         (state.previous_run_end, state.confirmed) = (last_run.ended, last_run.confirmed);
     });

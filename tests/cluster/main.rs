@@ -19,6 +19,7 @@ mod migrate;
 mod overload;
 mod power;
 mod recover;
+mod restarts;
 mod secrets;
 mod shutdown;
 mod snapshots;

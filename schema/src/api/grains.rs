@@ -8,6 +8,7 @@ use super::{
     BackupStatus, HealthRestartView, MaintenanceView, MetadataView, OrphanView, WaitingView,
 };
 use crate::id::{Epoch, Name, OperationId};
+use crate::node::NodeRestart;
 use crate::operation::Loss;
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::GrainSpec;
@@ -119,13 +120,16 @@ pub struct GrainStatus {
     /// The last restart because of failed health checks.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub last_health_restart: Option<HealthRestartView>,
+    /// The last restart by the node, for example after a power failure or the loss of its lease.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub last_node_restart: Option<NodeRestart>,
     /// Why the limits of memory, processor time and processes do not apply to the running program.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limits_error: Option<String>,
     /// The present maintenance of the grain: failed health checks restart nothing.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub maintenance: Option<MaintenanceView>,
-    /// Since when the grain answers in this epoch.
+    /// When the grain first answered after it was started on request or has moved. Restarts do not change it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub started: Option<Timestamp>,
     /// When the grain will be removed permanently.
@@ -185,7 +189,7 @@ pub struct GrainUsage {
     /// Disk space that only the snapshots need.
     #[serde(default)]
     pub snapshots: Bytes,
-    /// Number of restarts because the program ended by itself.
+    /// Number of restarts because the program ended by itself, or because its node was off or had no lease.
     pub restarts: u32,
 }
 

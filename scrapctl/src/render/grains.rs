@@ -302,12 +302,16 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("created", &format!("{} ({})", clock.format_time(created), clock.ago(created)));
     }
     if let Some(started) = status.started.filter(|_| status.state != GrainState::Lost) {
-        // The time does not change when the node restarts a program that has ended.
-        if status.usage.is_some_and(|used| used.restarts > 0) {
-            field("started", &format!("{}, before the restarts", clock.ago(started)));
-        } else {
-            field("running for", &clock.now.since(started).rounded());
+        match running_since(status, started) {
+            Some(since) => field("running for", &clock.now.since(since).rounded()),
+            None if status.usage.is_some_and(|used| used.restarts > 0) => {
+                field("started", &format!("{}, before the restarts", clock.ago(started)));
+            }
+            None => field("started", &clock.ago(started)),
         }
+    }
+    if let Some(restart) = &status.last_node_restart {
+        field("restarted", &format!("{}, because {}", clock.ago(restart.at), clean(&restart.why)));
     }
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));
@@ -321,6 +325,16 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("kept until", &clock.format_time(until));
     }
     add_usage(text, grain, clock);
+}
+
+/// Returns since when the program of a grain runs without interruption. `None`: it may have ended since its last start.
+fn running_since(status: &GrainStatus, started: Timestamp) -> Option<Timestamp> {
+    let (since, counted) =
+        status.last_node_restart.as_ref().map_or((started, 0), |it| (it.at, it.count));
+    let has_ended = status.usage.is_some_and(|used| used.restarts > counted);
+    let is_down =
+        status.conditions.iter().any(|it| it.r#type == "Ready" && it.status == Some(false));
+    (!has_ended && !is_down).then_some(since)
 }
 
 /// Adds what the grain uses, and what it would lose.

@@ -119,6 +119,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         orphans: Vec::new(),
         last_failover: None,
         last_health_restart: None,
+        last_node_restart: None,
         limits_error: None,
         maintenance: None,
         started: Some(ago(7_260)),

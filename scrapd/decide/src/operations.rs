@@ -414,6 +414,7 @@ mod tests {
                 memory: Bytes(0),
                 last_exit: None,
                 limits_error: None,
+                node_restart: None,
                 unstable: false,
             };
             let report = GrainReport { run: Some(run), ..data("1.1", true, Epoch(1)) };

@@ -7,6 +7,7 @@ use scrap_schema::node::MacAddress;
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::os::{self, Route, Ticks};
+use crate::processes;
 
 /// Properties of a machine. They do not change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +30,17 @@ pub struct MachineLoad {
     pub cpu: MilliCpu,
     /// Memory that a new program can use without swapping.
     pub memory_available: Bytes,
+}
+
+/// Returns a text that changes with every boot of this machine.
+///
+/// # Errors
+/// If the operating system does not report the id of its boot.
+pub fn boot_identity() -> io::Result<String> {
+    // A machine that is a container can boot while the kernel runs on. On FreeBSD, the start time of a process changes
+    // when the clock is set.
+    let init = processes::stat(1).ok().flatten().filter(|_| cfg!(target_os = "linux"));
+    Ok(format!("{}/{}", processes::boot_id()?, init.map_or(0, |init| init.process.started)))
 }
 
 /// Returns the properties of this machine.

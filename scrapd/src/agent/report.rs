@@ -61,7 +61,7 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
     let is_dataset_missing = data.is_none() && owned_grain.is_some_and(|grain| grain.has_dataset);
     GrainReport {
         data: data.map(|data| data_report(state, id, data)),
-        run: run_report(state, id),
+        run: run_report(state, id, owned_grain),
         copies,
         problem: grain_problem(state, id, is_dataset_missing),
         killed: state.facts.runs.get(&id).is_some_and(|run| !run.alive && run.killed),
@@ -97,7 +97,7 @@ fn data_report(state: &AgentState, grain: GrainId, data: &DataFacts) -> DataRepo
 }
 
 /// Returns `None` if no process of the grain is alive on this node.
-fn run_report(state: &AgentState, id: GrainId) -> Option<RunReport> {
+fn run_report(state: &AgentState, id: GrainId, owned: Option<&Grain>) -> Option<RunReport> {
     let run = state.facts.runs.get(&id).filter(|run| run.alive)?;
     let (restarts, last_exit) = state.restarts.get(&id).cloned().unwrap_or_default();
     let measured = state.measured.get(&id).copied().unwrap_or_default();
@@ -114,6 +114,7 @@ fn run_report(state: &AgentState, id: GrainId) -> Option<RunReport> {
         memory: measured.memory,
         last_exit,
         limits_error: limits_failure.map(|failure| failure.why.clone()),
+        node_restart: owned.and_then(|grain| state.node_restarts.last_of(grain)).cloned(),
     })
 }
 

@@ -19,6 +19,8 @@ pub struct Handle {
     pub(crate) news: Arc<Notify>,
     /// Wakes the renewals after the reports for the leader were updated.
     pub(crate) reports_updated: Arc<Notify>,
+    /// Wakes the task that stores the restarts of grains.
+    pub(crate) restarted: Arc<Notify>,
     /// Limits the number of streams in both directions.
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.

@@ -92,6 +92,7 @@ impl AgentState {
     /// Records that the grain is verified to be stopped.
     pub(super) fn record_stop(&mut self, grain: GrainId, reason: StopReason, outcome: StopOutcome) {
         self.record_change(grain);
+        self.node_restarts.stops.insert(grain, reason);
         let now = clock::boot_time();
         if let Some(run) = self.facts.runs.get_mut(&grain) {
             run.alive = false;
@@ -127,6 +128,7 @@ impl AgentState {
         self.facts.runs.remove(&grain);
         self.facts.incomplete.remove(&grain);
         self.restarts.remove(&grain);
+        self.node_restarts.forget(grain);
         self.log_starts.remove(&grain);
         self.start_indexes.remove(&grain);
         self.measured.remove(&grain);
@@ -203,6 +205,10 @@ impl AgentState {
             InstanceState::Running | InstanceState::BackingOff | InstanceState::Stopping => true,
             InstanceState::Stopped => false,
         };
+        let was_alive = self.facts.runs.get(&instance.grain).is_none_or(|run| run.alive);
+        if was_alive && !alive && instance.deadline.is_some_and(|deadline| deadline <= now) {
+            self.node_restarts.stops.insert(instance.grain, StopReason::LeaseEnds);
+        }
         let run = self.facts.runs.entry(instance.grain).or_insert_with(|| RunFacts {
             alive,
             since: now,

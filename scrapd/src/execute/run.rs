@@ -17,6 +17,7 @@ use scrap_schema::unit::Span;
 use crate::agent_state::update::{ActionResult, Update};
 use crate::datasets::id_range;
 use crate::grain_network::{after_start, before_start};
+use crate::host_alerts::report_problem;
 use crate::local_node::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 use crate::secrets;
@@ -98,7 +99,7 @@ pub(super) async fn start(
     let limits = desired.spec.limits();
     let limits = if system.is_some() { limits.map(Limits::during_start) } else { limits };
     let Limits { cpu, memory, pids } = limits.unwrap_or_default();
-    let mut env = desired.spec.env;
+    let mut env = desired.spec.env.clone();
     let instance_env = [
         ("SCRAP_GRAIN", desired.name.to_string()),
         ("SCRAP_GRAIN_ID", grain.to_string()),
@@ -116,7 +117,7 @@ pub(super) async fn start(
     let order = Start {
         grain,
         epoch,
-        command: desired.spec.command,
+        command: desired.spec.command.clone(),
         env,
         data,
         memory,
@@ -127,6 +128,7 @@ pub(super) async fn start(
         system,
     };
     host.runtime.start(order).await?;
+    record_start(local, &desired);
     after_start(local, grain).await?;
     // A program also starts if its limits cannot be set. The agent sets them again, and reports the error.
     let limits = limits.filter(|_| users.is_some());
@@ -145,6 +147,25 @@ async fn begin_start(local: &LocalNode, desired: &Grain, index: u64) {
         state.start_indexes.insert(desired.id, index);
         state.record_log_start(desired.id, desired.epoch, desired.operation, end);
     });
+}
+
+/// Logs the start of a grain, and records it if it is a restart that no operator has requested.
+fn record_start(local: &Arc<LocalNode>, desired: &Grain) {
+    let (stop, restart) = local.agent.with(|state| {
+        let is_first = !state.starts.contains_key(&desired.id);
+        let stop = state.node_restarts.record_start(desired, is_first, clock::wall());
+        (stop, state.node_restarts.last_of(desired).cloned())
+    });
+    let (grain, epoch) = (desired.name.as_str(), desired.epoch.0);
+    let Some(restart) = restart else { return tracing::info!(grain, epoch, "grain started") };
+    tracing::info!(grain, epoch, why = restart.why, "grain started again");
+    local.agent.restarted.notify_one();
+    // The leader has no record of this if it has not suspected the node, for example while there was no majority.
+    if stop == Some(StopReason::LeaseEnds) {
+        let message = "it had lost its lease, so its grains were stopped and are started again";
+        let local = local.clone();
+        tokio::spawn(async move { report_problem(&local, "lease", message.to_owned()).await });
+    }
 }
 
 /// Changes the owner of a container's files to the user ids of the grain. Does nothing if this is already done.

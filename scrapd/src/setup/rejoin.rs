@@ -9,8 +9,8 @@ use super::refusal::refusal;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::identity::{FILE, RECOVERING, STALE_GENERATION, UNFINISHED};
-use crate::last_run;
 use crate::trust::{Authority, Files, is_trust_file};
+use crate::{last_run, restarts};
 
 /// Locks the data folder of a machine that was a node earlier. Also accepts a folder in which an earlier `join --again`
 /// was interrupted.
@@ -33,7 +33,7 @@ pub(super) fn used_data_dir(config: &Config) -> anyhow::Result<DataDir> {
 /// Returns whether a file belongs to the identity of a node: its keys, marks and databases.
 fn is_identity_file(name: &str) -> bool {
     let marks = [FILE, STALE_GENERATION, RECOVERING, UNFINISHED, last_run::FILE, "node.json.new"];
-    let databases = ["raft.db", "state.db", "snapshot-"];
+    let databases = ["raft.db", "state.db", "snapshot-", restarts::FILE];
     is_trust_file(name)
         || marks.contains(&name)
         || databases.iter().any(|prefix| name.starts_with(prefix))

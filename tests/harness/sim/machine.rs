@@ -388,6 +388,7 @@ impl SimMachine {
             memory: Bytes(0),
             last_exit: None,
             limits_error: None,
+            node_restart: None,
         });
         let never_clean = CleanSince::default();
         let clean_since = self.clean_since.get(&grain).unwrap_or(&never_clean);

@@ -1,4 +1,7 @@
-//! Tests of how the maintenance of a grain is shown.
+//! Tests of how the maintenance of a grain and its restarts are shown.
+
+use scrap_schema::node::NodeRestart;
+use scrap_schema::unit::Span;
 
 use super::*;
 
@@ -28,4 +31,17 @@ fn maintenance_and_restarts_by_health_checks_are_shown() {
     let states = "STATE\nrunning, maintenance 42m left\n";
     assert_eq!(grid.table(&columns, false, PLAIN).unwrap(), states);
     assert_eq!(grid.csv(&columns).unwrap(), "state\nrunning\n");
+}
+
+#[test]
+fn grain_runs_since_its_node_has_restarted_it() {
+    let mut grain = grain("xmpp");
+    let (at, why) = (clock().now - Span::from_secs(20), "its machine rebooted".to_owned());
+    grain.status.last_node_restart = Some(NodeRestart { at, why, count: 1 });
+    for (restarts, expected) in [(1, "running for 20 s\n"), (2, "before the restarts\n")] {
+        grain.status.usage.as_mut().unwrap().restarts = restarts;
+        let text = grains::info(&grain, &clock(), PLAIN);
+        assert!(text.contains(expected), "{text}");
+        assert!(text.contains("  restarted   20 s ago, because its machine rebooted\n"), "{text}");
+    }
 }

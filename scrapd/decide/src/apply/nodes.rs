@@ -2,7 +2,7 @@
 
 use scrap_schema::command::Command;
 use scrap_schema::event::{Severity, Topic};
-use scrap_schema::id::{BootId, NodeId};
+use scrap_schema::id::{BootId, Name, NodeId};
 use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::unit::Span;
@@ -12,7 +12,7 @@ use self::liveness::{advance_countdown, confirm_stopped, fence, leave, suspect};
 pub use self::remove::removal_refusals;
 use self::remove::remove;
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Liveness, Outcome};
+use crate::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
@@ -111,19 +111,32 @@ fn register(
     if is_new {
         change.mark_leases_changed();
     }
-    let message = match before {
-        Liveness::Joining => format!("node {name} is online"),
-        Liveness::Online => format!("node {name}: its daemon restarted"),
-        Liveness::Suspect { ticks, .. } => {
-            let (gone, timing) = (u64::from(ticks), change.cluster.timing());
-            let span = Span::from_ms(timing.tick.ms().saturating_mul(gone)).rounded();
-            format!("node {name} is back, {span} into its fencing countdown")
-        }
-        Liveness::Fenced { .. } => format!("node {name} is back after it was fenced"),
-        Liveness::ShutDown { .. } => format!("node {name} is back"),
-    };
+    let message = registration_text(change.cluster, &name, &before, start.again);
     change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
+}
+
+/// Describes the return of a node. Only the node can determine why its daemon has started, and reports that as an alert.
+fn registration_text(cluster: &Cluster, name: &Name, before: &Liveness, again: bool) -> String {
+    // Events are part of the state, so the texts of older versions stay while a member has one.
+    let is_current = cluster.all_run(DaemonVersion::V0_1_6);
+    let message = match before {
+        Liveness::Joining => format!("node {name} is online"),
+        Liveness::Online if !is_current => format!("node {name}: its daemon restarted"),
+        Liveness::Online | Liveness::ShutDown { .. } => format!("node {name} is back"),
+        Liveness::Suspect { ticks, .. } => {
+            let gone = cluster.timing().tick.ms().saturating_mul(u64::from(*ticks));
+            format!(
+                "node {name} is back, {} into its fencing countdown",
+                Span::from_ms(gone).rounded()
+            )
+        }
+        Liveness::Fenced { .. } => format!("node {name} is back after it was fenced"),
+    };
+    match again && is_current {
+        true => format!("{message}: it had lost its lease while its daemon kept running"),
+        false => message,
+    }
 }
 
 /// Records the facts that the state lacks about a registered node, because a member was too old for them.
@@ -210,4 +223,36 @@ fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal>
     let message = format!("node {} was undrained", node.name);
     change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{TestCluster, registration};
+
+    #[test]
+    fn registration_names_a_lost_lease_unless_a_member_has_an_older_version() {
+        let lost = "it had lost its lease while its daemon kept running";
+        for (version, is_fenced, is_same_daemon, expected) in [
+            ("0.1.6", false, false, "node n2 is back".to_owned()),
+            ("0.1.6", false, true, format!("node n2 is back: {lost}")),
+            ("0.1.6", true, true, format!("node n2 is back after it was fenced: {lost}")),
+            ("0.1.5", false, false, "node n2: its daemon restarted".to_owned()),
+            ("0.1.5", false, true, "node n2: its daemon restarted".to_owned()),
+            ("0.1.5", true, true, "node n2 is back after it was fenced".to_owned()),
+        ] {
+            let mut world = TestCluster::nodes(3);
+            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = version.to_owned();
+            if is_fenced {
+                world.fence(2);
+            }
+            let node = world.cluster.nodes[&NodeId(2)].clone();
+            let mut command = registration(node.id, BootId(2), node.addresses, node.facts);
+            if let Command::RegisterNode { again, .. } = &mut command {
+                *again = is_same_daemon;
+            }
+            world.apply_ok(command);
+            assert_eq!(world.cluster.events.values().last().unwrap().message, expected);
+        }
+    }
 }

@@ -187,6 +187,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
             memory: Bytes(0),
             last_exit: text(last_exit),
             limits_error: None,
+            node_restart: None,
         };
         let problem = text(problem);
         let report = GrainReport { run: Some(run), problem, ..data("2.1", true, epoch) };

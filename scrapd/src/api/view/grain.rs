@@ -52,6 +52,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
     let state = grain_state(input, grain);
     let attached = grain.attachment();
     let orphans = input.cluster.orphans.values().filter(|orphan| orphan.key.grain == grain.id);
+    let run = input.owner_report(grain).and_then(|report| report.run.as_ref());
     GrainStatus {
         state,
         node: grain.owner.and_then(|owner| input.node_name(owner)),
@@ -77,6 +78,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         orphans: orphans.filter_map(|it| orphan(input, it)).collect(),
         last_failover: grain.last_failover.as_ref().and_then(|record| failover(input, record)),
         last_health_restart: grain.health_restart.as_ref().map(health_restart),
+        last_node_restart: run.and_then(|run| run.node_restart.clone()),
         limits_error: limits_error(input, grain),
         maintenance: grain.maintenance.as_ref().map(|it| maintenance(input, it)),
         started: grain.started,
@@ -118,7 +120,9 @@ fn usage(input: &ViewInput<'_>, grain: &Grain) -> Option<GrainUsage> {
         memory: run.map(|run| run.memory).unwrap_or_default(),
         disk: report.data.as_ref().map(DataReport::live).unwrap_or_default(),
         snapshots: report.data.as_ref().map(snapshots).unwrap_or_default(),
-        restarts: run.map_or(0, |run| run.restarts),
+        restarts: run.map_or(0, |run| {
+            run.restarts.saturating_add(run.node_restart.as_ref().map_or(0, |it| it.count))
+        }),
     })
 }
 

@@ -98,6 +98,7 @@ pub(super) fn running() -> GrainReport {
             memory: Bytes(30 << 20),
             last_exit: None,
             limits_error: None,
+            node_restart: None,
         }),
         copies: [(NodeId(2), copy(800)), (NodeId(3), copy(500))].into(),
         problem: None,
