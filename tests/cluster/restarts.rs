@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use rustix::process::Signal;
-use scrap_schema::api::{EventsView, GrainState, GrainStatus, GrainView, NodeState};
+use scrap_schema::api::{EventsView, GrainState, GrainStatus, GrainView, NodeState, OperationView};
 use scrap_tests::cluster::grain::{idle_grain, policy};
 use scrap_tests::cluster::node::NodeUnderTest;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, now, wait_for};
@@ -79,8 +79,8 @@ async fn node_reports_why_its_daemon_has_started() -> anyhow::Result<()> {
         })
         .await?;
     }
-    let restart = cluster.api.post("/v1/grains/idle/restart", &serde_json::json!({})).await?;
-    cluster.api.wait_for_operation(&restart, SOON).await?;
+    let restart: OperationView = cluster.api.post("/v1/grains/idle/restart", &serde_json::json!({})).await?;
+    cluster.api.wait_for_operation(restart.id, SOON).await?;
     assert_eq!(wait_for_restarts(&cluster, 0).await?.last_node_restart, None);
     cluster.end().await
 }
@@ -104,5 +104,24 @@ async fn lost_lease_is_not_reported_as_a_restart_of_the_daemon() -> anyhow::Resu
     let grain = cluster.wait_for_grain("idle", "was restarted", is_restarted).await?;
     let restart = grain.status.last_node_restart;
     assert_eq!(restart.context("no restart is reported")?.why, "its node had lost its lease");
+    cluster.end().await
+}
+
+#[tokio::test]
+async fn daemon_logs_start_crash_and_stop_of_a_grain() -> anyhow::Result<()> {
+    let cluster = with_grain(1).await?;
+    let ada = cluster.node("ada")?;
+    let wait_for_line = async |words: &[&str]| {
+        let is_it = |line: &str| line.contains("idle") && words.iter().all(|it| line.contains(it));
+        wait_for(SOON, &words.join(" "), async || Ok(ada.read_log().lines().any(is_it).then_some(()))).await
+    };
+    wait_for_line(&["INFO", "grain started"]).await?;
+    let keepers = ada.keepers();
+    let programs = ada.grain_processes().into_iter().filter(|it| !keepers.contains(it));
+    programs.for_each(|program| program.signal(Signal::KILL));
+    wait_for_line(&["WARN", "has ended and is restarted", "signal 9"]).await?;
+    let stop: OperationView = cluster.api.post("/v1/grains/idle/stop", &serde_json::json!({})).await?;
+    cluster.api.wait_for_operation(stop.id, SOON).await?;
+    wait_for_line(&["INFO", "grain stopped", "it should not run"]).await?;
     cluster.end().await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use scrap_decide::pace::SHORT_PAUSE;
 use scrap_decide::plan_node::{HostAction, last_states, only_here, stop_duration, unsaved};
 use scrap_host::clock;
-use scrap_host::runtime::Runtime;
+use scrap_host::runtime::{InstanceState, Runtime};
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tracing::{info, warn};
@@ -159,7 +159,21 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
     for grain in listed.chain(unclear) {
         let stop = local.consensus.read(|it| Some(it.grains.get(&grain)?.spec.stop.clone()));
         let (order, grace) = stop.map_or((0, Span::from_secs(5)), |it| (it.order, it.timeout));
-        by_order.entry(order).or_default().push(execute::stop_and_verify(local, grain, grace));
+        let runs = listing
+            .instances
+            .iter()
+            .any(|it| it.grain == grain && it.state != InstanceState::Stopped);
+        by_order.entry(order).or_default().push(async move {
+            let stopped = execute::stop_and_verify(local, grain, grace).await;
+            if runs && stopped.is_ok() {
+                info!(
+                    grain = local.grain_name(grain),
+                    why = "its node shuts down",
+                    "grain stopped"
+                );
+            }
+            stopped
+        });
     }
     let mut stopped = Vec::new();
     for stops in by_order.into_values() {

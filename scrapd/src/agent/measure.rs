@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::host_alerts::is_disk_full;
+use scrap_decide::plan_node::StopReason;
 use scrap_host::any::AnyDatasets;
 use scrap_host::datasets::{DatasetError, Datasets, Space};
-use scrap_host::runtime::Runtime;
+use scrap_host::runtime::{Listing, Runtime};
 use scrap_host::{allocator, clock, machine};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::{PoolFacts, PoolState};
@@ -14,6 +15,7 @@ use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use crate::agent_state::AgentState;
 use crate::agent_state::update::{NodeUsageSample, Update};
 use crate::host_alerts;
 use crate::local_node::LocalNode;
@@ -35,12 +37,40 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
             {
                 warn!(error = chain(error), "cannot determine whether a grain is running");
             }
-            local.agent.with(|state| state.apply_update(Update::Instances(listing, as_of)));
+            for (grain, what, exit) in
+                local.agent.with(|state| apply_listing(state, listing, as_of))
+            {
+                warn!(grain = local.grain_name(grain), exit, "{what}");
+            }
         }
         Err(error) => {
             warn!(error = chain(&error), "cannot list the running grains")
         }
     }
+}
+
+/// Applies a listing. Returns the grains that have ended by themselves since the last one, each with a message and the
+/// last exit of its program.
+fn apply_listing(
+    state: &mut AgentState,
+    listing: Listing,
+    as_of: u64,
+) -> Vec<(GrainId, &'static str, Option<String>)> {
+    let alive = state.facts.runs.iter().filter(|(_, run)| run.alive);
+    let before: Vec<(GrainId, u32)> = alive.map(|(grain, run)| (*grain, run.exits)).collect();
+    state.apply_update(Update::Instances(listing, as_of));
+    let ended = before.into_iter().filter_map(|(grain, exits)| {
+        let run = state.facts.runs.get(&grain).filter(|run| !run.alive || run.exits > exits)?;
+        let what = match (run.alive, state.node_restarts.stops.get(&grain)) {
+            (true, _) => "the program of the grain has ended and is restarted",
+            (false, Some(StopReason::LeaseEnds)) => {
+                "the grain was killed, because the lease had expired"
+            }
+            (false, _) => "the grain has ended unexpectedly",
+        };
+        Some((grain, what, run.last_exit.clone()))
+    });
+    ended.collect()
 }
 
 /// Measures the resources that grains and the node use. Then releases unused memory to the kernel.

@@ -189,6 +189,7 @@ pub(super) async fn stop(
     let began = clock::boot_time();
     let outcome = stop_and_verify(local, grain, grace).await?;
     let took = clock::boot_time().since(began);
+    tracing::info!(grain = local.grain_name(grain), why = why.to_string(), "grain stopped");
     // Without a running program, this does not show how long a stop takes.
     if is_up {
         local.agent.with(|state| state.durations.record_stop(grain, took));
