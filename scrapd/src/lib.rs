@@ -95,6 +95,9 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(5);
 /// Limit for answers to other nodes that are still in progress at the end.
 const PEER_DRAIN_LIMIT: Duration = Duration::from_millis(100);
 
+/// Interval in which a daemon that starts checks whether it is ready.
+const READY_CHECK: Duration = Duration::from_millis(100);
+
 /// Runs a node until `shutdown` is cancelled.
 ///
 /// # Errors
@@ -167,8 +170,9 @@ async fn run_node(
         front: front.clone(),
     };
     let guards = agent::bind_guard_socket(&config).await;
-    let assembled = assemble(&config, &identity, &listeners, core, shutdown.clone()).await?;
-    let Some((daemon, facts)) = assembled else { return Ok(()) };
+    let ready = CancellationToken::new();
+    let assembled = assemble(&config, &identity, &listeners, core, &ready, shutdown.clone());
+    let Some((daemon, facts)) = assembled.await? else { return Ok(()) };
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
     let stop = ShutdownTokens::default();
@@ -199,6 +203,7 @@ async fn run_node(
         front.spawn(api::serve(api_listener, routes, stop.listeners.clone()))
     });
     drop(listeners);
+    tokio::spawn(report_when_ready(local.clone(), ready));
     info!(node = %identity.name, api = %config.listen.api, peer = %config.listen.peer, "running");
 
     let failed = tokio::select! {
@@ -220,6 +225,16 @@ async fn run_node(
     Tasks { agent, leader, renewals, peers, start, listeners }
         .shut_down(&config, &local, &stop)
         .await
+}
+
+/// Cancels `ready` when the leader has granted the first lease. Then this node is online and up to date, and the cluster
+/// accepts changes.
+async fn report_when_ready(local: Arc<LocalNode>, ready: CancellationToken) {
+    while local.agent.with(|state| state.facts.lease.granted.is_none()) {
+        tokio::time::sleep(READY_CHECK).await;
+    }
+    info!(node = %local.name, "ready");
+    ready.cancel();
 }
 
 /// Returns the reason when the consensus has failed. Waits on its runtime, because every message of another node wakes
@@ -366,6 +381,7 @@ async fn assemble(
     identity: &NodeIdentity,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
+    ready: &CancellationToken,
     shutdown: CancellationToken,
 ) -> anyhow::Result<Option<(Arc<Daemon>, NodeFacts)>> {
     let mut facts = facts::measure(config)?;
@@ -375,9 +391,8 @@ async fn assemble(
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
     let settings = settings.of_generation(identity.generation);
     let consensus = core.spawn(Consensus::open(settings)).await??;
-    // Reports to systemd before the storage is open: opening it can take any time, and the node already votes and
-    // answers.
-    core.spawn(systemd_notify::report_state(shutdown.clone()));
+    // This begins before the storage is open, because opening it can take any time.
+    core.spawn(systemd_notify::report_state(ready.clone(), shutdown.clone()));
     let (listen, peers) = (config.listen.peer, config.peers.values().copied().collect());
     core.spawn(consensus.clone().search_for_nodes(listen, peers, shutdown.clone()));
     let keeper = CertificateManager {

@@ -1,10 +1,17 @@
-//! Reports to systemd that the node answers, that it is alive, and that it ends. This requires `Type=notify` and
+//! Reports to systemd that the node is ready, that it is alive, and that it ends. This requires `Type=notify` and
 //! `WatchdogSec=` in the unit. Without systemd it does nothing.
 
 use std::time::Duration;
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
 use tokio_util::sync::CancellationToken;
+
+/// Longest time for which systemd waits until the node is ready. A node without storage or without a majority can wait
+/// for days, and must neither delay the boot nor be killed for it: the other nodes need its vote.
+const START_LIMIT: Duration = Duration::from_secs(15);
+/// The text in `systemctl status` after this time.
+const WAITING: &str =
+    "waiting for its storage or for a majority of the voters: see `scrapctl status`";
 
 fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
@@ -21,15 +28,30 @@ pub(crate) fn extend_timeout(time: Duration) {
 
 /// Reports that the node is ready, and then regularly that it is alive, until `ends` is cancelled. Run this on the
 /// runtime that renews the leases: if its threads hang, the reports stop, and systemd restarts the daemon.
-pub(crate) async fn report_state(ends: CancellationToken) {
-    notify_systemd(NotifyState::Ready);
-    match watchdog_enabled() {
-        Some(limit) => {
-            while tokio::time::timeout(limit / 3, ends.cancelled()).await.is_err() {
-                notify_systemd(NotifyState::Watchdog);
+///
+/// The start is complete when `ready` is cancelled, or after [`START_LIMIT`].
+pub(crate) async fn report_state(ready: CancellationToken, ends: CancellationToken) {
+    let reports = async {
+        let is_ready = tokio::time::timeout(START_LIMIT, ready.cancelled()).await.is_ok();
+        notify_systemd(NotifyState::Ready);
+        let status = async {
+            if !is_ready {
+                notify_systemd(NotifyState::Status(WAITING));
+                ready.cancelled().await;
+                notify_systemd(NotifyState::Status(""));
             }
-        }
-        None => ends.cancelled().await,
-    }
+        };
+        tokio::join!(status, feed_watchdog());
+    };
+    ends.run_until_cancelled(reports).await;
+    ends.cancelled().await;
     notify_systemd(NotifyState::Stopping);
+}
+
+async fn feed_watchdog() {
+    let Some(limit) = watchdog_enabled() else { return };
+    loop {
+        tokio::time::sleep(limit / 3).await;
+        notify_systemd(NotifyState::Watchdog);
+    }
 }

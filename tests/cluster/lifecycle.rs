@@ -1,7 +1,6 @@
 //! Tests of planned changes: grains are created, and nodes are drained, shut down and started again.
 
 use anyhow::Context;
-use rustix::process::Signal;
 use scrap_schema::api::{ClusterView, GrainState, GrainView, NodeState, OperationView};
 use scrap_schema::operation::OperationState;
 use scrap_schema::timing::{KILL_MIN, Timing};
@@ -314,30 +313,5 @@ async fn node_without_storage_votes_and_reports_the_reason() -> anyhow::Result<(
     assert_eq!(node.process(), pid, "the daemon has exited because of its missing storage");
     cluster.wait_for_all_nodes().await?;
     cluster.wait_for_copies("book", 2).await?;
-    cluster.end().await
-}
-
-/// The notifications for systemd: `Type=notify` and `WatchdogSec=` of the unit in `docs/examples`.
-#[tokio::test]
-async fn daemon_notifies_systemd() -> anyhow::Result<()> {
-    let mut cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
-    let socket_path = cluster.root().join("supervisor");
-    let socket = tokio::net::UnixDatagram::bind(&socket_path)?;
-    let socket_path =
-        socket_path.to_str().context("the path of the test directory is not UTF-8")?;
-    let node = cluster.node_mut("ada")?;
-    node.stop().await?;
-    node.start_with_env(&[("NOTIFY_SOCKET", socket_path), ("WATCHDOG_USEC", "300000")])?;
-    let next = async || {
-        let mut output = [0; 100];
-        let length = tokio::time::timeout(SOON, socket.recv(&mut output)).await??;
-        anyhow::Ok(String::from_utf8_lossy(&output[..length]).trim().to_owned())
-    };
-    for expected in ["READY=1", "WATCHDOG=1", "WATCHDOG=1"] {
-        assert_eq!(next().await?, expected);
-    }
-    node.signal(Signal::TERM);
-    while next().await? != "STOPPING=1" {}
-    node.wait_for_exit(SOON).await?;
     cluster.end().await
 }

@@ -25,4 +25,5 @@ mod shutdown;
 mod snapshots;
 mod soak;
 mod starts;
+mod systemd;
 mod two_nodes;
