@@ -8,6 +8,7 @@ mod decode;
 mod encoding;
 mod json;
 mod key_names;
+mod spelling;
 mod suggest;
 mod tree;
 mod type_errors;

@@ -94,7 +94,7 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeMismatch> {
         let result = match &self.value {
             SourceValue::Null | SourceValue::Dropped => visitor.visit_unit(),
-            SourceValue::Bool(value) => visitor.visit_bool(*value),
+            SourceValue::Bool(value) => visitor.visit_bool(is_true(value)),
             SourceValue::Number(text) => number(text, visitor),
             SourceValue::Text(text) => visitor.visit_borrowed_str(text),
             SourceValue::List(items) => visitor.visit_seq(Items { items, next: 0 }),
@@ -102,7 +102,7 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
                 visitor.visit_map(MapReader { owner: "", entries, value: None })
             }
         };
-        result.map_err(|mismatch| self.with_position(mismatch))
+        result.map_err(|mismatch| self.with_position(mismatch.with_spelling(&self.value)))
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TypeMismatch> {
@@ -174,7 +174,9 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
             | SourceValue::List(_)
             | SourceValue::Dropped => {
                 let words = format!("one of {}", list(variants.iter().copied()));
-                Err(de::Error::invalid_type(describe_unexpected(&self.value), &words.as_str()))
+                let mismatch: TypeMismatch =
+                    de::Error::invalid_type(describe_unexpected(&self.value), &words.as_str());
+                Err(mismatch.with_spelling(&self.value))
             }
         };
         result.map_err(|mismatch| self.with_position(mismatch))
@@ -184,6 +186,10 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct
         seq tuple tuple_struct map identifier ignored_any
     }
+}
+
+fn is_true(written: &str) -> bool {
+    written.eq_ignore_ascii_case("true")
 }
 
 /// Passes a number to the visitor in the narrowest type that can hold it.
@@ -220,7 +226,7 @@ fn number<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Type
 fn describe_unexpected(value: &SourceValue) -> Unexpected<'_> {
     match value {
         SourceValue::Null | SourceValue::Dropped => Unexpected::Unit,
-        SourceValue::Bool(value) => Unexpected::Bool(*value),
+        SourceValue::Bool(value) => Unexpected::Bool(is_true(value)),
         SourceValue::Number(_) => Unexpected::Other("a number"),
         SourceValue::Text(text) => Unexpected::Str(text),
         SourceValue::List(_) => Unexpected::Seq,

@@ -119,8 +119,7 @@ impl<'t> Scanner<'t> {
                 let word = self.advance(self.rest.find(end).unwrap_or(self.rest.len()));
                 match word {
                     "null" => SourceValue::Null,
-                    "true" => SourceValue::Bool(true),
-                    "false" => SourceValue::Bool(false),
+                    "true" | "false" => SourceValue::Bool(word.to_owned()),
                     number => SourceValue::Number(number.to_owned()),
                 }
             }

@@ -22,7 +22,8 @@ pub(crate) struct SourceTree {
 #[derive(Debug, Clone)]
 pub(crate) enum SourceValue {
     Null,
-    Bool(bool),
+    /// The written form of `true` or `false`, in any case.
+    Bool(String),
     /// The written form of the number.
     Number(String),
     Text(String),
@@ -139,12 +140,15 @@ impl SourceTree {
         parts.try_fold(self, |tree, part| tree.step(part).map(|(child, _)| child)).is_some()
     }
 
-    /// Sets the position of an error to that of its pointer, or of the nearest enclosing value that exists.
+    /// Sets the position of an error to that of its pointer, or of the nearest enclosing value that exists. If the
+    /// error quotes the value, it then has the form of the text.
     pub(crate) fn locate(&self, error: &mut FieldError) {
         let (mut tree, mut position) = (self, self.position);
-        for part in error.pointer.split('/').skip(1) {
-            let Some((child, at)) = tree.step(part) else { break };
-            (tree, position) = (child, at);
+        let is_exact = error.pointer.split('/').skip(1).all(|part| {
+            tree.step(part).map(|(child, at)| (tree, position) = (child, at)).is_some()
+        });
+        if is_exact {
+            super::spelling::restore(&mut error.detail, &tree.value);
         }
         (error.line, error.column) = (Some(position.line), Some(position.column));
     }

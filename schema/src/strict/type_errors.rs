@@ -6,7 +6,7 @@ use serde::de::{self, Unexpected};
 
 use super::key_names::{KeyName, manifest_key, nearest_key};
 use super::suggest::{list, nearest, yaml_list};
-use super::tree::{PathSegment, TextPosition, pointer};
+use super::tree::{PathSegment, SourceValue, TextPosition, pointer};
 use crate::problem::FieldError;
 
 /// Length up to which a text of the user is repeated in a hint, in bytes.
@@ -63,6 +63,23 @@ impl TypeMismatch {
     pub(super) fn in_type(mut self, name: &'static str) -> Self {
         if let MismatchKind::UnknownKey { owner, .. } = &mut self.what {
             *owner = name;
+        }
+        self
+    }
+
+    /// Makes an error about a number or a boolean show the written form, because serde only has the converted value.
+    pub(super) fn with_spelling(mut self, value: &SourceValue) -> Self {
+        match (&mut self.what, value) {
+            (MismatchKind::Type { found, .. }, SourceValue::Number(written)) => {
+                *found = format!("the number {}", truncate(written));
+            }
+            (MismatchKind::Type { found, .. }, SourceValue::Bool(written)) => {
+                *found = format!("`{written}`");
+            }
+            (MismatchKind::Message(text), SourceValue::Number(_)) => {
+                super::spelling::restore(text, value);
+            }
+            (_, _) => {}
         }
         self
     }
@@ -226,9 +243,12 @@ impl de::Error for TypeMismatch {
     }
 }
 
-/// Shortens a text from the user, so that it can be part of an error message.
+/// Shortens a text from the user, so that it can be part of an error message. Marks the end of a shortened one.
 pub(crate) fn truncate(text: &str) -> String {
-    text.chars().take(60).collect()
+    match text.char_indices().nth(60) {
+        Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
+        None => text.to_owned(),
+    }
 }
 
 /// Describes the value that was found, in words for users.

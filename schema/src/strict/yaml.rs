@@ -298,8 +298,9 @@ fn scalar(
     }
     Ok(match text {
         "" | "~" | "null" | "Null" | "NULL" => SourceValue::Null,
-        "true" | "True" | "TRUE" => SourceValue::Bool(true),
-        "false" | "False" | "FALSE" => SourceValue::Bool(false),
+        "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => {
+            SourceValue::Bool(text.to_owned())
+        }
         _ if is_number(text) => SourceValue::Number(text.to_owned()),
         _ => SourceValue::Text(text.to_owned()),
     })
