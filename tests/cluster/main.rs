@@ -6,6 +6,7 @@ mod arm;
 mod backups;
 mod battery;
 mod connection_flood;
+mod demo;
 mod fail_over;
 mod harness;
 mod idle;

@@ -5,7 +5,7 @@ pub mod api;
 pub mod disk;
 pub mod grain;
 pub mod node;
-mod ports;
+pub mod ports;
 pub mod processes;
 mod programs;
 pub mod single_instance_check;

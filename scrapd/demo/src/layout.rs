@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::DemoCli;
 use crate::failure::error_with_hint;
-use crate::programs;
+use crate::{paths, programs};
 
 /// The nodes. The first one forms the cluster.
 const NAMES: [&str; 3] = ["ada", "ben", "cleo"];
@@ -21,6 +21,8 @@ const STRIDE: u16 = 10;
 const GUESTBOOK: u16 = 28;
 /// Name of the file that marks the directory of a demo.
 const DEMO_FILE: &str = "demo.json";
+/// Name of the configuration in the directory of a node.
+const CONFIG_FILE: &str = "scrapd.toml";
 /// Maximum length of `run_dir` in a configuration, in bytes. `scrapd` rejects longer ones.
 const RUN_DIR_MAX: usize = 70;
 
@@ -59,7 +61,7 @@ pub(super) struct DemoNode {
 impl Layout {
     /// Returns the layout for a command line. A demo that was started once keeps its ports.
     pub(super) fn of(args: &DemoCli) -> anyhow::Result<Self> {
-        let dir = std::path::absolute(&args.dir)
+        let dir = paths::resolve(&args.dir)
             .with_context(|| format!("cannot resolve the directory `{}`", args.dir.display()))?;
         let remembered = DemoFile::read(&dir)?.map(|mark| mark.port_base);
         let port_base = match (args.port_base, remembered) {
@@ -80,14 +82,8 @@ impl Layout {
         let names = NAMES.iter().zip([0, STRIDE, 2 * STRIDE]);
         let node = |(name, offset): (&&str, u16)| -> anyhow::Result<DemoNode> {
             let port = |more| SocketAddr::from((Ipv4Addr::LOCALHOST, port_base + offset + more));
-            let folder = dir.join(name);
-            Ok(DemoNode {
-                name: name.parse()?,
-                run_dir: run_dir(&folder, name),
-                dir: folder,
-                api: port(0),
-                peer: port(1),
-            })
+            let (folder, run_dir) = node_paths(&dir.join(name), name);
+            Ok(DemoNode { name: name.parse()?, run_dir, dir: folder, api: port(0), peer: port(1) })
         };
         let nodes = names.map(node).collect::<anyhow::Result<_>>()?;
         Ok(Self { dir, port_base, nodes })
@@ -171,6 +167,28 @@ fn remove_dir(path: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot remove `{}`", path.display()))
 }
 
+/// Returns the directory of a node and its run directory. The paths in its configuration come first if they lead there,
+/// because its processes have them: it may have been started through another mount, or with another `TMPDIR`.
+fn node_paths(folder: &Path, name: &str) -> (PathBuf, PathBuf) {
+    #[derive(Deserialize)]
+    struct Configured {
+        data_dir: PathBuf,
+        run_dir: PathBuf,
+    }
+    let configured = || {
+        let text = std::fs::read_to_string(folder.join(CONFIG_FILE)).ok()?;
+        let configured: Configured = toml::from_str(&text).ok()?;
+        let used = configured.data_dir.parent().filter(|it| paths::is_same_file(it, folder))?;
+        // `purge` removes the run directory, so it must be one that a demo has chosen.
+        let expected = run_dir(used, name);
+        let is_own = configured.run_dir == expected
+            || (!expected.starts_with(used)
+                && configured.run_dir.file_name() == expected.file_name());
+        Some((used.to_owned(), if is_own { configured.run_dir } else { expected }))
+    };
+    configured().unwrap_or_else(|| (folder.to_owned(), run_dir(folder, name)))
+}
+
 /// Returns the run directory of a node. It is in the node's directory if the path is short enough for sockets,
 /// otherwise in the directory for temporary files.
 fn run_dir(folder: &Path, name: &str) -> PathBuf {
@@ -198,7 +216,7 @@ impl DemoFile {
 impl DemoNode {
     /// Returns the path of its configuration.
     pub(super) fn config_path(&self) -> PathBuf {
-        self.dir.join("scrapd.toml")
+        self.dir.join(CONFIG_FILE)
     }
 
     /// Returns the path of its log.
@@ -300,6 +318,20 @@ mod tests {
         assert!(demo(&place, Some(18000)).unwrap_err().to_string().contains("port base 17272"));
         demo(&place, None).unwrap().purge().unwrap();
         assert!(!place.exists());
+    }
+
+    #[test]
+    fn node_keeps_the_paths_of_its_configuration_unless_the_demo_is_a_copy() {
+        let dir = tempfile::tempdir().unwrap();
+        let (place, copy) = (dir.path().join("demo"), dir.path().join("copy"));
+        let mut first = demo(&place, None).unwrap();
+        let written = place.join("../demo/ada");
+        (first.nodes[0].run_dir, first.nodes[0].dir) = (written.join("run"), written.clone());
+        first.write().unwrap();
+        assert_eq!(demo(&place, None).unwrap().nodes[0].run_dir, written.join("run"));
+        std::fs::create_dir_all(copy.join("ada")).unwrap();
+        std::fs::copy(written.join(CONFIG_FILE), copy.join("ada").join(CONFIG_FILE)).unwrap();
+        assert!(demo(&copy, None).unwrap().nodes[0].run_dir.ends_with("copy/ada/run"));
     }
 
     #[test]

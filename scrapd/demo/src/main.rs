@@ -6,6 +6,7 @@ mod api;
 mod args;
 mod failure;
 mod layout;
+mod paths;
 mod ports;
 mod process;
 mod programs;

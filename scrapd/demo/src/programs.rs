@@ -93,7 +93,7 @@ pub(crate) fn typed_program(name: &str) -> String {
 
 /// Returns whether an absolute path is that of the default directory.
 fn is_default(dir: &Path) -> bool {
-    std::path::absolute(DEFAULT_DIR).is_ok_and(|default| default == dir)
+    crate::paths::resolve(Path::new(DEFAULT_DIR)).is_ok_and(|default| default == dir)
 }
 
 /// Returns the beginning of a command line for the demo in a directory. It names the directory if it is not the default

@@ -76,6 +76,12 @@ fn lock(layout: &Layout) -> anyhow::Result<File> {
     }
 }
 
+/// Returns whether a supervisor has locked the demo.
+pub(super) fn is_locked(layout: &Layout) -> bool {
+    let file = File::open(layout.dir.join("lock"));
+    file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 /// A node, and the exit status of its daemon.
 type NodeExit = (Name, std::io::Result<ExitStatus>);
 
@@ -184,6 +190,7 @@ pub(super) async fn kill_node(node: &DemoNode, only_daemon: bool) -> anyhow::Res
         }
         ended += 1;
     }
+    must_be_down(node).await?;
     if only_daemon {
         return Ok(ended);
     }
@@ -204,6 +211,25 @@ pub(super) async fn kill_node(node: &DemoNode, only_daemon: bool) -> anyhow::Res
         }
     }
     bail!("cannot kill all grain processes of node {}: new ones keep starting", node.name)
+}
+
+/// Fails if a daemon listens on the socket of a node. Call it when the recorded daemon does not run.
+pub(super) async fn must_be_down(node: &DemoNode) -> anyhow::Result<()> {
+    let Ok(socket) = tokio::net::UnixStream::connect(node.socket_path()).await else {
+        return Ok(());
+    };
+    let pid = socket.peer_cred().ok().and_then(|peer| peer.pid());
+    // A child of a killed daemon has the socket until it executes its program.
+    if pid.and_then(|pid| u32::try_from(pid).ok()).is_some_and(|pid| process::name(pid).is_none()) {
+        return Ok(());
+    }
+    let message = format!(
+        "node `{}` runs, but its daemon was started by hand or before the demo was moved to `{}`",
+        node.name,
+        node.dir.parent().unwrap_or(&node.dir).display()
+    );
+    let stop = pid.map_or_else(|| "stop this daemon".to_owned(), |pid| format!("run `kill {pid}`"));
+    Err(error_with_hint(message, format!("{stop}, then repeat this command")))
 }
 
 /// Prints commands that the user can try next.

@@ -14,7 +14,8 @@ use super::api::DemoClient;
 use super::layout::{DemoNode, Layout};
 use super::process::{self, ProcessRecord, RunningProcess};
 use super::supervise::{
-    READY, kill_node, last_lines, log_tail, print_next_steps, spawn, stop_nodes,
+    READY, is_locked, kill_node, last_lines, log_tail, must_be_down, print_next_steps, spawn,
+    stop_nodes,
 };
 use crate::failure::error_with_hint;
 use crate::{print_line, programs};
@@ -24,9 +25,10 @@ const STOP: Duration = Duration::from_secs(120);
 /// Time limit for the first response of a node.
 const ANSWER: Duration = Duration::from_secs(30);
 
-/// Returns the supervisor, if it runs.
+/// Returns the supervisor, if it runs. A copy of the directory has its record, but not its lock.
 fn supervisor(layout: &Layout) -> anyhow::Result<Option<RunningProcess>> {
-    ProcessRecord::find(&layout.dir.join("demo.pid"), Path::new("demo"))
+    let recorded = ProcessRecord::find(&layout.dir.join("demo.pid"), Path::new("demo"))?;
+    Ok(recorded.filter(|_| is_locked(layout)))
 }
 
 fn daemon(node: &DemoNode) -> anyhow::Result<Option<RunningProcess>> {
@@ -46,6 +48,8 @@ pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
         print_next_steps(layout);
         return Ok(());
     }
+    // Nodes of a supervisor that was killed would answer below, before the new one restarts them.
+    stop_nodes(layout).await?;
     layout.write()?;
     let path = layout.log();
     let log = OpenOptions::new().create(true).write(true).truncate(true).open(&path);
@@ -129,6 +133,7 @@ pub(super) async fn restart(layout: &Layout, name: &Name) -> anyhow::Result<()> 
             hint,
         ));
     }
+    must_be_down(node).await?;
     let mut child = spawn(node)?;
     let api = DemoClient::of(layout)?.for_node(name);
     tokio::select! {

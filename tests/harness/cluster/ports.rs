@@ -11,7 +11,7 @@ const BLOCK_SIZE: u16 = 64;
 const BLOCK_COUNT: u16 = 340;
 
 /// A block of ports. The first port stays open, which keeps other test processes from using the block.
-pub(super) struct PortBlock {
+pub struct PortBlock {
     _guard: TcpListener,
     next: u16,
     end: u16,
@@ -22,7 +22,7 @@ impl PortBlock {
     ///
     /// # Errors
     /// All blocks are in use.
-    pub(super) fn reserve() -> anyhow::Result<Self> {
+    pub fn reserve() -> anyhow::Result<Self> {
         let start = first_block();
         for step in 0..BLOCK_COUNT {
             let base = FIRST_PORT + (start + step) % BLOCK_COUNT * BLOCK_SIZE;
@@ -37,7 +37,7 @@ impl PortBlock {
     ///
     /// # Errors
     /// The block is used up.
-    pub(super) fn next_port(&mut self) -> anyhow::Result<u16> {
+    pub fn next_port(&mut self) -> anyhow::Result<u16> {
         while self.next < self.end {
             let port = self.next;
             self.next += 1;
