@@ -156,8 +156,7 @@ fn old_bytes_decode_and_keep_their_meaning() {
 
 #[test]
 fn golden_file_contains_current_command_encodings() {
-    let known = lines();
-    let mut all = known.clone();
+    let mut all = lines();
     for sample in samples() {
         let line = serde_json::to_string(&sample).unwrap();
         if !all.contains(&line) {
@@ -166,8 +165,8 @@ fn golden_file_contains_current_command_encodings() {
     }
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(golden(), all.join("\n") + "\n").unwrap();
-        return;
     }
+    let known = lines();
     let new: Vec<_> = all.iter().filter(|line| !known.contains(line)).collect();
     assert!(new.is_empty(), "not in the file (UPDATE_EXPECT=1 adds them): {new:#?}");
 }

@@ -171,22 +171,21 @@ mod tests {
         assert_eq!(without_colors(line), b"2026-12-22  INFO running\n");
     }
 
-    /// The process that the next test starts. Without the variable it does nothing.
+    /// Starts itself again with a variable that makes it panic.
     #[test]
-    fn exits_on_request() {
+    #[expect(clippy::disallowed_methods, reason = "a test of the end of a process needs one")]
+    fn panic_in_any_thread_exits_process_and_logs_location() {
         if std::env::var_os("SCRAP_TEST_PANIC").is_some() {
             abort_on_panic();
             let thread = std::thread::Builder::new().name("loop".to_owned());
             let _ = thread.spawn(|| panic!("boom")).map(std::thread::JoinHandle::join);
+            // The parent fails with this status.
+            std::process::exit(0);
         }
-    }
-
-    #[test]
-    #[expect(clippy::disallowed_methods, reason = "a test of the end of a process needs one")]
-    fn panic_in_any_thread_exits_process_and_logs_location() {
+        let name = "logging::tests::panic_in_any_thread_exits_process_and_logs_location";
         let exe = std::env::current_exe().unwrap();
         let output = std::process::Command::new(exe)
-            .args(["--exact", "--nocapture", "logging::tests::exits_on_request"])
+            .args(["--exact", "--nocapture", name])
             .env("SCRAP_TEST_PANIC", "1")
             .output()
             .unwrap();

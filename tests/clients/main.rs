@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use scrap_schema::api::TokenMade;
 use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
@@ -29,11 +30,9 @@ fn sequence(language: &str) -> anyhow::Result<Command> {
 }
 
 #[tokio::test]
+#[ignore = "needs generated-clients"]
 async fn generated_clients_create_change_move_and_remove_a_grain() -> anyhow::Result<()> {
-    let Ok(languages) = std::env::var("SCRAP_CLIENTS") else {
-        eprintln!("SKIPPED: this test needs generated clients, run tests/clients/run");
-        return Ok(());
-    };
+    let languages = std::env::var("SCRAP_CLIENTS").context("run tests/clients/run")?;
     let cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
     let authority = cluster.root().join("authority.pem");
     let certificates = cluster.api.send(&ApiRequest::get("/v1/authority")).await?;

@@ -13,7 +13,7 @@ use scrap_schema::unit::Span;
 use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::grain::{Guestbook, GuestbookEntry, entries_in, idle_grain, policy};
 use scrap_tests::cluster::writer::Writer;
-use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, disk, now, wait_for};
+use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, now, wait_for};
 use serde_json::json;
 
 use crate::migrate::epochs;
@@ -217,11 +217,8 @@ async fn orphan_entries(cluster: &LocalCluster, node: &str) -> anyhow::Result<Ve
 
 /// The data folder of one node is on a small file system that becomes full.
 #[tokio::test]
+#[ignore = "needs mounts"]
 async fn full_disk_stops_only_affected_node() -> anyhow::Result<()> {
-    if let Some(reason) = disk::skip_reason() {
-        eprintln!("SKIPPED: cannot mount a file system here: {reason}");
-        return Ok(());
-    }
     let spec = LocalClusterSpec { small_disk: Some(("cy", 96)), ..LocalClusterSpec::new(3) };
     let mut cluster = LocalCluster::start(spec).await?;
     let book = cluster.create_guestbook("ada", 2).await?;

@@ -35,8 +35,6 @@ pub const NAMES: [&str; 3] = ["ada", "ben", "cleo"];
 pub const SERVERS: [&str; 3] = ["10.99.0.1:7272", "10.99.0.2:7272", "10.99.0.3:7272"];
 /// Longest time for events that should happen soon. It is not a measure of speed, because the machine can be busy.
 pub const SOON: Duration = Duration::from_secs(120);
-/// Environment variable that allows tests to start labs. `make platform` sets it.
-pub const ENABLE_VARIABLE: &str = "SCRAP_PLATFORM";
 
 /// Settings of a lab.
 #[derive(Debug, Clone, Default)]
@@ -110,28 +108,6 @@ pub fn lab_program() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/lab")
 }
 
-/// Returns why no lab can be started, or `None` if it is possible.
-#[must_use]
-pub fn skip_reason() -> Option<&'static str> {
-    if std::env::var_os(ENABLE_VARIABLE).is_none() {
-        return Some("run it with `make platform`");
-    }
-    (!rustix::process::geteuid().is_root()).then_some("it needs root")
-}
-
-/// Starts a lab. Prints the reason and returns `None` if this is not possible.
-///
-/// # Errors
-/// The lab does not start.
-#[expect(clippy::print_stderr, reason = "a skipped test prints the reason")]
-pub async fn start_or_skip(spec: LabSpec) -> anyhow::Result<Option<Lab>> {
-    if let Some(reason) = skip_reason() {
-        eprintln!("SKIPPED: {reason}");
-        return Ok(None);
-    }
-    Lab::start(spec).await.map(Some)
-}
-
 /// Returns a name that no other lab has.
 #[must_use]
 pub fn new_name() -> String {
@@ -141,7 +117,7 @@ pub fn new_name() -> String {
 }
 
 impl Lab {
-    /// Starts a lab, whatever [`skip_reason`] returns.
+    /// Starts a lab.
     ///
     /// # Errors
     /// The lab does not start.

@@ -1,6 +1,5 @@
 //! Tests logins with a real identity provider, which `tests/login/run` starts: from the login page to the rights of the
 //! user.
-#![expect(clippy::print_stderr, reason = "a skipped test prints what it needs")]
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -21,23 +20,18 @@ use tokio::process::Command;
 /// Address to which the provider redirects browsers.
 const REDIRECT: &str = "https://scrap.example.org/login";
 
-/// Starts a cluster that is registered with the provider. Returns `None` if there is no provider.
-async fn cluster() -> anyhow::Result<Option<LocalCluster>> {
+/// Starts a cluster that is registered with the provider.
+async fn cluster() -> anyhow::Result<LocalCluster> {
     cluster_with(&std::env::var("SCRAP_LOGIN_SECRET").unwrap_or_default()).await
 }
 
 /// Starts a cluster that reads its client secret from this file.
-async fn cluster_with(secret: &str) -> anyhow::Result<Option<LocalCluster>> {
-    let Ok(issuer) = std::env::var("SCRAP_LOGIN_PROVIDER") else {
-        eprintln!("SKIPPED: this test needs an identity provider, run tests/login/run");
-        return Ok(None);
-    };
+async fn cluster_with(secret: &str) -> anyhow::Result<LocalCluster> {
+    let issuer = std::env::var("SCRAP_LOGIN_PROVIDER").context("run tests/login/run")?;
     let extra_config = format!(
         "[login]\nissuer = \"{issuer}\"\nclient = \"scrap\"\nsecret = \"{secret}\"\nowner = \"family\"\nadmin = \"keepers\"\n",
     );
-    LocalCluster::start(LocalClusterSpec { extra_config, ..LocalClusterSpec::new(3) })
-        .await
-        .map(Some)
+    LocalCluster::start(LocalClusterSpec { extra_config, ..LocalClusterSpec::new(3) }).await
 }
 
 /// Opens a page in a browser, logs in with this name and accepts everything. Returns the title or the address of the
@@ -88,8 +82,9 @@ async fn status(api: &ClusterApi, method: Method, path: &str) -> anyhow::Result<
 }
 
 #[tokio::test]
+#[ignore = "needs identity-provider"]
 async fn groups_of_the_provider_determine_roles() -> anyhow::Result<()> {
-    let Some(cluster) = cluster().await? else { return Ok(()) };
+    let cluster = cluster().await?;
     for (name, owner) in [("hers", "ana"), ("his", "bo")] {
         let owned = format!("{{owner: {owner}, app");
         let manifest = idle_grain(name, "relaxed").replace("{app", &owned);
@@ -126,8 +121,9 @@ async fn groups_of_the_provider_determine_roles() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs identity-provider"]
 async fn login_code_is_valid_once_and_only_for_its_login() -> anyhow::Result<()> {
-    let Some(cluster) = cluster().await? else { return Ok(()) };
+    let cluster = cluster().await?;
     let api = anonymous_client(&cluster).await?;
     let login = start_login(&api, json!({"redirect": REDIRECT})).await?;
     let redirect = log_in_with_browser(&login.url, "ana").await?;
@@ -169,8 +165,9 @@ async fn run_scrapctl(home: &Path, arguments: &[&str]) -> anyhow::Result<(bool, 
 }
 
 #[tokio::test]
+#[ignore = "needs identity-provider"]
 async fn scrapctl_logs_in_and_out() -> anyhow::Result<()> {
-    let Some(cluster) = cluster().await? else { return Ok(()) };
+    let cluster = cluster().await?;
     let home: PathBuf = cluster.root().join("home");
     std::fs::create_dir(&home)?;
     let login: LoginView = cluster.api.get("/v1/login").await?;
@@ -204,8 +201,9 @@ async fn scrapctl_logs_in_and_out() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs identity-provider"]
 async fn provider_errors_are_logged_but_not_returned() -> anyhow::Result<()> {
-    let Some(cluster) = cluster_with("/etc/hostname").await? else { return Ok(()) };
+    let cluster = cluster_with("/etc/hostname").await?;
     let response =
         anonymous_client(&cluster).await?.send(&ApiRequest::post("/v1/login", &json!({}))).await?;
     let problem: Problem = serde_json::from_str(&response.body)?;

@@ -68,10 +68,9 @@ impl AnnouncementRecorder {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn moved_address_is_announced_on_lan() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 2).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 2).await?;
     let web = WebSite::new("web", WebServer::Busybox, 74)?.prefer_node("ada");
     let receiver = FrameRecorder::for_machine(&lab, "client")?;
     launch(&lab, &web, 2).await?;

@@ -9,13 +9,12 @@ use scrap_tests::platform::{Lab, LabSpec, NAMES, SOON};
 use crate::{launch, start_prepared_lab};
 
 /// Starts a lab whose grain `book` on ada has the page 1.
-async fn start() -> anyhow::Result<Option<(Lab, WebSite)>> {
+async fn start() -> anyhow::Result<(Lab, WebSite)> {
     let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 2).await?;
-    let Some(lab) = lab else { return Ok(None) };
     let site = WebSite::new("book", WebServer::Busybox, 40)?.prefer_node("ada");
     launch(&lab, &site, 2).await?;
     site.write(1).await?;
-    Ok(Some((lab, site)))
+    Ok((lab, site))
 }
 
 /// Creates a target, and makes it the only one of the policy.
@@ -52,8 +51,9 @@ async fn is_increment(lab: &Lab, target: &str) -> anyhow::Result<bool> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn container_is_backed_up_over_ssh() -> anyhow::Result<()> {
-    let Some((lab, site)) = start().await? else { return Ok(()) };
+    let (lab, site) = start().await?;
     let dir = lab.dir.display();
     let keys =
         format!("cd {dir}; for key in host user; do ssh-keygen -q -t ed25519 -N '' -f $key; done");
@@ -91,8 +91,9 @@ async fn container_is_backed_up_over_ssh() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn removable_disks_get_increments_in_rotation() -> anyhow::Result<()> {
-    let Some((lab, site)) = start().await? else { return Ok(()) };
+    let (lab, site) = start().await?;
     let (devices, mut disks) = (lab.dir.join("devices"), Vec::new());
     std::fs::create_dir(&devices)?;
     for name in ["red", "blue"] {
@@ -124,8 +125,9 @@ async fn removable_disks_get_increments_in_rotation() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn cluster_is_rebuilt_from_its_pools() -> anyhow::Result<()> {
-    let Some((lab, site)) = start().await? else { return Ok(()) };
+    let (lab, site) = start().await?;
     lab.ctl(&["migrate", "book", "--to", "ben"]).await?;
     for node in NAMES {
         let read = format!("zfs get -H -o property all {}", lab.dataset_of(node, "book").await?);

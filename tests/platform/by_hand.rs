@@ -69,10 +69,9 @@ pub(crate) fn two_nodes() -> LabSpec {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn foreign_snapshot_on_a_copy_stops_neither_replication_nor_removal() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     let copy = lab.dataset_of("ben", "web").await?;
     let (pid, _) = daemon_usage(&lab, "ben").await?;
@@ -132,10 +131,9 @@ async fn wait_for_loss_report(lab: &Lab, before: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn renamed_or_destroyed_copy_is_reported_and_recreated() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     let (pid, _) = daemon_usage(&lab, "ben").await?;
     for (number, operation) in ["destroy", "rename"].into_iter().enumerate() {
@@ -180,10 +178,9 @@ async fn renamed_or_destroyed_copy_is_reported_and_recreated() -> anyhow::Result
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn renamed_template_is_fetched_again() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     let (pid, _) = daemon_usage(&lab, "ben").await?;
     let parent = format!("{}/templates", lab.dataset("ben"));
@@ -212,10 +209,9 @@ async fn renamed_template_is_fetched_again() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn missing_dataset_of_a_running_grain_is_reported() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let _web = launch_web(&lab).await?;
     let head = lab.dataset_of("ada", "web").await?;
     let (pid, _) = daemon_usage(&lab, "ada").await?;
@@ -246,10 +242,9 @@ async fn missing_dataset_of_a_running_grain_is_reported() -> anyhow::Result<()> 
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn hanging_zfs_is_reported_and_affects_no_other_node() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     let (pid, _) = daemon_usage(&lab, "ben").await?;
     // Scripts replace the programs. They hang as long as a file exists.

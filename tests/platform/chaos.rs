@@ -3,14 +3,10 @@
 use scrap_tests::chaos::cluster;
 use scrap_tests::chaos::nemesis::FaultKind;
 use scrap_tests::chaos::run::{self, ChaosOptions};
-use scrap_tests::platform::skip_reason;
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn nothing_runs_twice_and_nothing_acknowledged_is_lost_under_faults() -> anyhow::Result<()> {
-    if let Some(reason) = skip_reason() {
-        eprintln!("SKIPPED: {reason}");
-        return Ok(());
-    }
     let verdict = run::play(ChaosOptions {
         minutes: 2,
         rounds: 0,

@@ -1,8 +1,6 @@
 //! Tools and pools that disappear while the daemon runs. Each problem must be reported, the daemon must neither end nor
 //! use much processor time, and everything must recover without an operator when the cause is gone.
 
-use std::path::Path;
-
 use anyhow::Context;
 use scrap_schema::api::GrainState;
 use scrap_tests::cluster::now;
@@ -114,10 +112,9 @@ async fn test_missing_lxc_start(lab: &Lab, web: &WebSite, pid: &str) -> anyhow::
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn missing_tools_and_pools_are_reported_and_recover() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(two_nodes(), WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     let (ada, ben) = (daemon_usage(&lab, "ada").await?.0, daemon_usage(&lab, "ben").await?.0);
     test_degraded_pool(&lab, &web, &ben).await?;
@@ -129,15 +126,12 @@ async fn missing_tools_and_pools_are_reported_and_recover() -> anyhow::Result<()
 }
 
 /// The storage of the owner fails while the grain runs. The node releases the grain, and the grain starts from the
-/// copy.
+/// copy. OpenZFS does not release the pool of a running grain.
 #[tokio::test]
+#[ignore = "needs lab, zfs-fuse"]
 async fn failed_storage_of_the_owner_moves_its_grain() -> anyhow::Result<()> {
-    if Path::new("/dev/zfs").exists() {
-        eprintln!("SKIPPED: OpenZFS does not release the pool of a running grain");
-        return Ok(());
-    }
     let spec = LabSpec::default().option("--size", "2G");
-    let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 1).await? else { return Ok(()) };
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 1).await?;
     let web = launch_web(&lab).await?;
     web.write(1).await?;
     let written = now();

@@ -20,9 +20,10 @@ async fn snapshots(lab: &Lab, node: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn full_pool_stops_replication_but_not_grains() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--size", "512M").option("--nodes", "2");
-    let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 1).await? else { return Ok(()) };
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 1).await?;
     let web = WebSite::new("web", WebServer::Busybox, 71)?.prefer_node("ada");
     launch(&lab, &web, 1).await?;
     let before = snapshots(&lab, "ben").await?;

@@ -1,6 +1,6 @@
 //! Local users of a node have the roles of their groups.
 
-use scrap_tests::platform::{CommandOutput, Lab, LabSpec, start_or_skip};
+use scrap_tests::platform::{CommandOutput, Lab, LabSpec};
 
 /// Runs `scrapctl` as a user of this machine, without a token. The user has only this main group, or has entries in the
 /// databases of users and groups.
@@ -18,11 +18,10 @@ async fn ctl_as_user(
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn host_groups_map_to_roles() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--nodes", "1").option("--datasets", "dir");
-    let Some(lab) = start_or_skip(spec.option("--runtime", "process")).await? else {
-        return Ok(());
-    };
+    let lab = Lab::start(spec.option("--runtime", "process")).await?;
     // The machine has its own versions of these files, mounted over those of the host.
     lab.sh(
         "ada",

@@ -69,9 +69,10 @@ async fn check_failure_and_recovery(
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn all_health_checks_must_pass_and_failing_one_is_reported() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--nodes", "1").option("--size", "1G");
-    let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 0).await? else { return Ok(()) };
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 0).await?;
     let web = WebSite::new("web", WebServer::Busybox, 75)?.prefer_node("ada");
     launch(&lab, &web, 0).await?;
     let manifest = web.manifest();

@@ -259,10 +259,9 @@ async fn check_without_rules(
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn grains_reach_no_private_address() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await?;
     let intruder = WebSite::new("intruder", WebServer::Busybox, 66)?.prefer_node("ben");
     let neighbour = WebSite::new("neighbour", WebServer::Busybox, 67)?.prefer_node("ben");
     let distant = WebSite::new("distant", WebServer::Busybox, 68)?.prefer_node("cleo");

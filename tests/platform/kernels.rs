@@ -32,7 +32,7 @@ spec:
   policy: test
 ";
 
-async fn start_lab(copies: u32) -> anyhow::Result<Option<Lab>> {
+async fn start_lab(copies: u32) -> anyhow::Result<Lab> {
     let spec = LabSpec::default().option("--jail", "cleo");
     start_prepared_lab(spec, WebServer::Busybox, copies).await
 }
@@ -67,8 +67,9 @@ async fn wait_for_page(site: &WebSite) -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn grains_are_copied_to_the_other_kernel_and_run_on_their_own() -> anyhow::Result<()> {
-    let Some(lab) = start_lab(2).await? else { return Ok(()) };
+    let lab = start_lab(2).await?;
     let site = WebSite::new("book", WebServer::Busybox, 10)?.prefer_node("ada");
     launch(&lab, &site, 2).await?;
     assert_eq!(stored_on(&lab.api.grain("book").await?), ["cleo"]);
@@ -107,8 +108,9 @@ async fn grains_are_copied_to_the_other_kernel_and_run_on_their_own() -> anyhow:
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn stored_copy_is_passed_on_without_a_start() -> anyhow::Result<()> {
-    let Some(lab) = start_lab(1).await? else { return Ok(()) };
+    let lab = start_lab(1).await?;
     lab.ctl(&["node", "cordon", "ben"]).await?;
     let site = WebSite::new("book", WebServer::Busybox, 10)?.prefer_node("ada");
     launch(&lab, &site, 1).await?;
@@ -139,9 +141,10 @@ async fn stored_copy_is_passed_on_without_a_start() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn jail_migrates_and_fails_over_with_its_files() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--jail", "ben,cleo");
-    let Some(lab) = start_prepared_lab(spec, WebServer::Busybox, 2).await? else { return Ok(()) };
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 2).await?;
     let folder = lab.dir.display().to_string();
     lab.sh("client", &format!("cd '{folder}'{PACK_JAIL}")).await?;
     lab.ctl(&["template", "import", "freebsd", &format!("{folder}/mail.tgz")]).await?;
@@ -173,8 +176,9 @@ async fn jail_migrates_and_fails_over_with_its_files() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn restore_test_of_a_jail_fails_with_a_hint_on_a_linux_node() -> anyhow::Result<()> {
-    let Some(lab) = start_lab(1).await? else { return Ok(()) };
+    let lab = start_lab(1).await?;
     let folder = lab.dir.display().to_string();
     lab.sh("client", &format!("cd '{folder}'{PACK_JAIL}")).await?;
     lab.ctl(&["template", "import", "freebsd", &format!("{folder}/mail.tgz")]).await?;

@@ -10,9 +10,7 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process_group};
 use scrap_tests::cluster::wait_for;
 use scrap_tests::platform::leftovers::LabTrace;
-use scrap_tests::platform::{
-    LabSpec, SOON, lab_program, leave_network, new_name, skip_reason, start_or_skip,
-};
+use scrap_tests::platform::{Lab, LabSpec, SOON, lab_program, leave_network, new_name};
 
 /// Returns the settings of a lab whose machines run no daemon.
 fn lab_without_daemons() -> LabSpec {
@@ -20,8 +18,9 @@ fn lab_without_daemons() -> LabSpec {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn lab_machines_have_own_links_power_and_pools() -> anyhow::Result<()> {
-    let Some(lab) = start_or_skip(lab_without_daemons()).await? else { return Ok(()) };
+    let lab = Lab::start(lab_without_daemons()).await?;
     lab.sh("client", "ping -c 1 -W 5 10.99.0.2 && ping -6 -c 1 -W 5 fd99::2").await?;
     let page = lab.sh("ben", "busybox wget -q -O - http://8.8.8.8/").await?;
     assert_eq!(page, "the internet of the lab\n");
@@ -57,10 +56,27 @@ async fn lab_machines_have_own_links_power_and_pools() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
+async fn daemons_have_real_time_priority_also_after_a_power_cut() -> anyhow::Result<()> {
+    let lab = Lab::start(LabSpec::default().option("--nodes", "2").option("--size", "1G")).await?;
+    lab.run_command(&["kill", "ben"]).await?;
+    lab.run_command(&["start", "ben"]).await?;
+    for node in ["ada", "ben"] {
+        wait_for(SOON, "a thread of scrapd has real-time priority", async || {
+            let classes = lab.sh(node, "ps -L -o cls= -C scrapd").await?;
+            Ok(classes.contains("RR").then_some(()))
+        })
+        .await?;
+    }
+    lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
 async fn two_labs_are_isolated() -> anyhow::Result<()> {
     let spec = lab_without_daemons().option("--nodes", "1");
-    let Some(one) = start_or_skip(spec.clone()).await? else { return Ok(()) };
-    let Some(two) = start_or_skip(spec).await? else { return Ok(()) };
+    let one = Lab::start(spec.clone()).await?;
+    let two = Lab::start(spec).await?;
     two.end().await?;
     one.sh("client", "ping -c 1 -W 5 10.99.0.1").await?;
     one.sh("ada", "zpool list -H").await?;
@@ -68,10 +84,8 @@ async fn two_labs_are_isolated() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn interrupted_lab_is_torn_down() -> anyhow::Result<()> {
-    if skip_reason().is_some() {
-        return Ok(());
-    }
     leave_network()?;
     // At several stages: with only a folder, with some machines, with pools.
     for pause in [50, 400, 1500, 4000] {
@@ -98,8 +112,9 @@ async fn interrupted_lab_is_torn_down() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn lab_is_removed_when_its_owner_process_exits() -> anyhow::Result<()> {
-    let Some(lab) = start_or_skip(lab_without_daemons()).await? else { return Ok(()) };
+    let lab = Lab::start(lab_without_daemons()).await?;
     let trace = lab.trace.clone();
     leave_network()?;
     // Three nodes have seven machines. Everything that belongs to them is found as long as it exists.

@@ -12,10 +12,9 @@ const PRINT_QUOTA: &str = "cat /sys/fs/cgroup/cpu/scrap-*/system/cpu.cfs_quota_u
     /sys/fs/cgroup/scrap-*/system/cpu.max 2>/dev/null || true";
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn container_has_its_exact_processor_limit_after_each_start() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await?;
     let site = WebSite::new("book", WebServer::Busybox, 40)?;
     lab.apply(&site.manifest()).await?;
     for action in ["restart", "migrate"] {

@@ -21,23 +21,16 @@ mod share;
 mod story;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
-use scrap_tests::platform::{Lab, LabSpec, skip_reason, template};
+use scrap_tests::platform::{Lab, LabSpec, template};
 
 /// Starts a lab with a network, the policy `test`, and a template.
-async fn start_prepared_lab(
-    spec: LabSpec,
-    kind: WebServer,
-    copies: u32,
-) -> anyhow::Result<Option<Lab>> {
-    if skip_reason().is_some() {
-        return scrap_tests::platform::start_or_skip(spec).await;
-    }
+async fn start_prepared_lab(spec: LabSpec, kind: WebServer, copies: u32) -> anyhow::Result<Lab> {
     // Built before the thread moves into the lab, which cannot download packages.
     let file = template::build(kind, &[]).await?;
-    let Some(lab) = scrap_tests::platform::start_or_skip(spec).await? else { return Ok(None) };
+    let lab = Lab::start(spec).await?;
     lab.import(kind, &file).await?;
     lab.apply(&format!("{NETWORK}---\n{}", policy(copies))).await?;
-    Ok(Some(lab))
+    Ok(lab)
 }
 
 /// Launches the grain of a test web site and waits until it answers.

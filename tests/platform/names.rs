@@ -223,10 +223,9 @@ async fn check_control_characters_are_escaped(
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn user_input_is_never_executed() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await?;
     let web = WebSite::new("web", WebServer::Busybox, 69)?.prefer_node("ada");
     launch(&lab, &web, 1).await?;
     let archive = scrap_tests::platform::template::build(WebServer::Busybox, &[]).await?;

@@ -27,10 +27,9 @@ async fn run_in_grain(lab: &Lab, text: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn links_in_grains_are_never_followed() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await?;
     for node in scrap_tests::platform::NAMES {
         let make = format!(
             "echo gold >{HOST_FILE}; chmod 600 {HOST_FILE}; mkdir {HOST_FILE}.d; chmod 700 {HOST_FILE}.d"
@@ -79,10 +78,9 @@ async fn links_in_grains_are_never_followed() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn template_cannot_write_outside_its_tree() -> anyhow::Result<()> {
-    let Some(lab) = scrap_tests::platform::start_or_skip(LabSpec::default()).await? else {
-        return Ok(());
-    };
+    let lab = Lab::start(LabSpec::default()).await?;
     for node in scrap_tests::platform::NAMES {
         let make = format!(
             "echo gold >{HOST_FILE}; chmod 600 {HOST_FILE}; mkdir {HOST_FILE}.d; chmod 700 {HOST_FILE}.d"

@@ -24,10 +24,9 @@ async fn template(lab: &Lab) -> anyhow::Result<u64> {
 }
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn grains_of_one_template_share_its_blocks() -> anyhow::Result<()> {
-    let Some(lab) = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await? else {
-        return Ok(());
-    };
+    let lab = start_prepared_lab(LabSpec::default(), WebServer::Busybox, 1).await?;
     let mut before = 0;
     for node in NAMES {
         before += used_bytes(&lab, node).await?;

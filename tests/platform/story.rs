@@ -18,9 +18,10 @@ use crate::{launch, start_prepared_lab};
 const DATA: usize = 256 << 20;
 
 #[tokio::test]
+#[ignore = "needs lab"]
 async fn debian_grain_keeps_its_address_and_pages() -> anyhow::Result<()> {
     let spec = LabSpec::default().option("--size", "16G");
-    let Some(lab) = start_prepared_lab(spec, WebServer::Nginx, 2).await? else { return Ok(()) };
+    let lab = start_prepared_lab(spec, WebServer::Nginx, 2).await?;
     let site = WebSite::new("book", WebServer::Nginx, 40)?.prefer_node("ada");
     launch(&lab, &site, 2).await?;
     assert_eq!(site.front_page().await?, "a grain of Debian\n");

@@ -8,6 +8,7 @@ mod docs;
 mod forbidden_symbols;
 mod language;
 mod licenses;
+mod skips;
 mod source;
 mod source_limits;
 

@@ -137,7 +137,10 @@ fn split(text: &str) -> (String, String) {
                     step
                 }
                 None => {
-                    let step = if raw.is_none() && rest[0] == b'\\' { 2 } else { 1 };
+                    // The end of a line after a backslash stays, so that the lines keep their numbers.
+                    let is_escape =
+                        raw.is_none() && rest[0] == b'\\' && rest.get(1) != Some(&b'\n');
+                    let step = if is_escape { 2 } else { 1 };
                     strings[at] = bytes[at];
                     step
                 }

@@ -81,11 +81,9 @@ fn timing() -> Timing {
 }
 
 #[tokio::test]
+#[ignore = "needs first-release"]
 async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow::Result<()> {
-    let Some(programs) = std::env::var_os("SCRAP_FIRST_RELEASE") else {
-        eprintln!("SKIPPED: this test needs the programs of the first release, run `make upgrade`");
-        return Ok(());
-    };
+    let programs = std::env::var_os("SCRAP_FIRST_RELEASE").context("run `make upgrade`")?;
     let (old, new) = releases(programs)?;
     let spec = LocalClusterSpec {
         programs: Some(old.programs.clone()),

@@ -38,7 +38,7 @@ chaos() {
   why=$(skip_reason)
   if [ -n "$why" ]; then
     echo "SKIPPED: $1 ($why)"
-    exit 0
+    exit 77
   fi
   "$VM_HOME/build" >/dev/null
   [ "${SCRAP_VM_STAGED:-0}" = 1 ] || "$VM_HOME/programs" >/dev/null

@@ -213,14 +213,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs bsdtar"]
     async fn folder_from_bsdtar_contains_plain_files() {
         let bsdtar = Path::new("/usr/bin/bsdtar");
-        if !bsdtar.exists() {
-            eprintln!(
-                "SKIPPED: this test needs bsdtar (on Debian: `apt install libarchive-tools`)"
-            );
-            return;
-        }
         let root = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink(bsdtar, root.path().join("tar")).unwrap();
         let folder = root.path().join("@types");

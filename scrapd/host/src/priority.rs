@@ -154,12 +154,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs priority"]
     fn busy_thread_loses_priority_until_it_is_idle() {
         std::thread::spawn(|| {
-            if raise().is_err() {
-                eprintln!("SKIPPED: only root and CAP_SYS_NICE may raise the priority of a thread");
-                return;
-            }
+            raise().unwrap();
             let before = share();
             let thread = scheduler::current_thread();
             let used = clock::thread_time(thread).unwrap();

@@ -141,14 +141,7 @@ mod tests {
         let secrets = SecretsDir::of(run.path());
         let (web, mail) = (GrainId(1), GrainId(2));
         let secret = |text: &str| BTreeMap::from([("key".parse().unwrap(), text.into())]);
-        let path = match secrets.write_grain(web, None, &secret("first")) {
-            Ok(path) => path,
-            Err(error) if error.kind() == ErrorKind::Unsupported => {
-                println!("skipped: {error}");
-                return;
-            }
-            Err(error) => panic!("{error}"),
-        };
+        let path = secrets.write_grain(web, None, &secret("first")).unwrap();
         assert!(is_tmpfs(&path));
         let same = |path: &Path| fs::metadata(path).unwrap().ino();
         let mounted = same(&path);

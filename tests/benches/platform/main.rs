@@ -48,29 +48,25 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("\n== {name} ({optimised})");
         println!("   repeat: make bench-platform BENCH={name}");
         // Each bench moves its thread into the network of its lab, so it gets a new thread.
-        let thread = std::thread::spawn(move || -> anyhow::Result<bool> {
+        let thread = std::thread::spawn(move || -> anyhow::Result<()> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(measure(name))
         });
         match thread.join() {
-            Ok(measured) => {
-                if !measured? {
-                    break;
-                }
-            }
+            Ok(measured) => measured?,
             Err(panic) => std::panic::resume_unwind(panic),
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts a lab and runs one measurement. Returns `false` if no lab can be started.
+/// Starts a lab and runs one measurement.
 #[cfg(target_os = "linux")]
-async fn measure(name: &str) -> anyhow::Result<bool> {
+async fn measure(name: &str) -> anyhow::Result<()> {
     use scrap_schema::api::TemplateView;
     use scrap_tests::cluster::wait_for;
     use scrap_tests::platform::web_site::{NETWORK, WebServer, policy};
-    use scrap_tests::platform::{LabSpec, NAMES, SOON, skip_reason, start_or_skip, template};
+    use scrap_tests::platform::{Lab, LabSpec, NAMES, SOON, template};
 
     let kinds: &[WebServer] = match name {
         "many" | "backup" => &[WebServer::Busybox],
@@ -78,14 +74,10 @@ async fn measure(name: &str) -> anyhow::Result<bool> {
         _ => &[WebServer::Nginx],
     };
     let mut files = Vec::new();
-    if skip_reason().is_none() {
-        for kind in kinds {
-            files.push(template::build(*kind, &[]).await?);
-        }
+    for kind in kinds {
+        files.push(template::build(*kind, &[]).await?);
     }
-    let Some(lab) = start_or_skip(LabSpec::default().option("--size", "24G")).await? else {
-        return Ok(false);
-    };
+    let lab = Lab::start(LabSpec::default().option("--size", "24G")).await?;
     for (kind, file) in kinds.iter().zip(&files) {
         lab.import(*kind, file).await?;
     }
@@ -105,6 +97,5 @@ async fn measure(name: &str) -> anyhow::Result<bool> {
         "backup" => backups::backup(&lab).await?,
         _ => launch::many(&lab).await?,
     }
-    lab.end().await?;
-    Ok(true)
+    lab.end().await
 }

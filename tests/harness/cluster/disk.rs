@@ -1,5 +1,4 @@
-//! Mounts small file systems for tests with a full disk. Where the user may not mount, [`skip_reason`] returns the
-//! reason.
+//! Mounts small file systems for tests with a full disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -26,15 +25,6 @@ fn run(program: &str, arguments: &[&str], path: &Path) -> anyhow::Result<()> {
 pub fn mount(path: &Path, mib: u32) -> anyhow::Result<()> {
     fs::create_dir_all(path)?;
     run("mount", &["-t", "tmpfs", "-o", &format!("size={mib}m"), "scrap-test"], path)
-}
-
-/// Returns why no file system can be mounted here, or `None` if it is possible.
-#[must_use]
-pub fn skip_reason() -> Option<String> {
-    let path = tempfile::tempdir_in("/tmp").ok()?;
-    let mounted = mount(path.path(), 1);
-    let undone = unmount_below(path.path());
-    mounted.and(undone).err().map(|error| format!("{error:#}"))
 }
 
 /// Unmounts every file system below a folder.

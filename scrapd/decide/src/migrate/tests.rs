@@ -245,18 +245,16 @@ fn grain_stays_on_its_target_if_the_source_is_offline() {
     let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
     world.fence(1);
     let end = Command::EndMigration { grain: WEB, epoch: Epoch(2), operation };
-    for _ in 0..120 {
+    let has_ended = (0..120).any(|_| {
         world.wait(1_000);
         world.report(2, [].into());
         world.report(3, [].into());
-        if round(&mut world).commands.contains(&end) {
-            world.apply_ok(end);
-            let expected = "grain web moved to n2 but did not start there; n1 is not online";
-            assert_eq!(world.cluster.operations[&operation].summary.message, expected);
-            return;
-        }
-    }
-    panic!("the migration has not ended");
+        round(&mut world).commands.contains(&end)
+    });
+    assert!(has_ended, "the migration has not ended");
+    world.apply_ok(end);
+    let expected = "grain web moved to n2 but did not start there; n1 is not online";
+    assert_eq!(world.cluster.operations[&operation].summary.message, expected);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Tests that need internal access: operations that are interrupted after each of their steps. Like the contract suite
-//! on ZFS, most of them need a pool and are skipped without `SCRAP_TEST_ZFS_ROOT` and `SCRAP_TEST_ZFS_MOUNT`.
+//! on ZFS, most of them need a pool: `SCRAP_TEST_ZFS_ROOT` and `SCRAP_TEST_ZFS_MOUNT`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,16 +20,12 @@ const WEB: GrainId = GrainId(1);
 const RESERVED: Bytes = Bytes(1 << 20);
 const ID: DatasetId = DatasetId::Grain(WEB);
 
-/// Returns settings for a new root in the pool; `None` if no pool is configured.
-fn test_settings(name: &str) -> Option<ZfsSettings> {
-    let var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    let (Some(root), Some(mount)) = (var("SCRAP_TEST_ZFS_ROOT"), var("SCRAP_TEST_ZFS_MOUNT"))
-    else {
-        println!("SKIPPED: needs SCRAP_TEST_ZFS_ROOT and SCRAP_TEST_ZFS_MOUNT");
-        return None;
-    };
+/// Returns settings for a new root in the pool.
+fn test_settings(name: &str) -> ZfsSettings {
+    let var = |name: &str| std::env::var(name).expect(name);
+    let (root, mount) = (var("SCRAP_TEST_ZFS_ROOT"), var("SCRAP_TEST_ZFS_MOUNT"));
     let name = format!("i-{}-{name}", std::process::id());
-    Some(ZfsSettings::new(format!("{root}/{name}"), PathBuf::from(mount).join(name)))
+    ZfsSettings::new(format!("{root}/{name}"), PathBuf::from(mount).join(name))
 }
 
 async fn destroy_all(pool: ZfsDatasets, settings: &ZfsSettings) {
@@ -80,9 +76,7 @@ async fn diverged(pool: &ZfsDatasets, cloned: bool) -> Guid {
 }
 
 async fn check_orphaning_resumes(last: ZfsOrphanStep, restart: bool, cloned: bool) {
-    let Some(settings) = test_settings(&format!("aside-{last:?}-{restart}-{cloned}")) else {
-        return;
-    };
+    let settings = test_settings(&format!("aside-{last:?}-{restart}-{cloned}"));
     let mut pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let base = diverged(&pool, cloned).await;
     let orphaned = name(3, Purpose::Orphan);
@@ -142,6 +136,7 @@ const STEPS: [ZfsOrphanStep; 7] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn orphan_creation_continues_after_each_step() {
     for last in STEPS {
         check_orphaning_resumes(last, false, false).await;
@@ -149,6 +144,7 @@ async fn orphan_creation_continues_after_each_step() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn orphaning_resumes_after_each_step_and_a_restart() {
     for last in STEPS {
         check_orphaning_resumes(last, true, false).await;
@@ -156,6 +152,7 @@ async fn orphaning_resumes_after_each_step_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn orphaning_a_clone_resumes_after_each_step_and_a_restart() {
     for last in STEPS {
         check_orphaning_resumes(last, true, true).await;
@@ -163,6 +160,7 @@ async fn orphaning_a_clone_resumes_after_each_step_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn restoring_an_orphan_resumes_after_each_step_and_a_restart() {
     for last in [
         ZfsRestoreStep::Cleared,
@@ -171,9 +169,7 @@ async fn restoring_an_orphan_resumes_after_each_step_and_a_restart() {
         ZfsRestoreStep::Done,
     ] {
         for (restart, cloned) in [(false, false), (true, false), (true, true)] {
-            let Some(settings) = test_settings(&format!("back-{last:?}-{restart}-{cloned}")) else {
-                return;
-            };
+            let settings = test_settings(&format!("back-{last:?}-{restart}-{cloned}"));
             let mut pool = ZfsDatasets::open(settings.clone()).await.unwrap();
             let base = diverged(&pool, cloned).await;
             let orphaned = name(3, Purpose::Orphan);
@@ -206,8 +202,9 @@ async fn restoring_an_orphan_resumes_after_each_step_and_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn writes_after_an_interrupted_orphan_creation_are_kept() {
-    let Some(settings) = test_settings("later") else { return };
+    let settings = test_settings("later");
     let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let base = diverged(&pool, false).await;
     let orphaned = name(3, Purpose::Orphan);
@@ -224,9 +221,10 @@ async fn writes_after_an_interrupted_orphan_creation_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn interrupted_exchange_is_completed() {
     for restart in [false, true] {
-        let Some(settings) = test_settings(&format!("exchange-{restart}")) else { return };
+        let settings = test_settings(&format!("exchange-{restart}"));
         let mut pool = ZfsDatasets::open(settings.clone()).await.unwrap();
         diverged(&pool, false).await;
         let inner = &pool.inner;
@@ -264,8 +262,9 @@ async fn stream_of_nothing() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn snapshot_all_skips_busy_grains() {
-    let Some(settings) = test_settings("busy") else { return };
+    let settings = test_settings("busy");
     let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let other = GrainId(2);
     for grain in [WEB, other] {
@@ -286,8 +285,9 @@ async fn snapshot_all_skips_busy_grains() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn destroy_empties_trash_of_an_earlier_call() {
-    let Some(settings) = test_settings("trash") else { return };
+    let settings = test_settings("trash");
     let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
     let inner = &pool.inner;

@@ -34,10 +34,6 @@ pub(crate) trait Bench: Sized {
     const CLONES_SHARE_DATA: bool;
     /// Whether the backend enforces the quota of an owner.
     const ENFORCES_QUOTA: bool;
-    /// Returns whether the backend can be tested on this machine. Prints the reason if not.
-    fn available() -> bool {
-        true
-    }
     /// Creates an empty pool. The pools of one test have different seeds.
     fn new(seed: u64) -> Self;
     fn datasets(&self) -> &Self::D;

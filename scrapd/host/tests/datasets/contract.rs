@@ -32,20 +32,24 @@ pub(crate) const E1: Epoch = Epoch(1);
 /// More than any test writes.
 const QUOTA: Bytes = Bytes(64 << 20);
 
-/// Creates one `#[tokio::test]` for each function of this module, for one backend.
+/// Creates one `#[tokio::test]` for each function of this module, for one backend. An attribute before the backend
+/// applies to every test.
 macro_rules! suite {
-    ($bench:ty: $($name:ident)*) => {
-        $(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                if <$bench as crate::bench::Bench>::available() {
-                    crate::contract::$name::<$bench>().await;
-                }
-            }
-        )*
+    (@one $(#[$attribute:meta])* $bench:ty: $name:ident) => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        $(#[$attribute])*
+        async fn $name() {
+            crate::contract::$name::<$bench>().await;
+        }
     };
-    ($bench:ty) => {
-        crate::contract::suite! { $bench:
+    (#[$attribute:meta] $bench:ty: $($name:ident)*) => {
+        $(crate::contract::suite! { @one #[$attribute] $bench: $name })*
+    };
+    ($bench:ty: $($name:ident)*) => {
+        $(crate::contract::suite! { @one $bench: $name })*
+    };
+    ($(#[$attribute:meta])? $bench:ty) => {
+        crate::contract::suite! { $(#[$attribute])? $bench:
             new_backend_has_no_datasets
             create_makes_an_empty_owner
             quota_and_properties_persist

@@ -14,15 +14,21 @@ mod mem {
 }
 
 mod pool {
-    crate::contract::suite!(crate::zfs::ZfsBench);
-    crate::contract::suite! { crate::zfs::ZfsBench:
+    crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::ZfsBench }
+    crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::ZfsBench:
         files_of_a_snapshot_are_read_from_its_view
+    }
+    // Only OpenZFS has the property `written`.
+    crate::contract::suite! { #[ignore = "needs openzfs"] crate::zfs::ZfsBench:
         sizes_of_snapshots_are_those_of_the_writes
     }
 }
 
 mod pool_by_plain_tools {
-    crate::contract::suite!(crate::zfs::PlainZfsBench);
+    crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::PlainZfsBench }
+    crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::PlainZfsBench:
+        sizes_of_snapshots_are_unknown
+    }
 }
 
 mod directories {

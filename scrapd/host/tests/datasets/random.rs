@@ -250,9 +250,8 @@ proptest! {
         cases: 6, failure_persistence: None, max_shrink_iters: 24, ..ProptestConfig::default()
     })]
     #[test]
+    #[ignore = "needs zfs"]
     fn zfs_backend_matches_memory_backend(ops in prop::collection::vec((0..2_usize, op()), 20..45)) {
-        if ZfsBench::available() {
-            run::<ZfsBench>(ops);
-        }
+        run::<ZfsBench>(ops);
     }
 }

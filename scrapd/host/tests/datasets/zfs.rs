@@ -3,7 +3,7 @@
 //! origin` is supported.
 //! Each test removes everything that it has created.
 #![expect(clippy::disallowed_methods, reason = "tests make manual changes with `zfs`")]
-#![expect(clippy::print_stdout, reason = "skipped tests print the reason")]
+#![expect(clippy::print_stdout, reason = "prints datasets that cannot be removed")]
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -35,15 +35,6 @@ pub(crate) struct Pool<const PLAIN: bool> {
 
 fn var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-/// Returns whether the environment variables for a pool are set.
-pub(crate) fn available() -> bool {
-    let given = var("SCRAP_TEST_ZFS_ROOT").is_some() && var("SCRAP_TEST_ZFS_MOUNT").is_some();
-    if !given {
-        println!("SKIPPED: needs SCRAP_TEST_ZFS_ROOT and SCRAP_TEST_ZFS_MOUNT");
-    }
-    given
 }
 
 /// Runs a program as an administrator would.
@@ -80,7 +71,8 @@ pub(crate) fn new_settings(seed: u64) -> ZfsSettings {
     static COUNTER: AtomicU32 = AtomicU32::new(0);
     let number = COUNTER.fetch_add(1, Ordering::Relaxed);
     let name = format!("t-{}-{number}", std::process::id());
-    let first = var("SCRAP_TEST_ZFS_ROOT").unwrap();
+    let first =
+        var("SCRAP_TEST_ZFS_ROOT").unwrap_or_else(|| panic!("no pool: run `tests/suite host`"));
     let root = if seed == 1 { first } else { var("SCRAP_TEST_ZFS_ROOT2").unwrap_or(first) };
     let mount = PathBuf::from(var("SCRAP_TEST_ZFS_MOUNT").unwrap()).join(&name);
     ZfsSettings::new(format!("{root}/{name}"), mount)
@@ -97,9 +89,6 @@ impl<const PLAIN: bool> Bench for Pool<PLAIN> {
     const EXACT_SIZES: bool = false;
     const CLONES_SHARE_DATA: bool = true;
     const ENFORCES_QUOTA: bool = true;
-    fn available() -> bool {
-        available()
-    }
     fn new(seed: u64) -> Self {
         let settings = ZfsSettings { plain: PLAIN, ..new_settings(seed) };
         let datasets = block_on(ZfsDatasets::open(settings.clone())).unwrap();

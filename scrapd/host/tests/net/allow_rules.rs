@@ -8,7 +8,6 @@ use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol};
 
 use crate::frames::IpPayload;
 use crate::lab::{GRAINS, INTERNET4, Lab, Node, internet6, lan4, lan6};
-use crate::may_run;
 use crate::probe::{API, FrameSender, ReceivedPackets, Receivers};
 
 fn allow_rule(protocol: FirewallProtocol, port: Option<u16>, peers: FirewallPeers) -> AllowRule {
@@ -74,10 +73,8 @@ fn delivered_packets(lab: &Lab, receivers: &Receivers) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn allow_rule_matches_only_its_protocol_port_and_peers() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     let net = |address: IpAddr, length| FirewallPeers::Net(address, length);
     let anywhere = |protocol, port| allow_rule(protocol, port, FirewallPeers::Anywhere);
@@ -134,10 +131,8 @@ fn allow_rule_matches_only_its_protocol_port_and_peers() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn connections_work_in_both_families_and_the_node_reaches_its_own() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     let anywhere = |port| allow_rule(FirewallProtocol::Tcp, Some(port), FirewallPeers::Anywhere);
     nodes.get_mut("a").unwrap().set_rules(41, vec![anywhere(80)], vec![anywhere(81)]);
@@ -181,10 +176,8 @@ fn connections_work_in_both_families_and_the_node_reaches_its_own() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn icmp_error_of_another_connection_is_dropped() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     let a = nodes.get_mut("a").unwrap();
     a.set_rules(
@@ -221,10 +214,8 @@ fn icmp_error_of_another_connection_is_dropped() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn grain_that_allows_all_traffic_cannot_forge_packets() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     let a = nodes.get_mut("a").unwrap();
     let anywhere = || vec![allow_rule(FirewallProtocol::Any, None, FirewallPeers::Anywhere)];

@@ -12,8 +12,6 @@ use scrap_host::net::{
 };
 use scrap_schema::id::GrainId;
 
-use crate::may_run;
-
 mod runtime;
 
 /// Variable that is set in the jail of the node.
@@ -44,28 +42,25 @@ fn run(line: &str) -> String {
     run_words(&line.split(' ').collect::<Vec<_>>())
 }
 
-/// Returns `true` in the jail of the node. Otherwise runs the test there, and returns `false`.
-fn is_in_node(test: &str) -> bool {
+/// Starts the test again in the jail of the node, and runs its body there.
+async fn in_node(test: &str, body: impl Future<Output = ()>) {
     struct Jail(String);
     impl Drop for Jail {
         fn drop(&mut self) {
             output(&["jail", "-R", &self.0]);
         }
     }
-    if !may_run() {
-        return false;
-    }
     if std::env::var_os(IN_NODE).is_some() {
-        return true;
+        return body.await;
     }
     run("kldload -n pf if_epair");
     let jail = Jail(format!("scrap_{}_{test}", std::process::id()));
     run(&format!("jail -c name={} path=/ vnet persist children.max=8", jail.0));
     let program = std::env::current_exe().unwrap();
     let name = format!("freebsd::{test}");
-    let text = run_words(&["jexec", &jail.0, program.to_str().unwrap(), "--exact", &name]);
+    let text =
+        run_words(&["jexec", &jail.0, program.to_str().unwrap(), "--ignored", "--exact", &name]);
     assert!(text.contains("1 passed"), "{text}");
-    false
 }
 
 fn addresses(last: u8) -> [IpAddr; 2] {
@@ -163,98 +158,106 @@ impl Node {
 }
 
 #[tokio::test]
+#[ignore = "needs vnet"]
 async fn rules_decide_which_machines_connect() {
-    if !is_in_node("rules_decide_which_machines_connect") {
-        return;
-    }
-    let node = Node::new().await;
-    node.assert_no_problems().await;
-    for (from, to, expected) in [
-        (CLIENT, 41, true),
-        (41, CLIENT, true),
-        (41, 42, true),
-        (NODE, 43, true),
-        (CLIENT, 43, false),
-        (43, CLIENT, false),
-        (41, 43, false),
-        (43, 41, false),
-        (41, NODE, false),
-    ] {
-        assert_eq!(pings(from, to), [expected; 2], "{from} to {to}");
-    }
-}
-
-#[tokio::test]
-async fn grains_are_isolated_without_pf() {
-    if !is_in_node("grains_are_isolated_without_pf") {
-        return;
-    }
-    let node = Node::new().await;
-    for fault in ["pfctl -a scrap -F all", "pfctl -F all", "pfctl -d"] {
-        assert_eq!(pings(CLIENT, 41), [true; 2], "before {fault}");
-        run(fault);
-        for (from, to) in [(CLIENT, 41), (41, CLIENT), (41, 42), (41, NODE)] {
-            assert_eq!(pings(from, to), [false; 2], "{fault}: {from} to {to}");
-        }
-        let problems = node.net.find_problems(&node.grains).await;
-        let is_reported =
-            matches!(problems[..], [NetProblem::AnchorChanged(_) | NetProblem::Host(_)]);
-        assert!(is_reported, "{fault}: {problems:?}");
-        assert_eq!(node.net.apply(&node.grains).await.is_ok(), fault.contains("-a scrap"));
-        node.start_pf();
-        node.net.apply(&node.grains).await.unwrap();
+    in_node("rules_decide_which_machines_connect", async {
+        let node = Node::new().await;
         node.assert_no_problems().await;
-    }
-    assert_eq!(pings(CLIENT, 41), [true; 2]);
-}
-
-#[tokio::test]
-async fn probe_finds_only_addresses_in_use() {
-    if !is_in_node("probe_finds_only_addresses_in_use") {
-        return;
-    }
-    let node = Node::new().await;
-    for (last, expected) in [(CLIENT, true), (77, false)] {
-        for address in addresses(last) {
-            let in_use = node.net.in_use(&node.grains[&GrainId(41)], address).await.unwrap();
-            assert_eq!(in_use, expected, "{address}");
+        for (from, to, expected) in [
+            (CLIENT, 41, true),
+            (41, CLIENT, true),
+            (41, 42, true),
+            (NODE, 43, true),
+            (CLIENT, 43, false),
+            (43, CLIENT, false),
+            (41, 43, false),
+            (43, 41, false),
+            (41, NODE, false),
+        ] {
+            assert_eq!(pings(from, to), [expected; 2], "{from} to {to}");
         }
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
+#[ignore = "needs vnet"]
+async fn grains_are_isolated_without_pf() {
+    in_node("grains_are_isolated_without_pf", async {
+        let node = Node::new().await;
+        for fault in ["pfctl -a scrap -F all", "pfctl -F all", "pfctl -d"] {
+            assert_eq!(pings(CLIENT, 41), [true; 2], "before {fault}");
+            run(fault);
+            for (from, to) in [(CLIENT, 41), (41, CLIENT), (41, 42), (41, NODE)] {
+                assert_eq!(pings(from, to), [false; 2], "{fault}: {from} to {to}");
+            }
+            let problems = node.net.find_problems(&node.grains).await;
+            let is_reported =
+                matches!(problems[..], [NetProblem::AnchorChanged(_) | NetProblem::Host(_)]);
+            assert!(is_reported, "{fault}: {problems:?}");
+            assert_eq!(node.net.apply(&node.grains).await.is_ok(), fault.contains("-a scrap"));
+            node.start_pf();
+            node.net.apply(&node.grains).await.unwrap();
+            node.assert_no_problems().await;
+        }
+        assert_eq!(pings(CLIENT, 41), [true; 2]);
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs vnet"]
+async fn probe_finds_only_addresses_in_use() {
+    in_node("probe_finds_only_addresses_in_use", async {
+        let node = Node::new().await;
+        for (last, expected) in [(CLIENT, true), (77, false)] {
+            for address in addresses(last) {
+                let in_use = node.net.in_use(&node.grains[&GrainId(41)], address).await.unwrap();
+                assert_eq!(in_use, expected, "{address}");
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs vnet"]
 async fn removed_jails_leave_nothing_behind() {
-    if !is_in_node("removed_jails_leave_nothing_behind") {
-        return;
-    }
-    let mut node = Node::new().await;
-    run("jail -R machine41");
-    node.start(41).await;
-    assert_eq!(pings(CLIENT, 41), [true; 2]);
-    run("jail -R machine41 machine42 machine43");
-    node.net.restore_host().await.unwrap();
-    assert_eq!(run("ifconfig -g scrap") + &run("pfctl -a scrap -s rules"), "");
-    for listing in ["netstat -rn", "netstat -rn -F 6", "netstat -rn -F 7", "arp -an", "ndp -an"] {
-        let text = run(listing);
-        assert!(
-            !text.contains("192.168.60.41") && !text.contains("fd00:60::41"),
-            "{listing}: {text}"
-        );
-    }
+    in_node("removed_jails_leave_nothing_behind", async {
+        let mut node = Node::new().await;
+        run("jail -R machine41");
+        node.start(41).await;
+        assert_eq!(pings(CLIENT, 41), [true; 2]);
+        run("jail -R machine41 machine42 machine43");
+        node.net.restore_host().await.unwrap();
+        assert_eq!(run("ifconfig -g scrap") + &run("pfctl -a scrap -s rules"), "");
+        for listing in ["netstat -rn", "netstat -rn -F 6", "netstat -rn -F 7", "arp -an", "ndp -an"]
+        {
+            let text = run(listing);
+            assert!(
+                !text.contains("192.168.60.41") && !text.contains("fd00:60::41"),
+                "{listing}: {text}"
+            );
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
+#[ignore = "needs vnet"]
 async fn broadcast_has_the_destination_that_linux_nodes_receive() {
-    if !is_in_node("broadcast_has_the_destination_that_linux_nodes_receive") {
-        return;
-    }
-    let _node = Node::new().await;
-    let (source, all) = ([192, 168, 60, NODE].into(), SocketAddrV4::new(Ipv4Addr::BROADCAST, 7273));
-    let socket = bind_broadcast(all).unwrap();
-    // The kernel delivers a copy of a broadcast to its own sockets.
-    send_broadcast(source, all, b"hello").await.unwrap();
-    let mut datagram = [0; 8];
-    let received = tokio::time::timeout(Duration::from_secs(30), socket.recv_from(&mut datagram));
-    let (length, from) = received.await.unwrap().unwrap();
-    assert_eq!((&datagram[..length], from.ip()), (&b"hello"[..], source.into()));
+    in_node("broadcast_has_the_destination_that_linux_nodes_receive", async {
+        let _node = Node::new().await;
+        let (source, all) =
+            ([192, 168, 60, NODE].into(), SocketAddrV4::new(Ipv4Addr::BROADCAST, 7273));
+        let socket = bind_broadcast(all).unwrap();
+        // The kernel delivers a copy of a broadcast to its own sockets.
+        send_broadcast(source, all, b"hello").await.unwrap();
+        let mut datagram = [0; 8];
+        let received =
+            tokio::time::timeout(Duration::from_secs(30), socket.recv_from(&mut datagram));
+        let (length, from) = received.await.unwrap().unwrap();
+        assert_eq!((&datagram[..length], from.ip()), (&b"hello"[..], source.into()));
+    })
+    .await;
 }

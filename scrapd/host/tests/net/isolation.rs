@@ -6,7 +6,6 @@ use std::time::Duration;
 use scrap_host::net::{NetProblem, interface};
 
 use crate::lab::{GRAINS, Lab, Node};
-use crate::may_run;
 use crate::probe::{FrameSender, ReceivedPackets, Receivers};
 
 /// Time without packets after which a test stops listening. Frames between namespaces take microseconds.
@@ -47,10 +46,8 @@ fn apply(nodes: &BTreeMap<&'static str, Node>) {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn receivers_detect_packets_without_rules() {
-    if !may_run() {
-        return;
-    }
     let (lab, _) = Lab::with_grains();
     for node in ["a", "b"] {
         lab.set(node, "ipv4/ip_forward", "1");
@@ -86,10 +83,8 @@ fn receivers_detect_packets_without_rules() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn traffic_is_blocked_without_a_rule_and_without_a_table() {
-    if !may_run() {
-        return;
-    }
     let (lab, nodes) = Lab::with_grains();
     apply(&nodes);
     let receivers = Receivers::new(&lab);
@@ -115,10 +110,8 @@ fn traffic_is_blocked_without_a_rule_and_without_a_table() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn restarted_container_is_isolated_before_rules_are_applied() {
-    if !may_run() {
-        return;
-    }
     let (lab, nodes) = Lab::with_grains();
     apply(&nodes);
     let receivers = Receivers::new(&lab);
@@ -137,10 +130,8 @@ fn restarted_container_is_isolated_before_rules_are_applied() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn removed_grain_has_no_connectivity() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     apply(&nodes);
     nodes.values_mut().for_each(|node| node.wanted.clear());

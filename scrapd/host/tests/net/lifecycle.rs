@@ -9,7 +9,6 @@ use scrap_host::net::{
 };
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
-use crate::may_run;
 
 /// Returns everything that the daemon changes on a node.
 fn state(lab: &Lab, node: &str) -> String {
@@ -33,10 +32,8 @@ fn state(lab: &Lab, node: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn clear_restores_previous_state() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     lab.set("a", "ipv6/conf/eth0/accept_ra", "1");
@@ -87,10 +84,8 @@ fn advertise_router(lab: &Lab, name: &str, device: &str) {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn learned_routes_remain_when_a_grain_starts() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     // The node learns routes on its uplink and on another interface.
@@ -126,10 +121,8 @@ fn problem_messages(node: &Node) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
-    if !may_run() {
-        return;
-    }
     let (lab, nodes) = Lab::with_grains();
     let (a, b) = (&nodes["a"], &nodes["b"]);
     let other = state(&lab, "b");
@@ -184,10 +177,8 @@ fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn firewall_that_drops_packets_of_grains_is_reported() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     let one = attachment(41, vec![], vec![]);
@@ -203,10 +194,8 @@ fn firewall_that_drops_packets_of_grains_is_reported() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn new_interface_is_not_reported() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     let attachment = attachment(41, vec![], vec![]);
@@ -227,10 +216,8 @@ fn new_interface_is_not_reported() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn node_stays_reachable_while_its_rules_are_moved() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let node = lab.node("a");
     let target = lan4(11).to_string();
@@ -247,10 +234,8 @@ fn node_stays_reachable_while_its_rules_are_moved() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn invalid_network_is_rejected_with_reason() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     let mut one = attachment(11, vec![], vec![]);
@@ -282,10 +267,8 @@ fn invalid_network_is_rejected_with_reason() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn address_in_use_is_detected() {
-    if !may_run() {
-        return;
-    }
     let (lab, mut nodes) = Lab::with_grains();
     let a = nodes.remove("a").unwrap();
     a.apply();
@@ -304,10 +287,8 @@ fn address_in_use_is_detected() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn network_is_configured_for_hundreds_of_grains_at_once() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     let opening = |protocol, ports, peers| AllowRule { protocol, ports, peers };
@@ -335,10 +316,8 @@ fn network_is_configured_for_hundreds_of_grains_at_once() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn only_the_applied_configuration_counts_as_just_applied() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     // The first call changes addresses and settings of the node, on which the next configuration depends.

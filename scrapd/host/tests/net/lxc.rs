@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, interface, lxc_keys};
 
 use crate::lab::{Lab, attachment, lan4, lan6};
-use crate::may_run;
 
 /// First uid of the container, which `/etc/subuid` must allow for root.
 const BASE: u32 = 1_000_000;
@@ -123,14 +122,8 @@ fn check(container: &Container<'_>, expected: bool, when: &str) {
 }
 
 #[test]
+#[ignore = "needs network, lxc"]
 fn container_has_its_network_after_every_start() {
-    if !may_run() {
-        return;
-    }
-    if busybox().is_none() || crate::lab::attempt("lxc-start", &["--version"]).is_err() {
-        println!("skipped: needs LXC and a static busybox");
-        return;
-    }
     let lab = Lab::new();
     let mut node = lab.node("a");
     let echo =

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, interface};
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
-use crate::may_run;
 
 /// Connects to an address repeatedly. Returns the longest time without a response.
 fn gap(lab: &Lab, address: IpAddr, moved: &AtomicBool, seen: &AtomicBool) -> Duration {
@@ -48,10 +47,8 @@ fn serve(listener: &TcpListener) {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn address_moves_with_its_grain() {
-    if !may_run() {
-        return;
-    }
     for v4 in [true, false] {
         let lab = Lab::new();
         let (mut a, mut b) = (lab.node("a"), lab.node("b"));
@@ -95,10 +92,8 @@ fn address_moves_with_its_grain() {
 }
 
 #[test]
+#[ignore = "needs network"]
 fn node_forgets_unanswered_queries_for_a_grain_that_has_just_started() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     let (mut node, grain) = (lab.node("a"), attachment(41, vec![], vec![]));
     node.wanted.insert(grain.grain, grain.clone());

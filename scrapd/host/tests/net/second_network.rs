@@ -11,7 +11,6 @@ use scrap_host::net::{
 use scrap_schema::id::GrainId;
 
 use crate::lab::{Lab, Node, attachment, lan4, lan6};
-use crate::may_run;
 
 fn device4(last: u8) -> IpAddr {
     [10, 0, 20, last].into()
@@ -66,10 +65,8 @@ fn source(lab: &Lab, client: &str, server: &str, address: IpAddr) -> Option<IpAd
 }
 
 #[test]
+#[ignore = "needs network"]
 fn grain_uses_its_address_in_each_network() {
-    if !may_run() {
-        return;
-    }
     let lab = Lab::new();
     add_device(&lab);
     let mut node = lab.node("a");

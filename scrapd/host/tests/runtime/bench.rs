@@ -23,10 +23,6 @@ pub(crate) trait Bench: Sized {
     const NEEDS_COMMAND: bool = true;
     /// What the backend finds at a port on which a program outside of the grain listens.
     const FOREIGN_LISTENER: Listener;
-    /// Returns whether the backend can be tested on this machine. Prints the reason if not.
-    fn is_possible() -> bool {
-        true
-    }
     async fn new() -> Self;
     fn runtime(&self) -> &Self::R;
     /// Returns an order for a program that runs until a test ends it.

@@ -22,8 +22,9 @@ pub(crate) struct LxcBench {
     _claim: File,
 }
 
-fn scratch() -> Option<PathBuf> {
-    std::env::var_os("SCRAP_TEST_LXC").map(PathBuf::from)
+fn scratch() -> PathBuf {
+    let folder = std::env::var_os("SCRAP_TEST_LXC");
+    folder.unwrap_or_else(|| panic!("no folder for containers: run `tests/suite host`")).into()
 }
 
 /// Returns the first uid that `/etc/subuid` assigns to root, and their number.
@@ -44,7 +45,7 @@ pub(crate) fn last_ids(count: u32) -> IdRange {
 /// Reserves a range of uids that no other running test uses.
 pub(crate) fn claim_ids() -> (IdRange, File) {
     let (first, count) = ids_of_root();
-    let folder = scratch().unwrap().join("ids");
+    let folder = scratch().join("ids");
     fs::create_dir_all(&folder).unwrap();
     for number in 0..count / COUNT {
         let file = File::create(folder.join(number.to_string())).unwrap();
@@ -92,19 +93,8 @@ impl Bench for LxcBench {
     const NEEDS_COMMAND: bool = false;
     const FOREIGN_LISTENER: Listener = Listener::NoProgram;
 
-    #[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
-    fn is_possible() -> bool {
-        let possible = scratch().is_some() && rustix::process::geteuid().is_root();
-        if !possible {
-            println!(
-                "skipped: containers need root and SCRAP_TEST_LXC, a folder for root file systems"
-            );
-        }
-        possible
-    }
-
     async fn new() -> Self {
-        let root = tempfile::Builder::new().prefix("t").tempdir_in(scratch().unwrap()).unwrap();
+        let root = tempfile::Builder::new().prefix("t").tempdir_in(scratch()).unwrap();
         fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let data = root.path().join("data");
         fs::create_dir(&data).unwrap();
@@ -143,10 +133,9 @@ macro_rules! contained {
     ($($name:ident)*) => {
         $(
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "needs lxc"]
             async fn $name() {
-                if <crate::container::LxcBench as crate::bench::Bench>::is_possible() {
-                    super::$name().await;
-                }
+                super::$name().await;
             }
         )*
     };

@@ -16,20 +16,24 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, WEB, instance, soon, wait_for_state, wait_until};
 
+/// Creates one test for each function of this module, for one backend. An attribute before the backend applies to every
+/// test.
 macro_rules! suite {
-    ($bench:ty: $($name:ident)*) => {
-        $(
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn $name() {
-                if !<$bench as crate::bench::Bench>::is_possible() {
-                    return;
-                }
-                crate::contract::$name::<$bench>().await;
-            }
-        )*
+    (@one $(#[$attribute:meta])* $bench:ty: $name:ident) => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        $(#[$attribute])*
+        async fn $name() {
+            crate::contract::$name::<$bench>().await;
+        }
     };
-    ($bench:ty) => {
-        crate::contract::suite! { $bench:
+    (#[$attribute:meta] $bench:ty: $($name:ident)*) => {
+        $(crate::contract::suite! { @one #[$attribute] $bench: $name })*
+    };
+    ($bench:ty: $($name:ident)*) => {
+        $(crate::contract::suite! { @one $bench: $name })*
+    };
+    ($(#[$attribute:meta])? $bench:ty) => {
+        crate::contract::suite! { $(#[$attribute])? $bench:
             new_runtime_has_no_instances
             started_instance_is_listed_with_epoch_and_deadline
             start_with_same_epoch_is_idempotent

@@ -11,15 +11,6 @@ use scrap_schema::unit::Span;
 use crate::bench::{Bench, WEB, instance, wait_until};
 use crate::container::{LxcBench, exec};
 
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
-fn debian_archive() -> Option<PathBuf> {
-    let archive = std::env::var_os("SCRAP_TEST_LXC_DEBIAN").map(PathBuf::from);
-    if archive.is_none() {
-        println!("skipped: needs SCRAP_TEST_LXC_DEBIAN, the archive of a Debian system");
-    }
-    archive
-}
-
 #[expect(clippy::disallowed_methods, reason = "the test unpacks an archive with `tar`")]
 fn unpack(archive: &Path, to: &Path) {
     let mut tar = std::process::Command::new("tar");
@@ -71,8 +62,9 @@ impl LxcBench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs lxc"]
 async fn debian_boots_reports_services_and_halts() {
-    let Some(archive) = debian_archive().filter(|_| LxcBench::is_possible()) else { return };
+    let archive = PathBuf::from(std::env::var_os("SCRAP_TEST_LXC_DEBIAN").unwrap());
     let bench = LxcBench::new().await;
     std::fs::remove_dir_all(bench.rootfs()).unwrap();
     std::fs::remove_file(bench.data().join(".scrap-ids")).unwrap();

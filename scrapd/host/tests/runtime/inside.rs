@@ -18,7 +18,6 @@ mod contained_tests {
     super::contained! {
         container_finds_its_host_name
         shared_memory_has_a_limit
-        lxcfs_shows_the_memory_limit
         nproc_follows_the_processor_limit
         services_can_have_mounts_of_their_own
         listening_port_is_found_in_a_container
@@ -65,12 +64,9 @@ async fn shared_memory_has_a_limit() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs lxcfs"]
 async fn lxcfs_shows_the_memory_limit() {
-    if !fs::read_to_string("/proc/self/mounts").unwrap().contains(" /var/lib/lxcfs fuse.lxcfs ") {
-        println!("skipped: lxcfs does not run on this machine");
-        return;
-    }
     let bench = LxcBench::new().await;
     let order = Start { memory: Bytes(64 << 20), ..bench.order(1) };
     bench.runtime.start(order).await.unwrap();

@@ -20,10 +20,9 @@ macro_rules! jailed {
         mod run {
             $(
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                #[ignore = "needs mounts"]
                 async fn $name() {
-                    if <super::JailBench as crate::bench::Bench>::is_possible() {
-                        super::$name().await;
-                    }
+                    super::$name().await;
                 }
             )*
         }
@@ -53,16 +52,6 @@ impl Bench for JailBench {
     const EXIT_AFTER_STOP: &str = "exit status 0";
     const NEEDS_COMMAND: bool = false;
     const FOREIGN_LISTENER: Listener = Listener::NoProgram;
-
-    #[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
-    fn is_possible() -> bool {
-        let can_mount = !IS_EMULATED || output_of("unshare", &["-mnu", "echo", "yes"]) == "yes\n";
-        let possible = rustix::process::geteuid().is_root() && can_mount;
-        if !possible {
-            println!("skipped: jails need root with the right to mount");
-        }
-        possible
-    }
 
     async fn new() -> Self {
         let root = tempfile::tempdir().unwrap();

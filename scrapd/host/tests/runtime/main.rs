@@ -37,9 +37,9 @@ mod processes {
 
 #[cfg(target_os = "linux")]
 mod containers {
-    crate::contract::suite!(crate::container::LxcBench);
+    crate::contract::suite! { #[ignore = "needs lxc"] crate::container::LxcBench }
 }
 
 mod jails {
-    crate::contract::suite!(crate::jail::JailBench);
+    crate::contract::suite! { #[ignore = "needs mounts"] crate::jail::JailBench }
 }

@@ -77,15 +77,6 @@ fn capabilities_are_those_of_the_grains_root() {
     assert_eq!(from_template().map_capability(&[]), None);
 }
 
-/// Returns true if this process runs as root, because no other user can change the owner of files.
-fn is_root() -> bool {
-    let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("skipped: only root can change the owner of files");
-    }
-    root
-}
-
 fn tree() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     let root = data.path().join("rootfs");
@@ -126,10 +117,8 @@ fn capability_of(path: &Path) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn setid_bits_and_capabilities_are_preserved() {
-    if !is_root() {
-        return;
-    }
     let data = tree();
     let folder = || {
         let meta = data.path().metadata().unwrap();
@@ -162,10 +151,8 @@ fn setid_bits_and_capabilities_are_preserved() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clone_of_a_grain_gets_the_ids_of_the_new_grain() {
-    if !is_root() {
-        return;
-    }
     let (cloned, launched) = (tree(), tree());
     map_owners(cloned.path(), WEB, IDS).unwrap();
     assert!(matches!(check(cloned.path(), TWIN, IDS_OF_TWIN), Err(RuntimeCause::NotReady { .. })));
@@ -178,10 +165,8 @@ fn clone_of_a_grain_gets_the_ids_of_the_new_grain() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn high_ids_of_files_are_kept_in_a_clone() {
-    if !is_root() {
-        return;
-    }
     let large = IdRange { base: 10_000_000, count: 1_000_000 };
     let large_of_twin = IdRange { base: 20_000_000, ..large };
     let data = tree();
@@ -201,10 +186,8 @@ fn high_ids_of_files_are_kept_in_a_clone() {
 
 /// The source was purged, so another grain can have a part of its range.
 #[test]
+#[ignore = "needs root"]
 fn copy_gets_ids_that_overlap_those_of_its_source() {
-    if !is_root() {
-        return;
-    }
     let of_source = IdRange { count: 1_000_000, ..IDS };
     let overlapping = IdRange { base: IDS.base + IDS.count, ..IDS };
     let (copied, launched) = (tree(), tree());
@@ -227,10 +210,8 @@ fn change_some_owners(data: &Path, count: usize, ids: &IdMapping) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn copy_made_during_a_change_of_owners_gets_its_own_ids() {
-    if !is_root() {
-        return;
-    }
     let launched = tree();
     map_owners(launched.path(), TWIN, IDS_OF_TWIN).unwrap();
     let wanted = owners_and_modes(launched.path());
@@ -260,10 +241,8 @@ fn copy_made_during_a_change_of_owners_gets_its_own_ids() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn notes_of_a_complete_change_are_not_used() {
-    if !is_root() {
-        return;
-    }
     let data = tree();
     map_owners(data.path(), WEB, IDS).unwrap();
     let gone = SavedAttributes { path: b"bin/gone".to_vec(), mode: 0o4755, capability: None };
@@ -322,7 +301,7 @@ fn access_list(base: u32) -> Vec<u8> {
 }
 
 #[test]
-fn access_control_lists_of_a_clone_name_its_own_users() {
+fn access_control_lists_are_mapped_once() {
     let ids = IdMapping::new([IDS], IDS_OF_TWIN);
     for (old, new) in [
         (access_list(IDS.base), access_list(IDS_OF_TWIN.base)),
@@ -333,27 +312,24 @@ fn access_control_lists_of_a_clone_name_its_own_users() {
     ] {
         assert_eq!(ids.map_access_list(&old), new, "{old:?}");
     }
-    if !is_root() {
-        return;
-    }
+}
+
+#[test]
+#[ignore = "needs root, xattrs"]
+fn access_control_lists_of_a_clone_name_its_own_users() {
     let data = tree();
     map_owners(data.path(), WEB, IDS).unwrap();
     let path = data.path().join("rootfs/file");
     let list = ACCESS_LISTS[0];
     let file = OwnedFd::from(File::open(&path).unwrap());
-    match fsetxattr(&file, list, &access_list(IDS.base), XattrFlags::empty()) {
-        Err(Errno::OPNOTSUPP) => return,
-        set => set.unwrap(),
-    }
+    fsetxattr(&file, list, &access_list(IDS.base), XattrFlags::empty()).unwrap();
     map_owners(data.path(), TWIN, IDS_OF_TWIN).unwrap();
     assert_eq!(attribute(&file, list).unwrap(), Some(access_list(IDS_OF_TWIN.base)));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn interrupted_mapping_is_resumed() {
-    if !is_root() {
-        return;
-    }
     let uninterrupted = tree();
     map_owners(uninterrupted.path(), WEB, IDS).unwrap();
     let wanted = owners_and_modes(uninterrupted.path());
@@ -378,11 +354,8 @@ fn interrupted_mapping_is_resumed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clones_restore_rights_recorded_by_the_template() {
-    if !is_root() {
-        println!("SKIPPED: only root can change the owner of files");
-        return;
-    }
     let (plain, noted) = (tree(), tree());
     record_attributes(noted.path(), IDS.count).unwrap();
     let found = read(&noted.path().join(NOTES)).unwrap();
@@ -406,10 +379,8 @@ fn clones_restore_rights_recorded_by_the_template() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn id_mapping_does_not_follow_links() {
-    if !is_root() {
-        return;
-    }
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("secret"), "").unwrap();
     let data = tree();
@@ -431,10 +402,8 @@ fn id_mapping_does_not_follow_links() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn foreign_owner_is_rejected_before_any_change() {
-    if !is_root() {
-        return;
-    }
     let data = tree();
     lchown(data.path().join("rootfs/home"), Some(5_000_000), Some(0)).unwrap();
     let before = owners_and_modes(data.path());

@@ -33,15 +33,10 @@ fn property(name: &str, of: &str) -> String {
 }
 
 impl Pools {
-    /// Returns `None` and prints a message if there are no pools.
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let root = |name| std::env::var(name).ok();
-        let (Some(here), Some(there)) = (root("SCRAP_TEST_ZFS_ROOT"), root("SCRAP_TEST_ZFS_ROOT2"))
-        else {
-            println!("SKIPPED: needs SCRAP_TEST_ZFS_ROOT and SCRAP_TEST_ZFS_ROOT2");
-            return None;
-        };
+        let root = |name| std::env::var(name).expect(name);
+        let (here, there) = (root("SCRAP_TEST_ZFS_ROOT"), root("SCRAP_TEST_ZFS_ROOT2"));
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("lzc-{}-{number}", std::process::id());
         let folder = tempfile::tempdir().unwrap();
@@ -55,7 +50,7 @@ impl Pools {
         };
         let place = format!("mountpoint={}", pools.head.display());
         zfs(&["create", "-o", "recordsize=1M", "-o", &place, &pools.here]);
-        Some(pools)
+        pools
     }
 
     fn at(&self, snapshot: &str) -> String {
@@ -215,8 +210,9 @@ fn library_is_available_with_dev_zfs() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn snapshots_are_all_made_or_none() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     let lzc = &pools.lzc;
     let child = format!("{}/child", pools.here);
     zfs(&["create", &child]);
@@ -246,8 +242,9 @@ async fn snapshots_are_all_made_or_none() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn held_snapshots_stay() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     let lzc = &pools.lzc;
     pools.write("one", "a", 10).await;
     let held = |tag: &str| vec![(pools.at("one"), tag.to_owned())];
@@ -271,8 +268,9 @@ async fn held_snapshots_stay() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn full_and_incremental_streams_transfer_data() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     pools.write("one", "a", 3 << 20).await;
     pools.write("two", "b", 1 << 20).await;
     let full = pools.stream(None, "one").await;
@@ -293,8 +291,9 @@ async fn full_and_incremental_streams_transfer_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn incremental_stream_can_start_at_bookmark() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     let lzc = &pools.lzc;
     pools.write("one", "a", 1 << 20).await;
     pools.receive("one", &pools.stream(None, "one").await).await.unwrap();
@@ -313,8 +312,9 @@ async fn incremental_stream_can_start_at_bookmark() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn interrupted_stream_resumes_at_its_offset() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     pools.write("one", "a", 8 << 20).await;
     let stream = pools.stream(None, "one").await;
     assert_eq!(pools.receive("one", &stream[..6 << 20]).await, Err(LzcErrorCode::Truncated));
@@ -336,8 +336,9 @@ async fn interrupted_stream_resumes_at_its_offset() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn damaged_streams_are_refused_by_name() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     pools.write("one", "a", 1 << 20).await;
     let stream = pools.stream(None, "one").await;
     let whole = |stream: &[u8]| stream.to_vec();
@@ -362,8 +363,9 @@ async fn damaged_streams_are_refused_by_name() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn receive_never_overwrites_target() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     pools.write("one", "a", 1000).await;
     pools.write("two", "b", 1000).await;
     pools.write("three", "c", 1000).await;
@@ -382,8 +384,9 @@ async fn receive_never_overwrites_target() {
 }
 
 #[tokio::test]
+#[ignore = "needs openzfs"]
 async fn dropped_stream_ends_its_thread() {
-    let Some(pools) = Pools::new() else { return };
+    let pools = Pools::new();
     pools.write("one", "a", 8 << 20).await;
     // A reader that closes the pipe, at once or after a while.
     for bytes in [0, 1 << 20] {

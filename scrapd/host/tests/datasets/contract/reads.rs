@@ -88,13 +88,16 @@ pub(crate) async fn sizes_of_snapshots_are_those_of_the_writes<B: Bench>() {
     bench.write(WEB, "large", &random_bytes(4 << 20, 1));
     let large = snap(d, 2).await.guid;
     let sizes = d.snapshot_sizes(WEB).await.unwrap();
-    // Only OpenZFS has the property `written`. zfs-fuse does not use this device.
-    if !std::path::Path::new("/dev/zfs").exists() {
-        assert_eq!(sizes.len(), 0, "{sizes:?}");
-        return;
-    }
     assert_eq!(sizes.len(), 2, "{sizes:?}");
     assert!(sizes[&small].0 < 1 << 20 && sizes[&large].0 >= 4 << 20, "{sizes:?}");
+}
+
+pub(crate) async fn sizes_of_snapshots_are_unknown<B: Bench>() {
+    let bench = owner::<B>(1).await;
+    bench.write(WEB, "small", b"x");
+    snap(bench.datasets(), 1).await;
+    let sizes = bench.datasets().snapshot_sizes(WEB).await.unwrap();
+    assert_eq!(sizes.len(), 0, "{sizes:?}");
 }
 
 pub(crate) async fn diff_lists_every_changed_path<B: Bench>() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use scrap_host::datasets::{DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
-use super::{ZfsBench, available, run_until_not_busy};
+use super::{ZfsBench, run_until_not_busy};
 use crate::bench::Bench;
 use crate::contract::{ID, WEB, owner, snap};
 
@@ -15,20 +15,18 @@ fn zfs(arguments: &[&str]) -> String {
 }
 
 /// Creates an owner with a child dataset that contains a file. Returns the name of the child.
-async fn owner_with_child() -> Option<(ZfsBench, String)> {
-    if !available() {
-        return None;
-    }
+async fn owner_with_child() -> (ZfsBench, String) {
     let bench = owner::<ZfsBench>(1).await;
     let child = bench.name(&format!("grains/{WEB}/db"));
     zfs(&["create", &child]);
     fs::write(bench.head(WEB).join("db/a"), b"only here").unwrap();
-    Some((bench, child))
+    (bench, child)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn child_dataset_outlives_its_grain() {
-    let Some((bench, child)) = owner_with_child().await else { return };
+    let (bench, child) = owner_with_child().await;
     let others = bench.datasets.other_datasets().await.unwrap();
     assert_eq!(others.children[&WEB].names, [child]);
     assert!(others.children[&WEB].used.0 > 0);
@@ -48,8 +46,9 @@ async fn child_dataset_outlives_its_grain() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn child_dataset_is_found_after_a_boot() {
-    let Some((mut bench, child)) = owner_with_child().await else { return };
+    let (mut bench, child) = owner_with_child().await;
     // At a boot, ZFS mounts the child before `scrapd` mounts the head.
     zfs(&["unmount", &bench.name(&format!("grains/{WEB}"))]);
     zfs(&["mount", &child]);
@@ -58,8 +57,9 @@ async fn child_dataset_is_found_after_a_boot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn child_dataset_of_a_copy_does_not_hide_newer_files() {
-    let Some((bench, child)) = owner_with_child().await else { return };
+    let (bench, child) = owner_with_child().await;
     snap(&bench.datasets, 1).await;
     bench.datasets.set_role(WEB, DatasetRole::Standby, Epoch(2)).await.unwrap();
     bench.datasets.set_role(WEB, DatasetRole::Owner, Epoch(3)).await.unwrap();
@@ -69,8 +69,9 @@ async fn child_dataset_of_a_copy_does_not_hide_newer_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn child_dataset_with_a_mountpoint_does_not_keep_the_head_mounted() {
-    let Some((mut bench, child)) = owner_with_child().await else { return };
+    let (mut bench, child) = owner_with_child().await;
     bench.settings.time_limit = Duration::from_millis(300);
     bench.reopen();
     let place = bench.head(WEB).join("other").display().to_string();
@@ -81,10 +82,8 @@ async fn child_dataset_with_a_mountpoint_does_not_keep_the_head_mounted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn restore_does_not_change_child_datasets() {
-    if !available() {
-        return;
-    }
     let bench = owner::<ZfsBench>(1).await;
     bench.write(WEB, "notes", b"old");
     let old = snap(&bench.datasets, 1).await.guid;
@@ -98,8 +97,9 @@ async fn restore_does_not_change_child_datasets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn head_is_not_mounted_without_its_child_datasets() {
-    let Some((mut bench, child)) = owner_with_child().await else { return };
+    let (mut bench, child) = owner_with_child().await;
     bench.write(WEB, "file", b"x");
     zfs(&["unmount", &bench.name(&format!("grains/{WEB}"))]);
     // Nothing can be mounted on a file.

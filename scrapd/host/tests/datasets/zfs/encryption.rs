@@ -5,12 +5,12 @@ use std::path::Path;
 use scrap_host::datasets::{Cause, DatasetOptions, Datasets, PoolState};
 use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
 
-use super::{ZfsBench, available, new_settings, run_program, run_until_not_busy};
+use super::{ZfsBench, new_settings, run_program, run_until_not_busy};
 use crate::bench::Bench;
 use crate::contract::{E1, ID, WEB, copy, snap};
 
-/// Returns settings for a new encrypted root, whose key is in a file. `None`: the tools cannot encrypt.
-fn encrypted_root(seed: u64, folder: &Path) -> Option<ZfsSettings> {
+/// Returns settings for a new encrypted root, whose key is in a file.
+fn encrypted_root(seed: u64, folder: &Path) -> ZfsSettings {
     let settings = new_settings(seed);
     let key = folder.join(format!("key-{seed}"));
     std::fs::write(&key, [u8::try_from(seed).unwrap(); 32]).unwrap();
@@ -19,13 +19,8 @@ fn encrypted_root(seed: u64, folder: &Path) -> Option<ZfsSettings> {
     let options = options.into_iter().flat_map(|option| ["-o", option]);
     let create: Vec<&str> =
         std::iter::once("create").chain(options).chain([settings.root.as_str()]).collect();
-    match run_program("zfs", &create) {
-        Ok(_) => Some(settings),
-        Err(why) => {
-            println!("SKIPPED: cannot create an encrypted dataset: {}", why.trim());
-            None
-        }
-    }
+    run_program("zfs", &create).unwrap();
+    settings
 }
 
 async fn open(settings: ZfsSettings) -> ZfsBench {
@@ -33,12 +28,10 @@ async fn open(settings: ZfsSettings) -> ZfsBench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
 async fn storage_is_not_ready_until_its_key_is_loaded() {
-    if !available() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
-    let Some(settings) = encrypted_root(1, folder.path()) else { return };
+    let settings = encrypted_root(1, folder.path());
     let mut bench = open(settings.clone()).await;
     bench.datasets.create(WEB, E1, DatasetOptions::default()).await.unwrap();
     bench.write(WEB, "a", b"one");
@@ -61,14 +54,12 @@ async fn storage_is_not_ready_until_its_key_is_loaded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
 async fn encrypted_pools_with_different_keys_exchange_copies() {
-    if !available() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
-    let Some(first) = encrypted_root(1, folder.path()) else { return };
+    let first = encrypted_root(1, folder.path());
     let a = open(first).await;
-    let b = open(encrypted_root(2, folder.path()).unwrap()).await;
+    let b = open(encrypted_root(2, folder.path())).await;
     a.datasets.create(WEB, E1, DatasetOptions::default()).await.unwrap();
     let mut base = None;
     for (seq, contents) in [(1, "one"), (2, "two")] {

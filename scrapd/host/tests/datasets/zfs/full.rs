@@ -5,15 +5,13 @@ use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use super::{ZfsBench, available, run_program};
+use super::{ZfsBench, run_program};
 use crate::bench::{Bench, random_bytes, wait_for};
 use crate::contract::{COPY, E1, ID, WEB, assert_cause, cause, copy, owner, receive, snap, stream};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn clones_take_the_space_of_what_they_changed() {
-    if !available() {
-        return;
-    }
     let bench = ZfsBench::new(1);
     let d = &bench.datasets;
     let (base, template) = (TemplateId(7), DatasetId::Template(TemplateId(7)));
@@ -41,10 +39,8 @@ async fn clones_take_the_space_of_what_they_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn oversized_increment_is_rejected_and_changes_nothing() {
-    if !available() {
-        return;
-    }
     let (a, b) = (owner::<ZfsBench>(1).await, ZfsBench::new(2));
     a.write(WEB, "a", b"small");
     let one = snap(&a.datasets, 1).await.guid;
@@ -61,10 +57,8 @@ async fn oversized_increment_is_rejected_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn owner_can_remove_files_when_quota_is_reached() {
-    if !available() {
-        return;
-    }
     let (a, quota) = (ZfsBench::new(1), DatasetOptions::of(Bytes(8 << 20)));
     a.datasets.create(COPY, E1, quota).await.unwrap();
     let refused =
@@ -78,10 +72,8 @@ async fn owner_can_remove_files_when_quota_is_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn clone_quota_excludes_template_data() {
-    if !available() {
-        return;
-    }
     let bench = ZfsBench::new(1);
     let (d, base) = (&bench.datasets, TemplateId(7));
     let at = d.begin_template(base).await.unwrap();
@@ -97,10 +89,8 @@ async fn clone_quota_excludes_template_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn quota_of_a_new_owner_is_enforced_when_its_files_fit() {
-    if !available() {
-        return;
-    }
     let (a, b) = (owner::<ZfsBench>(1).await, ZfsBench::new(2));
     a.write(WEB, "large", &random_bytes(20 << 20, 1));
     let one = snap(&a.datasets, 1).await.guid;
@@ -122,10 +112,8 @@ async fn quota_of_a_new_owner_is_enforced_when_its_files_fit() {
 
 /// Earlier versions limited files and snapshots together, and have left such datasets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn legacy_quota_is_converted_to_refquota() {
-    if !available() {
-        return;
-    }
     let mut bench = ZfsBench::new(1);
     for (grain, role) in [(WEB, DatasetRole::Owner), (COPY, DatasetRole::Standby)] {
         bench.datasets.create(grain, E1, DatasetOptions::default()).await.unwrap();
@@ -144,10 +132,8 @@ async fn legacy_quota_is_converted_to_refquota() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn full_pool_rejects_writes_and_recovers() {
-    if !available() {
-        return;
-    }
     let (a, b) = (owner::<ZfsBench>(1).await, ZfsBench::new(2));
     a.write(WEB, "large", &random_bytes(20 << 20, 1));
     let one = snap(&a.datasets, 1).await.guid;

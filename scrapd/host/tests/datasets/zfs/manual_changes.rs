@@ -11,15 +11,15 @@ use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 
-use super::{ZfsBench, available, run_program, run_until_not_busy};
+use super::{ZfsBench, run_program, run_until_not_busy};
 use crate::bench::{Bench, wait_for};
 use crate::contract::{
     COPY, E1, ID, WEB, assert_cause, cause, copy, name, pools_with_increment, receive, snap,
 };
 
 /// Creates two pools with a common snapshot, and returns the increment to the next one.
-async fn two_pools() -> Option<(ZfsBench, ZfsBench, Guid, Vec<u8>)> {
-    if available() { Some(pools_with_increment(b"two").await) } else { None }
+async fn two_pools() -> (ZfsBench, ZfsBench, Guid, Vec<u8>) {
+    pools_with_increment(b"two").await
 }
 
 fn zfs(arguments: &[&str]) -> String {
@@ -27,8 +27,9 @@ fn zfs(arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn manual_snapshots_are_kept_and_do_not_block_replication() {
-    let Some((_a, b, one, bytes)) = two_pools().await else { return };
+    let (_a, b, one, bytes) = two_pools().await;
     let by_me = b.name(&format!("grains/{WEB}@by-me"));
     zfs(&["snapshot", &by_me]);
     receive(&b.datasets, Some(one), &bytes).await.unwrap();
@@ -52,7 +53,7 @@ async fn manual_snapshots_are_kept_and_do_not_block_replication() {
 
 /// Removes a copy that has a snapshot by hand, and then the snapshot: with the command that the node reports, or alone.
 async fn remove_copy_with_foreign_snapshot(by_command: bool) {
-    let Some((a, mut b, ..)) = two_pools().await else { return };
+    let (a, mut b, ..) = two_pools().await;
     zfs(&["snapshot", &b.name(&format!("grains/{WEB}@by-me"))]);
     b.datasets.destroy(ID).await.unwrap();
     assert_eq!(b.datasets.get(ID).await.unwrap(), None);
@@ -83,8 +84,9 @@ async fn removed_dataset_stays_until_foreign_snapshots_are_destroyed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn views_with_foreign_snapshots_are_removed() {
-    let Some((_a, b, one, _)) = two_pools().await else { return };
+    let (_a, b, one, _) = two_pools().await;
     b.datasets.view(ID, Some(one)).await.unwrap();
     let views = || zfs(&["list", "-H", "-r", "-d", "1", "-o", "name", &b.name("views")]);
     assert_eq!(views().lines().count(), 2);
@@ -94,8 +96,9 @@ async fn views_with_foreign_snapshots_are_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn modified_copy_is_not_overwritten() {
-    let Some((_a, b, one, bytes)) = two_pools().await else { return };
+    let (_a, b, one, bytes) = two_pools().await;
     let dataset = b.name(&format!("grains/{WEB}"));
     let at = b.settings.mount_root.join("by-hand");
     zfs(&["set", "readonly=off", &dataset]);
@@ -124,8 +127,9 @@ async fn modified_copy_is_not_overwritten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn open_head_remounts_dataset_and_reports_missing_one() {
-    let Some((a, _b, _one, _bytes)) = two_pools().await else { return };
+    let (a, _b, _one, _bytes) = two_pools().await;
     let (dataset, moved_to) = (a.name(&format!("grains/{WEB}")), a.name("aside"));
     zfs(&["unmount", &dataset]);
     assert!(a.read(WEB, "a").is_none());
@@ -140,8 +144,9 @@ async fn open_head_remounts_dataset_and_reports_missing_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn destroyed_base_is_reported() {
-    let Some((a, b, one, bytes)) = two_pools().await else { return };
+    let (a, b, one, bytes) = two_pools().await;
     zfs(&["destroy", &b.name(&format!("grains/{WEB}@{}", name(1, 1)))]);
     let refused = receive(&b.datasets, Some(one), &bytes).await;
     assert_cause!(refused, Cause::Diverged { newest: None, .. });
@@ -151,14 +156,15 @@ async fn destroyed_base_is_reported() {
     assert_cause!(refused, Cause::NoSnapshot(guid) if guid == one);
 }
 
-/// Tests the loss of a held snapshot, with libzfs_core or with the `zfs` program. Where the pool has bookmarks, its
-/// bookmark replaces it.
-async fn check_destroyed_held_base(by_programs: bool) {
-    let Some((mut a, b, one, _)) = two_pools().await else { return };
+/// Tests the loss of a held snapshot, with libzfs_core or with the `zfs` program. With `bookmarks`, its bookmark
+/// replaces it.
+async fn check_destroyed_held_base(by_programs: bool, bookmarks: bool) {
+    let (mut a, b, one, _) = two_pools().await;
     if by_programs {
         // A path to the program disables libzfs_core.
         let zfs = run_program("sh", &["-c", "command -v zfs"]).unwrap();
         a.settings.zfs = zfs.trim().into();
+        a.settings.plain = !bookmarks;
         a.reopen();
     }
     let grain = a.name(&format!("grains/{WEB}"));
@@ -177,7 +183,7 @@ async fn check_destroyed_held_base(by_programs: bool) {
     let two = seen.snapshots.last().unwrap().guid;
     assert_eq!(seen.snapshots.len(), 1);
 
-    if run_program("zfs", &["version"]).is_ok() {
+    if bookmarks {
         let bookmarks = seen.bookmarks.iter().map(|it| (it.guid, it.name.seq));
         assert_eq!(bookmarks.collect::<Vec<_>>(), [(one, 1)]);
         assert_eq!(seen.holds.get("last:2"), Some(&one));
@@ -206,18 +212,27 @@ async fn check_destroyed_held_base(by_programs: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
 async fn bookmark_replaces_destroyed_base() {
-    check_destroyed_held_base(false).await;
+    check_destroyed_held_base(false, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
 async fn bookmark_replaces_destroyed_base_without_libzfs() {
-    check_destroyed_held_base(true).await;
+    check_destroyed_held_base(true, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
+async fn destroyed_base_is_missing_without_bookmarks() {
+    check_destroyed_held_base(true, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn renamed_dataset_is_missing_and_unknown_one_is_foreign() {
-    let Some((_a, b, one, bytes)) = two_pools().await else { return };
+    let (_a, b, one, bytes) = two_pools().await;
     let (dataset, moved_to) = (b.name(&format!("grains/{WEB}")), b.name("grains/renamed"));
     zfs(&["rename", &dataset, &moved_to]);
     assert_eq!(b.datasets.get(ID).await.unwrap(), None);
@@ -234,8 +249,9 @@ async fn renamed_dataset_is_missing_and_unknown_one_is_foreign() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn missing_root_is_an_error() {
-    let Some((_a, b, ..)) = two_pools().await else { return };
+    let (_a, b, ..) = two_pools().await;
     let moved_to = format!("{}-aside", b.settings.root);
     zfs(&["rename", &b.settings.root, &moved_to]);
     assert_cause!(b.datasets.get(ID).await, Cause::PoolMissing { .. });
@@ -253,8 +269,9 @@ async fn missing_root_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn manual_hold_is_reported() {
-    let Some((a, ..)) = two_pools().await else { return };
+    let (a, ..) = two_pools().await;
     let one = a.datasets.get(ID).await.unwrap().unwrap().snapshots[0].clone();
     let full = a.name(&format!("grains/{WEB}@{}", one.name));
     zfs(&["hold", "by-me", &full]);
@@ -267,10 +284,8 @@ async fn manual_hold_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn busy_dataset_keeps_its_role() {
-    if !available() {
-        return;
-    }
     let mut bench = ZfsBench::new(1);
     bench.settings.time_limit = Duration::from_millis(300);
     bench.reopen();
@@ -343,8 +358,9 @@ async fn missing_hanging_or_failing_tools_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn datasets_do_not_inherit_sharing_from_root() {
-    let Some((_a, mut b, one, bytes)) = two_pools().await else { return };
+    let (_a, mut b, one, bytes) = two_pools().await;
     let root = b.settings.root.clone();
     let shared = || {
         let get = ["get", "-H", "-r", "-o", "name,property,value", "sharenfs,sharesmb", &root];
@@ -373,8 +389,9 @@ async fn datasets_do_not_inherit_sharing_from_root() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn datasets_are_excluded_from_automatic_snapshots() {
-    let Some((_a, mut b, ..)) = two_pools().await else { return };
+    let (_a, mut b, ..) = two_pools().await;
     let below = b.name(&format!("grains/{WEB}"));
     let value =
         || zfs(&["get", "-H", "-o", "value", "com.sun:auto-snapshot", &below]).trim().to_owned();
@@ -385,8 +402,9 @@ async fn datasets_are_excluded_from_automatic_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn open_finishes_interrupted_destroy() {
-    let Some((mut a, ..)) = two_pools().await else { return };
+    let (mut a, ..) = two_pools().await;
     let (dataset, trash) = (a.name(&format!("grains/{WEB}")), a.name("trash/left.0"));
     zfs(&["unmount", &dataset]);
     zfs(&["rename", &dataset, &trash]);
@@ -401,8 +419,9 @@ async fn open_finishes_interrupted_destroy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn overdue_scrub_is_started() {
-    let Some((a, ..)) = two_pools().await else { return };
+    let (a, ..) = two_pools().await;
     let before = Timestamp(i64::MAX);
     assert!(a.datasets.scrub(before).await.unwrap());
     let scrubbed = async || {

@@ -3,7 +3,7 @@
 use scrap_host::datasets::{DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
-use super::{ZfsBench, available, run_until_not_busy};
+use super::{ZfsBench, run_until_not_busy};
 use crate::bench::Bench;
 use crate::contract::{ID, WEB, pools_with_increment, receive};
 
@@ -19,10 +19,8 @@ fn properties(pool: &ZfsBench) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn expected_copy_receives_and_is_promoted() {
-    if !available() {
-        return;
-    }
     let (_owner, copy, one, bytes) = pools_with_increment::<ZfsBench>(b"two").await;
     copy.datasets.expect_promotion(WEB, true).await.unwrap();
     receive(&copy.datasets, Some(one), &bytes).await.unwrap();
@@ -37,10 +35,8 @@ async fn expected_copy_receives_and_is_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn expected_copy_is_closed_after_an_abort_and_after_a_restart() {
-    if !available() {
-        return;
-    }
     let (_owner, mut copy, ..) = pools_with_increment::<ZfsBench>(b"two").await;
     assert_eq!(properties(&copy), CLOSED, "a new copy is closed");
     for (expected, wanted) in [(true, EXPECTED), (false, CLOSED), (true, EXPECTED)] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use scrap_host::datasets::{Cause, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
-use super::{PlainZfsBench, available};
+use super::PlainZfsBench;
 use crate::bench::{Bench, random_bytes};
 use crate::contract::{COPY, E1, ID, WEB, assert_cause, cause, owner, receive, snap, stream};
 
@@ -44,10 +44,8 @@ impl StallingBench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn stalled_send_blocks_role_change_up_to_time_limit() {
-    if !available() {
-        return;
-    }
     let a = StallingBench::new(1);
     let d = &a.bench.datasets;
     d.create(WEB, E1, DatasetOptions::default()).await.unwrap();
@@ -67,10 +65,8 @@ async fn stalled_send_blocks_role_change_up_to_time_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn stalled_receive_is_reported_and_next_one_succeeds() {
-    if !available() {
-        return;
-    }
     let (a, b) = (owner::<PlainZfsBench>(1).await, StallingBench::new(2));
     a.write(WEB, "small", b"one");
     let one = snap(&a.datasets, 1).await.guid;

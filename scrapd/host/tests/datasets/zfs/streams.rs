@@ -6,7 +6,7 @@ use scrap_schema::snapshot::Guid;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
 
-use super::{ZfsBench, available, run_program};
+use super::{ZfsBench, run_program};
 use crate::bench::{Bench, random_bytes, wait_for};
 use crate::contract::{
     E1, ID, WEB, assert_cause, cause, owner, pools_with_increment, receive, snap, stream,
@@ -28,10 +28,8 @@ async fn receive_half(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn hanging_sender_does_not_block_promotion() {
-    if !available() {
-        return;
-    }
     let (_a, b, one, bytes) = pools_with_increment::<ZfsBench>(&random_bytes(3_000_000, 1)).await;
     let (_sender, receiving) = receive_half(&b, Some(one), &bytes).await;
     let second = receive(&b.datasets, Some(one), &bytes).await;
@@ -46,10 +44,8 @@ async fn hanging_sender_does_not_block_promotion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn manual_snapshot_during_receive_is_reported_and_next_receive_succeeds() {
-    if !available() {
-        return;
-    }
     let (_a, b, one, bytes) = pools_with_increment::<ZfsBench>(&random_bytes(3_000_000, 1)).await;
     let (mut sender, receiving) = receive_half(&b, Some(one), &bytes).await;
     let by_me = b.name(&format!("{ID}@by-me"));
@@ -63,10 +59,8 @@ async fn manual_snapshot_during_receive_is_reported_and_next_receive_succeeds() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn dropped_receive_leaves_no_dataset() {
-    if !available() {
-        return;
-    }
     let (a, b) = (owner::<ZfsBench>(1).await, ZfsBench::new(2));
     a.write(WEB, "a", &random_bytes(3_000_000, 1));
     let one = snap(&a.datasets, 1).await.guid;
@@ -81,11 +75,19 @@ async fn dropped_receive_leaves_no_dataset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
 async fn interrupted_stream_resumes_if_pool_supports_it() {
-    if !available() {
-        return;
-    }
-    let (a, mut b) = (owner::<ZfsBench>(1).await, ZfsBench::new(2));
+    check_interrupted_stream::<false>().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
+async fn interrupted_stream_begins_again_with_plain_tools() {
+    check_interrupted_stream::<true>().await;
+}
+
+async fn check_interrupted_stream<const PLAIN: bool>() {
+    let (a, mut b) = (owner::<super::Pool<PLAIN>>(1).await, super::Pool::<PLAIN>::new(2));
     let mut base = None;
     for seq in 1..=2 {
         a.write(WEB, &format!("file-{seq}"), &random_bytes(20_000_000, seq));
@@ -95,8 +97,9 @@ async fn interrupted_stream_resumes_if_pool_supports_it() {
         assert_cause!(cut, Cause::BadStream(_));
         b.reopen();
         let d = &b.datasets;
-        let Some(token) = d.resume_token(WEB).await.unwrap() else {
-            println!("SKIPPED: these tools cannot resume interrupted streams");
+        let token = d.resume_token(WEB).await.unwrap();
+        assert_eq!(token.is_none(), PLAIN, "{token:?}");
+        let Some(token) = token else {
             receive(d, base, &bytes).await.unwrap();
             base = Some(to);
             continue;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use scrap_host::datasets::Datasets;
 
-use super::{ZfsBench, available};
+use super::ZfsBench;
 use crate::bench::{Bench, random_bytes};
 use crate::contract::{ID, WEB, owner, snap};
 
@@ -36,10 +36,8 @@ fn list_files(root: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn file_tree_round_trips() {
-    if !available() {
-        return;
-    }
     let bench = owner::<ZfsBench>(1).await;
     let d = &bench.datasets;
     let head = bench.head(WEB);
@@ -87,10 +85,8 @@ async fn file_tree_round_trips() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn view_is_read_only() {
-    if !available() {
-        return;
-    }
     let bench = owner::<ZfsBench>(1).await;
     let d = &bench.datasets;
     bench.write(WEB, "a", b"one");
@@ -100,18 +96,6 @@ async fn view_is_read_only() {
         assert_eq!(fs::read(view.join("a")).unwrap(), b"one");
         let refused = fs::write(view.join("a"), b"x").unwrap_err();
         assert_eq!(refused.raw_os_error(), Some(rustix::io::Errno::ROFS.raw_os_error()));
-        let mounts = mount_table();
-        let line = mounts.lines().find(|line| line.contains(view.to_str().unwrap())).unwrap();
-        if line.contains(" fuse.zfs ") {
-            println!("SKIPPED: the mounts of these tools show no options");
-            continue;
-        }
-        let options: Vec<&str> = line.split_whitespace().nth(3).unwrap().split(',').collect();
-        // FreeBSD opens devices only in devfs, and has no option for this.
-        let nodev = cfg!(target_os = "linux").then_some("nodev");
-        for option in ["ro", "nosuid", "noexec"].into_iter().chain(nodev) {
-            assert!(options.contains(&option), "{option} in {line}");
-        }
     }
     let holds = d.holds(WEB).await.unwrap();
     assert!(holds.iter().any(|(tag, guid)| tag.starts_with("clone:views/") && *guid == one));
@@ -124,6 +108,26 @@ async fn view_is_read_only() {
     assert!(d.prune(WEB, &[one]).await.is_err(), "a snapshot with a view is not pruned");
     d.unmount_views(ID).await.unwrap();
     d.prune(WEB, &[one]).await.unwrap();
+}
+
+/// The mounts of zfs-fuse show no options.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs openzfs"]
+async fn view_is_mounted_without_programs_and_devices() {
+    let bench = owner::<ZfsBench>(1).await;
+    let one = snap(&bench.datasets, 1).await.guid;
+    for guid in [Some(one), None] {
+        let view = bench.datasets.view(ID, guid).await.unwrap();
+        let mounts = mount_table();
+        let line = mounts.lines().find(|line| line.contains(view.to_str().unwrap())).unwrap();
+        let options: Vec<&str> = line.split_whitespace().nth(3).unwrap().split(',').collect();
+        // FreeBSD opens devices only in devfs, and has no option for this.
+        let nodev = cfg!(target_os = "linux").then_some("nodev");
+        for option in ["ro", "nosuid", "noexec"].into_iter().chain(nodev) {
+            assert!(options.contains(&option), "{option} in {line}");
+        }
+    }
+    bench.datasets.unmount_views(ID).await.unwrap();
 }
 
 /// Returns the mounted file systems in the format of fstab.

@@ -19,7 +19,6 @@ use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::{CLIENT, NODE, PF_CONF, output, run, run_words};
-use crate::may_run;
 
 const GRAIN: u8 = 41;
 const WEB: GrainId = GrainId(41);
@@ -52,21 +51,16 @@ async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     assert!(result.is_ok(), "timeout: {what}");
 }
 
-/// Returns whether the test may change this machine. Prints the reason if not.
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
-fn may_change_machine() -> bool {
-    if !may_run() {
-        return false;
-    }
+/// Fails unless the test may change this machine.
+fn assert_unused_pf() {
+    assert!(
+        std::env::var_os("SCRAP_TEST_NET").is_some(),
+        "set SCRAP_TEST_NET=1 to change this machine"
+    );
     run("kldload -n pf if_epair");
     let used = ["pfctl -s ether", "pfctl -s rules", "pfctl -s nat", "ifconfig -g scrap"].map(run);
-    let may = std::env::var_os("SCRAP_TEST_NET").is_some_and(|value| value == "1")
-        && used.concat().is_empty()
-        && run("pfctl -s info").contains("Status: Disabled");
-    if !may {
-        println!("skipped: needs SCRAP_TEST_NET=1, and a disabled pf without rules");
-    }
-    may
+    assert_eq!(used.concat(), "", "pf must have no rules");
+    assert!(run("pfctl -s info").contains("Status: Disabled"), "pf must be disabled");
 }
 
 struct Node {
@@ -192,10 +186,9 @@ impl Drop for Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs unused-pf"]
 async fn jail_of_the_runtime_gets_only_its_ingress_and_leaves_nothing_behind() {
-    if !may_change_machine() {
-        return;
-    }
+    assert_unused_pf();
     let node = Node::new().await;
     // The first jail is killed with its interface, and the second one returns it.
     for (epoch, grace) in [(1, Span::ZERO), (2, Span::from_secs(60))] {

@@ -5,7 +5,6 @@ use std::os::unix::fs::symlink;
 
 use rustix::process::{Pid, Signal, kill_process};
 use scrap_host::guard::{Guard, Settings};
-use scrap_host::jail::IS_EMULATED;
 use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome};
 use scrap_schema::unit::Span;
 
@@ -112,11 +111,7 @@ async fn jail_is_found_without_its_record() {
 }
 
 /// Only the emulation can keep a process alive in a dying jail.
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
 async fn dying_jail_with_a_process_is_not_stopped() {
-    if !IS_EMULATED {
-        return println!("skipped: a real kernel cannot be made to keep a process in a dying jail");
-    }
     let bench = JailBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let stranger = start_stranger(&bench).await;
@@ -134,11 +129,8 @@ async fn dying_jail_with_a_process_is_not_stopped() {
     bench.assert_gone();
 }
 
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
+/// Only the emulation can refuse a forced unmount.
 async fn busy_mount_is_reported_and_removed_later() {
-    if !IS_EMULATED {
-        return println!("skipped: a real kernel cannot be made to refuse a forced unmount");
-    }
     let bench = JailBench::new().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     fs::write(bench.rootfs().join("dev/.busy"), "").unwrap();

@@ -11,17 +11,11 @@ use scrap_schema::unit::Bytes;
 use super::GRACE;
 use crate::bench::{Bench, ProcessBench, WEB, instance, wait_for_state, wait_until};
 
-/// Returns an environment in which programs can be limited, or `None` if this machine has none.
-#[expect(clippy::print_stdout, reason = "prints why the test is skipped")]
-async fn limited_bench() -> Option<ProcessBench> {
+/// Returns an environment in which programs can be limited.
+async fn limited_bench() -> ProcessBench {
     let bench = ProcessBench::new().await;
-    match AnyRuntime::Process(bench.runtime.clone()).limits_error() {
-        None => Some(bench),
-        Some(why) => {
-            println!("skipped: {why}");
-            None
-        }
-    }
+    assert_eq!(AnyRuntime::Process(bench.runtime.clone()).limits_error(), None);
+    bench
 }
 
 /// Returns the cgroups of the running program.
@@ -36,8 +30,9 @@ fn read(groups: &[PathBuf], file: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs cgroups"]
 async fn limits_of_a_program_change_while_it_runs() {
-    let Some(bench) = limited_bench().await else { return };
+    let bench = limited_bench().await;
     bench.runtime.start(Start { pids: 50, ..bench.order(1) }).await.unwrap();
     let groups = cgroups(&bench);
     assert_eq!(read(&groups, "pids.max"), "50");
@@ -57,8 +52,9 @@ async fn limits_of_a_program_change_while_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs cgroups"]
 async fn running_program_without_limits_gets_them() {
-    let Some(bench) = limited_bench().await else { return };
+    let bench = limited_bench().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let groups = cgroups(&bench);
     assert!(groups.iter().all(|group| !group.exists()), "{groups:?}");
@@ -70,8 +66,9 @@ async fn running_program_without_limits_gets_them() {
 
 /// Version 0.1.0 starts programs without cgroups. They may need more memory than their specs grant.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs cgroups"]
 async fn program_of_an_earlier_version_gets_no_limits_until_its_next_start() {
-    let Some(bench) = limited_bench().await else { return };
+    let bench = limited_bench().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let (mut record, groups) = (bench.record(), cgroups(&bench));
     record.as_object_mut().unwrap().remove("groups");
@@ -85,8 +82,9 @@ async fn program_of_an_earlier_version_gets_no_limits_until_its_next_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs cgroups"]
 async fn program_over_memory_limit_is_reported() {
-    let Some(bench) = limited_bench().await else { return };
+    let bench = limited_bench().await;
     let script = "head -c 100000000 /dev/zero | tail -c 100000000 > /dev/null";
     let order = Start { memory: Bytes(32 << 20), ..bench.shell_order(script, 1) };
     bench.runtime.start(order).await.unwrap();
