@@ -63,7 +63,7 @@ async fn daemons_have_real_time_priority_also_after_a_power_cut() -> anyhow::Res
     lab.run_command(&["start", "ben"]).await?;
     for node in ["ada", "ben"] {
         wait_for(SOON, "a thread of scrapd has real-time priority", async || {
-            let classes = lab.sh(node, "ps -L -o cls= -C scrapd").await?;
+            let classes = lab.sh(node, "ps -L -o cls= -p $(pgrep -d , -x scrapd)").await?;
             Ok(classes.contains("RR").then_some(()))
         })
         .await?;
