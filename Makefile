@@ -36,6 +36,9 @@ TEST_SEEDS = 500
 # First seed of `make sim`, `make sim-night` and `make accept`. With `new`, each run uses a new seed and prints it.
 # `make sim SEED=1000000` repeats a run.
 SEED ?= new
+# Runs parts of the tests and prints a summary.
+RUN_TESTS = CARGO="$(CARGO)" MAKE="$(SUBMAKE)" SEED="$(SEED)" tests/run
+LINT_PARTS = format shell clippy rustdoc
 # Duration of `make sim-night`.
 HOURS ?= 8
 # Acceptance figure that `make accept` measures, such as `ID=A1`, and the number of measurements: `N=100000`.
@@ -101,49 +104,19 @@ lab: build ## As root: start three nodes with real ZFS, LXC and networks on this
 lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
-test: tools ## Run the tests that every change needs (with cargo-nextest if it is installed)
-	@./.ci/tools tests
-	@$(CARGO) build --workspace --bins --tests
-	@# The tests of clusters wait most of the time, so the work that does not depend on timers runs beside them.
-	@nice -n 19 $(SUBMAKE) test-background >target/test-background.log 2>&1 & background=$$!; \
-	if $(CARGO) nextest --version >/dev/null 2>&1; then \
-		$(CARGO) nextest run --workspace --profile ci; \
-	else \
-		echo "cargo-nextest is not installed, using cargo test"; \
-		$(CARGO) test --workspace --no-fail-fast; \
-	fi; tests=$$?; \
-	wait $$background; background=$$?; cat target/test-background.log; \
-	[ $$tests = 0 ] && [ $$background = 0 ]
-	@tests/molecule/run
-	@$(MAKE) platform PLATFORM=story
+test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
+	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule story host \
+		playbooks histories recipes freebsd-package freebsd-check
 
-# One step after the other, because two installations of packages at the same time fail.
-test-background:
-	@tests/lab/platform --prepare
-	@tests/packages/recipes
-	@$(MAKE) test-playbooks
-	@target/debug/scrap-sim --seeds $(TEST_SEEDS) --from $(SEED)
-	@tests/packages/freebsd
-	@$(MAKE) check-freebsd
+lint: tools ## Run rustfmt, shellcheck, clippy and rustdoc (part of `make test`)
+	@CARGO="$(CARGO)" tests/lint
 
 check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test`)
-	@if command -v dpkg >/dev/null; then scrapd/package/cross freebsd-amd64 check --workspace --all-targets; \
-	else echo "SKIPPED: type check for FreeBSD (it needs Debian)"; fi
+	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
-test-all: tools test-playbooks ## Run all tests, before a release: several hours on two cores
-	@./.ci/tools tests
-	@$(CARGO) build --workspace --bins
-	@if $(CARGO) nextest --version >/dev/null 2>&1; then \
-		$(CARGO) nextest run --workspace --profile ci --ignore-default-filter \
-			-E 'not (package(scrap-tests) and (binary(platform) or binary(clients) or binary(login) or binary(upgrade)))'; \
-	else \
-		$(CARGO) test --workspace --no-fail-fast; \
-	fi
-	@tests/molecule/run
-	@CARGO="$(CARGO)" tests/clients/run
-	@CARGO="$(CARGO)" tests/login/run
-	@CARGO="$(CARGO)" tests/upgrade/run
-	@$(MAKE) sim platform platform-freebsd test-packages test-roles
+test-all: tools ## Run all tests, before a release: several hours on two cores
+	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) playbooks workspace-all molecule clients login upgrade host cluster \
+		sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
 	@ARCHES="$(ARCHES)" tests/packages/run
@@ -164,7 +137,6 @@ test-playbooks: ## Check the playbooks and the Ansible collection (part of `make
 	@tests/playbooks/run
 
 upgrade: tools ## Upgrade a cluster of the first release node by node while clients write
-	@$(CARGO) build --workspace --bins
 	@CARGO="$(CARGO)" tests/upgrade/run
 
 platform-vm: tools ## As root: test OpenZFS, LXC, clusters, watchdogs and power cuts in virtual machines
@@ -174,7 +146,7 @@ platform-freebsd: tools ## As root: test in a virtual machine with FreeBSD: `SCR
 	@CARGO="$(CARGO)" tests/vm/freebsd $(SUITES)
 
 platform: tools ## As root: run the tests that need real ZFS, LXC and networks, and clusters in labs
-	@CARGO="$(CARGO)" tests/lab/platform $(PLATFORM)
+	@parts="$(PLATFORM)"; $(RUN_TESTS) $${parts:-host cluster}
 
 soak: build ## Kill daemons a hundred times under load, and measure an idle cluster for a minute
 	@SCRAP_KILL_ROUNDS=100 SCRAP_IDLE_SECS=60 $(CARGO) test $(CARGO_FLAGS) -p scrap-tests --test cluster -- \
@@ -220,20 +192,11 @@ bench-platform: tools ## As root: compare clusters in labs with plain ZFS tools,
 	@./.ci/tools platform
 	@./.ci/tools syncoid target/syncoid
 	@$(CARGO) build --release --workspace --bins
-	@SCRAP_PLATFORM=1 SCRAP_LAB_LOG=info,scrapd::agent=debug,openraft=error $(CARGO) bench --workspace --bench platform -- $(BENCH)
+	@SCRAP_LAB_LOG=info,scrapd::agent=debug,openraft=error $(CARGO) bench --workspace --bench platform -- $(BENCH)
 
-verify: tools ## Check format, lints, tests and documentation, without changing files
-	@$(CARGO) fmt --all --check
-	@$(CARGO) clippy --workspace --all-targets -- -D warnings
-	@$(MAKE) test
-	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc --workspace --no-deps --document-private-items
-	@if $(CARGO) deny --version >/dev/null 2>&1; then $(CARGO) deny --log-level error check bans licenses sources; \
-	else echo "SKIPPED: dependency bans of deny.toml (cargo-deny is not installed)"; fi
-	@if command -v shellcheck >/dev/null 2>&1; then shellcheck -x .ci/run .ci/tools tests/lab/lab tests/lab/platform tests/lab/host-suites tests/lab/lib/* \
-		$$(grep -rlE '^(#!.*sh$$|# shellcheck shell)' --exclude='*.md' --exclude='*.j2' scrapd/package tests/packages tests/roles playbooks) \
-		tests/vm/build tests/vm/run tests/vm/platform tests/vm/programs tests/vm/form tests/vm/cluster tests/vm/backups tests/vm/freebsd tests/vm/freebsd-machines tests/vm/mixed-cluster tests/vm/watchdog tests/vm/cuts tests/vm/common.sh tests/vm/stages/* tests/clients/run tests/login/run tests/upgrade/run \
-		tests/fuzz/accept tests/fuzz/requests tests/fuzz/run tests/playbooks/run tests/molecule/run; \
-	else echo "SKIPPED: shellcheck of the shell scripts (shellcheck is not installed)"; fi
+verify: test ## Run `make test`, and check the dependencies with cargo-deny
+	@$(CARGO) deny --version >/dev/null 2>&1 || { echo "missing: cargo-deny: cargo install --locked cargo-deny"; exit 1; }
+	@$(CARGO) deny --log-level error check bans licenses sources
 
 fix: ## Format the code and apply the automatic fixes of clippy
 	@$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
@@ -252,4 +215,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop lab lab-stop test test-background test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop lab lab-stop test lint test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
