@@ -1,0 +1,37 @@
+# Runs `make test-all` every night.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test-all:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The first release is built from the history.
+          fetch-depth: 0
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - run: rustup toolchain install
+      - name: Load OpenZFS
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends zfsutils-linux
+          sudo modprobe zfs
+      - name: Test
+        run: sudo env "PATH=$PATH" "HOME=$HOME" CI=true CARGO_INCREMENTAL=0 make test-all
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: target/tests/*.log
