@@ -23,6 +23,7 @@ const FUNCTIONS: &[(&str, &[&str])] = &[
     ),
     ("0.1.2", &["`node power`", "`stop.order`", "`node wake` without `--mac`"]),
     ("0.1.3", &["backups"]),
+    ("0.1.6", &["`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets"]),
 ];
 
 /// Functions that wait for the upgrade of some nodes.
@@ -82,7 +83,7 @@ mod tests {
             let missing = missing_upgrades(names.into_iter().zip(versions).collect());
             missing.iter().flat_map(|it| &it.nodes).map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(missing(["0.1.0", "0.1.1", "0.1.3"]), ["cy", "ben", "cy", "ben", "cy"]);
-        assert!(missing(["0.1.3", "0.1.4", "1.0.0"]).is_empty());
+        assert_eq!(missing(["0.1.0", "0.1.3", "0.1.6"]), ["cy", "cy", "cy", "ben", "cy"]);
+        assert!(missing(["0.1.6", "0.1.7", "1.0.0"]).is_empty());
     }
 }

@@ -1,8 +1,11 @@
 //! The spec of a backup target: storage outside of the cluster.
 
+use std::num::NonZeroU16;
+
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
+use crate::version::DaemonVersion;
 
 /// Storage for backups. Exactly one of `restic`, `removable` and `zfs` must be set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -34,8 +37,8 @@ pub struct TargetSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct ResticTarget {
-    /// Location of the repository: `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `s3:https://HOST/BUCKET` or
-    /// `rest:https://HOST/PATH`.
+    /// Location of the repository: `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `sftp://USER@HOST:PORT//PATH`,
+    /// `s3:https://HOST/BUCKET` or `rest:https://HOST/PATH`.
     pub repository: String,
     /// Whether all nodes have the same directory at this path, for example by NFS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -46,6 +49,9 @@ pub struct ResticTarget {
     /// Certificate (PEM) of the authority of an `s3:` or `rest:` server, if the nodes do not trust it already.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
+    /// Region of an `s3:` bucket, such as `eu-central-1`, if its server requires one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// The login for a server.
@@ -103,7 +109,7 @@ pub struct SshLogin {
     /// Name of the secret (`scrapctl secret`) with a private key that has no passphrase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<Name>,
-    /// Public key of the machine, as in its file /etc/ssh/ssh_host_ed25519_key.pub.
+    /// Public key of the machine, as in its file /etc/ssh/ssh_host_ed25519_key.pub, or the output of `ssh-keyscan`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_key: Option<String>,
     /// TCP port. The default is 22.
@@ -118,8 +124,12 @@ pub enum Repository<'a> {
     Directory,
     /// A directory on a machine that is reached by ssh.
     Sftp {
-        /// `USER@HOST`.
+        /// The user, if the location names one.
+        user: Option<&'a str>,
+        /// The name or the address of the machine.
         host: &'a str,
+        /// The port, if the location names one.
+        port: Option<u16>,
     },
     /// A bucket.
     S3,
@@ -135,10 +145,14 @@ impl ResticTarget {
             return Some(Repository::Directory);
         }
         match self.repository.split_once(':').filter(|(_, rest)| !rest.is_empty())? {
-            ("sftp", rest) => {
-                let (host, path) = rest.split_once(':').filter(|_| !rest.starts_with("//"))?;
-                (!path.is_empty()).then_some(Repository::Sftp { host })
-            }
+            ("sftp", rest) => match rest.strip_prefix("//") {
+                Some(url) => parse_sftp_url(url),
+                None => {
+                    let (login, path) = rest.split_once(':')?;
+                    let (user, host) = split_user(login);
+                    (!path.is_empty()).then_some(Repository::Sftp { user, host, port: None })
+                }
+            },
             ("s3", _) => Some(Repository::S3),
             ("rest", url) if url.starts_with("https://") || url.starts_with("http://") => {
                 Some(Repository::Rest)
@@ -148,7 +162,60 @@ impl ResticTarget {
     }
 }
 
+fn split_user(login: &str) -> (Option<&str>, &str) {
+    login.rsplit_once('@').map_or((None, login), |(user, host)| (Some(user), host))
+}
+
+/// Parses `USER@HOST:PORT/PATH`. User and port are optional, and an IPv6 address is in brackets.
+fn parse_sftp_url(url: &str) -> Option<Repository<'_>> {
+    // restic would end the path at these characters.
+    let (login, path) = url.split_once('/').filter(|_| !url.contains(['?', '#']))?;
+    let (user, address) = split_user(login);
+    let (host, port) = match address.strip_prefix('[') {
+        Some(address) => address.split_once(']')?,
+        None => address.split_at(address.find(':').unwrap_or(address.len())),
+    };
+    let port = match port {
+        "" => None,
+        port => Some(port.strip_prefix(':')?.parse::<NonZeroU16>().ok()?.get()),
+    };
+    (!path.is_empty()).then_some(Repository::Sftp { user, host, port })
+}
+
+impl SshLogin {
+    /// Returns the type and the text of each key in `host_key`. Returns `None` if one of its lines is no public key.
+    #[must_use]
+    pub fn host_keys(&self) -> Option<Vec<(&str, &str)>> {
+        let lines = self.host_key.iter().flat_map(|text| text.lines()).map(str::trim);
+        let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines
+            .map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+                [kind, key, ..] if key.starts_with("AAAA") => Some((kind, key)),
+                // `ssh-keyscan` and known_hosts begin with the name of the machine.
+                [_, kind, key, ..] if key.starts_with("AAAA") => Some((kind, key)),
+                _ => None,
+            })
+            .collect()
+    }
+}
+
 impl TargetSpec {
+    /// Returns the first version of the daemon that supports all settings.
+    #[must_use]
+    pub fn first_version(&self) -> DaemonVersion {
+        let is_new =
+            |it: &ResticTarget| it.region.is_some() || it.repository.starts_with("sftp://");
+        let is_one_key = |text: &str| {
+            let mut words = text.split_whitespace();
+            !text.trim().contains('\n') && words.nth(1).is_some_and(|key| key.starts_with("AAAA"))
+        };
+        let host_key = self.ssh.as_ref().and_then(|ssh| ssh.host_key.as_deref());
+        match self.restic.as_ref().is_some_and(is_new) || !host_key.is_none_or(is_one_key) {
+            true => DaemonVersion::V0_1_6,
+            false => DaemonVersion::V0_1_3,
+        }
+    }
+
     /// Returns the location of the target in one line.
     #[must_use]
     pub fn location(&self) -> String {
@@ -170,5 +237,52 @@ impl TargetSpec {
         let credentials = self.restic.as_ref().and_then(|restic| restic.credentials.as_ref());
         let key = self.ssh.as_ref().and_then(|ssh| ssh.key.as_ref());
         credentials.map(|credentials| &credentials.secret).into_iter().chain(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sftp_location_is_split_like_restic_does() {
+        for (location, expected) in [
+            ("sftp:kim@nas:/srv", Some((Some("kim"), "nas", None))),
+            ("sftp:kim@example.org@nas:backup", Some((Some("kim@example.org"), "nas", None))),
+            ("sftp://nas/backup", Some((None, "nas", None))),
+            ("sftp://kim@nas:23//srv/a@b:c", Some((Some("kim"), "nas", Some(23)))),
+            ("sftp://kim@[2001:db8::1]:23//srv", Some((Some("kim"), "2001:db8::1", Some(23)))),
+            ("sftp://[::1]//srv", Some((None, "::1", None))),
+            // restic would store this in the home directory.
+            ("sftp://kim@nas:/srv", None),
+            ("sftp://kim@nas:0//srv", None),
+            ("sftp://kim@nas/", None),
+            ("sftp://kim@nas//srv/#1", None),
+        ] {
+            let target = ResticTarget { repository: location.to_owned(), ..Default::default() };
+            let expected = expected.map(|(user, host, port)| Repository::Sftp { user, host, port });
+            assert_eq!(target.kind(), expected, "{location}");
+        }
+    }
+
+    #[test]
+    fn host_keys_are_read_from_key_files_and_from_scans() {
+        let (one, two) = (("ssh-ed25519", "AAAAC3"), ("ssh-rsa", "AAAAB3"));
+        for (text, expected, version) in [
+            ("ssh-ed25519 AAAAC3 root@nas\r\n", vec![one], DaemonVersion::V0_1_3),
+            ("[nas]:23 ssh-ed25519 AAAAC3", vec![one], DaemonVersion::V0_1_6),
+            ("|1|c2Fs=|aGFz= ssh-ed25519 AAAAC3", vec![one], DaemonVersion::V0_1_6),
+            ("ssh-ed25519 AAAAC3\nssh-rsa AAAAB3", vec![one, two], DaemonVersion::V0_1_6),
+            (
+                "# nas:22 SSH-2.0-OpenSSH_9.2\r\nnas ssh-ed25519 AAAAC3\r\n\r\nnas ssh-rsa AAAAB3\r\n",
+                vec![one, two],
+                DaemonVersion::V0_1_6,
+            ),
+        ] {
+            let login = SshLogin { host_key: Some(text.to_owned()), ..SshLogin::default() };
+            assert_eq!(login.host_keys(), Some(expected), "{text}");
+            let spec = TargetSpec { ssh: Some(login), ..TargetSpec::default() };
+            assert_eq!(spec.first_version(), version, "{text}");
+        }
     }
 }

@@ -116,7 +116,12 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
 #[expect(clippy::wildcard_enum_match_arm, reason = "version 0.1.0 has all other commands")]
 fn first_version_with(command: &Command) -> Option<DaemonVersion> {
     match command {
-        Command::Backup(_) => Some(DaemonVersion::V0_1_3),
+        Command::Backup(backup) => Some(match &**backup {
+            BackupCommand::PutTarget { spec, .. } | BackupCommand::ImportTarget { spec, .. } => {
+                spec.first_version()
+            }
+            _ => DaemonVersion::V0_1_3,
+        }),
         Command::PutPolicy { policy, .. } => first_version_with_policy(policy),
         Command::ReportPower { .. }
         | Command::SuspendGrain { .. }
@@ -133,7 +138,7 @@ fn first_version_with(command: &Command) -> Option<DaemonVersion> {
             let of_item = |item: &ApplyItem| match item {
                 ApplyItem::Grain { text, .. } => first_version_with_spec(&text.spec),
                 ApplyItem::Policy { policy, .. } => first_version_with_policy(policy),
-                ApplyItem::Target { .. } => Some(DaemonVersion::V0_1_3),
+                ApplyItem::Target { spec, .. } => Some(spec.first_version()),
                 ApplyItem::Node { .. } | ApplyItem::Network { .. } => None,
             };
             items.iter().filter_map(of_item).max()
@@ -374,6 +379,22 @@ mod tests {
             let refusal = refusal.map(|it| it.to_string());
             assert_eq!(refusal.is_some(), *is_new, "{command}");
             assert!(refusal.is_none_or(|it| it.starts_with("node `n3` runs")), "{command}");
+        }
+    }
+
+    #[test]
+    fn new_settings_of_targets_wait_until_all_members_support_them() {
+        let mut world = TestCluster::web(&[2]);
+        world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.5".to_owned();
+        for (is_new, restic) in [
+            (false, json!({"repository": "sftp:kim@nas:/srv"})),
+            (true, json!({"repository": "sftp://kim@nas//srv"})),
+            (true, json!({"repository": "s3:https://s3.example/b", "region": "fr-par"})),
+        ] {
+            let spec = serde_json::from_value(json!({"restic": restic})).unwrap();
+            let put =
+                BackupCommand::PutTarget { name: "nas".parse().unwrap(), if_index: None, spec };
+            assert_eq!(require_versions(&world.cluster, &put.into()).is_err(), is_new, "{restic}");
         }
     }
 

@@ -17,6 +17,7 @@ const TARGETS_MAX: usize = 8;
 const DISKS_MAX: usize = 32;
 const LOCATION_MAX: usize = 1_000;
 const CERTIFICATE_MAX: usize = 16 << 10;
+const HOST_KEYS_MAX: usize = 8 << 10;
 
 /// Collects the errors of one object.
 #[derive(Default)]
@@ -109,6 +110,14 @@ impl Validate for TargetSpec {
         let uses_ssh = self.zfs.is_some() || matches!(repository, Some(Repository::Sftp { .. }));
         let unused = "this target is not reached by ssh";
         faults.require(self.ssh.is_none() || uses_ssh, "/ssh", unused, "remove `ssh`");
+        if let Some(Repository::Sftp { port: Some(port), .. }) = repository {
+            faults.require(
+                self.ssh.as_ref().and_then(|ssh| ssh.port).is_none_or(|other| other == port),
+                "/ssh/port",
+                &format!("the location of the repository names port {port}"),
+                "remove one of the two ports",
+            );
+        }
         let mut restic = self.restic.iter();
         faults.require(
             self.allow_plaintext || !restic.any(|restic| restic.repository.contains(":http://")),
@@ -145,14 +154,16 @@ impl Validate for ResticTarget {
     fn validate(&self) -> Vec<FieldError> {
         let mut faults = Faults::default();
         let kind = self.kind().filter(|kind| match kind {
-            Repository::Sftp { host } => is_host(host),
+            Repository::Sftp { user, host, .. } => {
+                is_host(host) && user.is_none_or(|user| is_word(user, "@.-_"))
+            }
             Repository::Directory | Repository::S3 | Repository::Rest => true,
         });
         faults.require(
             kind.is_some() && is_line(&self.repository),
             "/repository",
             "this is not a supported location of a repository",
-            "write `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `s3:https://HOST/BUCKET` or `rest:https://HOST/PATH`",
+            "write `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `sftp://USER@HOST:PORT//PATH`, `s3:https://HOST/BUCKET` or `rest:https://HOST/PATH`",
         );
         let is_server = matches!(kind, Some(Repository::S3 | Repository::Rest));
         faults.require(
@@ -174,6 +185,12 @@ impl Validate for ResticTarget {
             only_servers,
             "remove it",
         );
+        if let Some(region) = &self.region {
+            let only_s3 = "only `s3:` repositories use this";
+            faults.require(kind == Some(Repository::S3), "/region", only_s3, "remove it");
+            let hint = "write its id, such as `eu-central-1`";
+            faults.require(is_word(region, ".-_"), "/region", "this is not a region", hint);
+        }
         let is_directory = kind == Some(Repository::Directory);
         faults.require(
             is_directory || !self.shared,
@@ -236,7 +253,13 @@ impl Validate for RemovableTarget {
 impl Validate for ZfsTarget {
     fn validate(&self) -> Vec<FieldError> {
         let mut faults = Faults::default();
-        faults.require(is_host(&self.host), "/host", "this is not a host", "write `USER@HOST`");
+        // An IPv6 address has at least two colons.
+        faults.require(
+            is_host(&self.host) && self.host.matches(':').count() != 1,
+            "/host",
+            "this is not a host",
+            "write `USER@HOST`, and a port as `ssh.port`",
+        );
         let is_dataset = is_word(&self.dataset, "/.-_:")
             && self.dataset.len() <= 100
             && self.dataset.contains('/')
@@ -260,15 +283,10 @@ impl Validate for ZfsTarget {
 impl Validate for SshLogin {
     fn validate(&self) -> Vec<FieldError> {
         let mut faults = Faults::default();
-        let is_key = |text: &String| {
-            let mut words = text.split_whitespace();
-            let has_type = words.next().is_some_and(|kind| is_word(kind, "@.-"));
-            has_type
-                && words.next().is_some_and(|key| key.starts_with("AAAA"))
-                && is_line(text.trim())
-        };
+        let is_key = |(kind, key): &(&str, &str)| is_word(kind, "@.-") && is_line(key);
+        let are_keys = self.host_keys().is_some_and(|it| !it.is_empty() && it.iter().all(is_key));
         faults.require(
-            self.host_key.as_ref().is_none_or(is_key),
+            self.host_key.as_ref().is_none_or(|text| are_keys && text.len() <= HOST_KEYS_MAX),
             "/hostKey",
             "this is not the public key of a machine",
             "write the line in its file /etc/ssh/ssh_host_ed25519_key.pub: `ssh-ed25519 AAAA…`",
@@ -293,7 +311,20 @@ mod tests {
     fn target_is_rejected_if_it_is_unsafe_or_cannot_work() {
         let restic = |repository: &str| json!({"restic": {"repository": repository}});
         let disks = |guid: &str| json!({"disks": [{"name": "a", "guid": guid}]});
+        let sftp = |ssh| json!({"restic": {"repository": "sftp://kim@nas:23//srv"}, "ssh": ssh});
+        let region = |at: &str, it: &str| json!({"restic": {"repository": at, "region": it}});
         for (spec, expected) in [
+            (sftp(json!({"port": 23, "hostKey": "[nas]:23 ssh-ed25519 AAAAC3"})), None),
+            (sftp(json!({"port": 22})), Some("/ssh/port")),
+            (sftp(json!({"hostKey": "# nas:23 SSH-2.0-OpenSSH_9.2"})), Some("/ssh/hostKey")),
+            (sftp(json!({"hostKey": "@revoked nas ssh-ed25519 AAAAC3"})), Some("/ssh/hostKey")),
+            (sftp(json!({"hostKey": "256 SHA256:uNiVzt nas (ED25519)"})), Some("/ssh/hostKey")),
+            (restic("sftp://kim:secret@nas//srv"), Some("/restic/repository")),
+            (region("s3:https://s3.example/bucket", "fr-par"), None),
+            (region("s3:https://s3.example/bucket", "EU (Paris)"), Some("/restic/region")),
+            (region("rest:https://nas", "fr-par"), Some("/restic/region")),
+            (json!({"zfs": {"host": "root@2001:db8::1", "dataset": "tank/b"}}), None),
+            (json!({"zfs": {"host": "root@nas:23", "dataset": "tank/b"}}), Some("/zfs/host")),
             (restic("sftp:backup@nas:/srv/restic"), None),
             (restic("s3:https://s3.example/bucket"), None),
             (json!({"restic": {"repository": "/backup"}, "node": "ada"}), None),

@@ -166,6 +166,9 @@ fn quorum_report_shows_different_versions() {
 
           these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.3:
             backups
+
+          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.6:
+            `restic.region`, `sftp://` and the output of `ssh-keyscan` in targets
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -56,13 +56,9 @@ impl Restic {
         let secret = String::from_utf8_lossy(login.credential.unwrap_or_default());
         let credentials = settings.credentials.as_ref().map(|it| (it.user.as_str(), secret.trim()));
         match (settings.kind(), credentials) {
-            (Some(Repository::Sftp { host }), _) => {
-                // restic splits this option like a shell. Only the path of the run folder can contain a space.
-                let words = keys.to(host).into_iter().chain(["-s", "sftp"].map(str::to_owned));
-                let words: Vec<String> = words.map(|word| format!("'{word}'")).collect();
-                program
-                    .options
-                    .extend(["-o".to_owned(), format!("sftp.command={}", words.join(" "))]);
+            (Some(Repository::Sftp { user, host, port }), _) => {
+                let command = format!("sftp.command={}", keys.sftp(user, host, port));
+                program.options.extend(["-o".to_owned(), command]);
             }
             (Some(Repository::S3), Some((id, key))) => {
                 program.env.push(("AWS_ACCESS_KEY_ID", id.to_owned()));
@@ -75,6 +71,7 @@ impl Restic {
             }
             _ => (),
         }
+        program.env.extend(settings.region.clone().map(|region| ("AWS_DEFAULT_REGION", region)));
         if let Some(certificate) = &settings.certificate {
             program
                 .options

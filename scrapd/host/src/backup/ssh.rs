@@ -1,6 +1,8 @@
 //! The command line of ssh for a target, and the files with its keys. ssh never asks a question, and never accepts an
 //! unknown host.
 
+mod key;
+
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -42,15 +44,16 @@ impl SshCommand {
         created.map_err(TargetError::local("cannot create a folder for keys"))?;
         let mut command = Self { options: OPTIONS.map(str::to_owned).to_vec(), folder };
         if let Some(key) = key {
-            // `scrapctl secret set` removes the last line break, without which ssh rejects a key.
-            let path = command.write("key", &[key.trim_ascii_end(), b"\n"].concat())?;
+            let path = command.write("key", key::normalize(key)?.as_bytes())?;
             command
                 .options
                 .extend([format!("IdentityFile={path}"), "IdentitiesOnly=yes".to_owned()]);
         }
-        if let Some(host_key) = login.and_then(|login| login.host_key.as_ref()) {
-            let line = format!("{HOST_ALIAS} {}\n", host_key.trim());
-            let path = command.write("known_hosts", line.as_bytes())?;
+        if let Some(login) = login.filter(|login| login.host_key.is_some()) {
+            let keys = login.host_keys().unwrap_or_default().into_iter();
+            let lines: Vec<_> =
+                keys.map(|(kind, key)| format!("{HOST_ALIAS} {kind} {key}\n")).collect();
+            let path = command.write("known_hosts", lines.concat().as_bytes())?;
             command.options.push(format!("UserKnownHostsFile={path}"));
             command.options.push(format!("HostKeyAlias={HOST_ALIAS}"));
         }
@@ -73,6 +76,16 @@ impl SshCommand {
     pub(super) fn to(&self, host: &str) -> Vec<String> {
         let options = self.options.iter().flat_map(|option| ["-o".to_owned(), option.clone()]);
         ["ssh".to_owned()].into_iter().chain(options).chain([host.to_owned()]).collect()
+    }
+
+    /// Returns the command line of an sftp session, as restic's option `sftp.command` takes it.
+    pub(super) fn sftp(&self, user: Option<&str>, host: &str, port: Option<u16>) -> String {
+        let mut words = self.to(host);
+        words.extend(user.into_iter().flat_map(|user| ["-l".to_owned(), user.to_owned()]));
+        words.extend(port.into_iter().flat_map(|port| ["-p".to_owned(), port.to_string()]));
+        words.extend(["-s", "sftp"].map(str::to_owned));
+        // restic splits the option like a shell. Only the path of the run folder can contain a space.
+        words.iter().map(|word| format!("'{word}'")).collect::<Vec<_>>().join(" ")
     }
 }
 
