@@ -9,6 +9,9 @@ use crate::id::{Epoch, InvalidId, Name, OperationId};
 use crate::text::serde_as_text;
 use crate::time::Timestamp;
 
+/// Begins the tag that holds a snapshot until its stream to a ZFS target is complete.
+pub const RESUME_HOLD: &str = "resume.";
+
 /// Identity of a snapshot. It is the same in every copy and never reused. Written as 16 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, utoipa::ToSchema)]
 #[schema(value_type = String, example = "00a1b2c3d4e5f607")]

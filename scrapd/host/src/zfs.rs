@@ -82,7 +82,7 @@ use names::DatasetNames;
 pub use names::bad_root;
 use origin_cache::OriginCache;
 use probe::Capabilities;
-pub(crate) use store::{Destination, Encryption, ZfsStore};
+pub(crate) use store::{Destination, Encryption, Sent, ZfsStore};
 pub(crate) use temporary::TemporaryDataset;
 
 /// Result inside this backend. The caller adds the dataset to the error.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::id::NodeId;
-use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
+use scrap_schema::snapshot::{Guid, Purpose, RESUME_HOLD, Snapshot};
 use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
@@ -11,6 +11,7 @@ use crate::cluster::{EpochRejection, Stage};
 use crate::host::{ActionLock, CopyFacts, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
 use crate::replicate::retain;
+use crate::rules::{policy_for, series_id};
 
 /// A copy that has given this many identical answers does not create the necessary orphan by itself. A copy that could
 /// not be queried this many times is not waited for any more.
@@ -78,7 +79,7 @@ pub(super) fn maintain_holds(
     prune(context, data, actions);
 }
 
-/// Releases a hold for a node that has nothing to do with the grain any more.
+/// Releases a hold for a node that has nothing to do with the grain any more, or for a backup that will not be resumed.
 pub(super) fn release(
     context: GrainContext<'_>,
     data: &DataFacts,
@@ -88,10 +89,22 @@ pub(super) fn release(
     let surplus = data.held.keys().find(|tag| {
         let node = tag.strip_prefix(HOLD_PREFIX);
         node.is_some_and(|node| !node.parse().is_ok_and(|node| is_concerned(NodeId(node))))
+            || tag.starts_with(RESUME_HOLD) && !may_resume_backup(context)
     });
     if let Some(tag) = surplus {
         actions.push(HostAction::Release { grain: context.grain.id, tag: tag.clone() });
     }
+}
+
+/// Returns whether a ZFS target of the grain has a job, or will repeat its backup.
+fn may_resume_backup(GrainContext { cluster, grain, .. }: GrainContext<'_>) -> bool {
+    cluster.targets.iter().filter(|(_, target)| target.spec.restic.is_none()).any(
+        |(name, target)| {
+            let series = cluster.series.get(&(name.clone(), series_id(grain)));
+            let has_failed = series.is_some_and(|series| series.failure.is_some());
+            policy_for(cluster, grain, name).is_some() && (target.job.is_some() || has_failed)
+        },
+    )
 }
 
 pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {

@@ -1,18 +1,19 @@
 //! A dataset outside of the pool of the node that stores backups: in a removable pool, or on another machine. Never
 //! forces an import or a receive.
 
+mod damage;
+mod disk;
+mod resume;
 mod transfer;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::command::ZfsCommand;
 use super::{Result, ZfsDatasets};
 use crate::datasets::Cause;
 
-pub(crate) use transfer::Destination;
-
-/// The dataset for backups in a removable pool.
-const ROOT: &str = "scrap-backup";
+pub(crate) use transfer::{Destination, Sent};
 
 /// The state of the dataset of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub(crate) enum Encryption {
     Off,
     /// It does not exist.
     NoDataset,
+    /// It cannot be created, because its parent does not exist.
+    NoParent,
 }
 
 /// An open store.
@@ -43,8 +46,9 @@ impl ZfsDatasets {
         program: Option<&str>,
         dataset: &str,
     ) -> ZfsStore {
-        let (zfs, root) = (program.unwrap_or("zfs").into(), dataset.to_owned());
-        let tools = ZfsCommand { zfs, ssh, root: root.clone(), ..self.store_tools() };
+        let (zfs, root) = (OsString::from(program.unwrap_or("zfs")), dataset.to_owned());
+        let zpool = Path::new(&zfs).with_file_name("zpool").into();
+        let tools = ZfsCommand { zfs, zpool, ssh, root: root.clone(), ..self.store_tools() };
         ZfsStore { local: self.clone(), tools, root, imported: None }
     }
 
@@ -52,70 +56,16 @@ impl ZfsDatasets {
     fn store_tools(&self) -> ZfsCommand {
         ZfsCommand { topology_changes: std::sync::Arc::default(), ..self.inner.tools.clone() }
     }
-
-    /// Returns the name and the GUID of each imported pool.
-    async fn imported_pools(&self) -> Result<Vec<(String, String)>> {
-        let out = self.inner.tools.zpool(&["list", "-H", "-o", "name,guid"]).await?;
-        let rows = out.lines().filter_map(|line| line.split_once('\t'));
-        Ok(rows.map(|(name, guid)| (name.to_owned(), guid.trim().to_owned())).collect())
-    }
-
-    async fn imported_name(&self, guid: &str) -> Result<Option<String>> {
-        let pools = self.imported_pools().await?.into_iter();
-        Ok(pools.into_iter().find(|(_, of)| of == guid).map(|(name, _)| name))
-    }
-
-    /// Returns the GUIDs of the pools that are imported, or that can be imported from the devices in a folder.
-    pub(crate) async fn available_pools(&self, devices: &str) -> Result<Vec<String>> {
-        // A pool can be imported or exported between two commands.
-        let before = self.imported_pools().await?;
-        let found = match self.inner.tools.zpool(&["import", "-d", devices]).await {
-            // There is no pool, or the folder does not exist without a disk.
-            Err(Cause::Program { .. } | Cause::Missing) => String::new(),
-            found => found?,
-        };
-        let ids = found.lines().filter_map(|line| line.trim().strip_prefix("id: "));
-        let imported = before.into_iter().chain(self.imported_pools().await?).map(|(_, guid)| guid);
-        Ok(ids.map(str::to_owned).chain(imported).collect())
-    }
-
-    /// Imports a removable pool. Its datasets can only be mounted below `mounts`.
-    pub(crate) async fn import_store(
-        &self,
-        guid: &str,
-        devices: &str,
-        mounts: &Path,
-    ) -> Result<ZfsStore> {
-        let tools = self.store_tools();
-        let failed =
-            |message: String| Cause::Program { program: "zpool import".to_owned(), message };
-        if let Some(pool) = self.imported_name(guid).await? {
-            if pool == self.inner.names.pool() {
-                return Err(failed(format!("pool {pool} contains the grains of this node")));
-            }
-            // An operator has just created it, or an earlier daemon has not exported it.
-            tools.retry_while_busy(|| async { tools.zpool(&["export", &pool]).await }).await?;
-        }
-        let altroot = mounts.to_string_lossy();
-        // With the default `failmode`, commands hang until a disk that was unplugged is back.
-        let mut arguments =
-            vec!["import", "-d", devices, "-R", &altroot, "-o", "failmode=continue"];
-        arguments.extend(self.inner.capabilities.modern_properties.then_some("-N"));
-        arguments.push(guid);
-        tools.zpool(&arguments).await?;
-        let pool = self.imported_name(guid).await?;
-        let pool =
-            pool.ok_or_else(|| failed(format!("no pool with the GUID {guid} has appeared")))?;
-        let root = format!("{pool}/{ROOT}");
-        let tools = ZfsCommand { root: root.clone(), ..tools };
-        Ok(ZfsStore { local: self.clone(), tools, root, imported: Some((pool, mounts.to_owned())) })
-    }
 }
 
 impl ZfsStore {
     /// Returns the name of the dataset that contains all backups.
     pub(crate) fn root(&self) -> &str {
         &self.root
+    }
+
+    fn pool(&self) -> &str {
+        self.root.split('/').next().unwrap_or_default()
     }
 
     fn below(&self, name: &str) -> String {
@@ -132,7 +82,12 @@ impl ZfsStore {
         // Versions without encryption reject the name of its property, but not `all`.
         let all =
             match self.tools.zfs(&["get", "-H", "-o", "property,value", "all", &self.root]).await {
-                Err(Cause::Missing) if create => return self.create(password, is_plain).await,
+                Err(Cause::Missing) if create => {
+                    return match self.create(password, is_plain).await {
+                        Err(Cause::Missing) => Ok(Encryption::NoParent),
+                        created => created,
+                    };
+                }
                 Err(Cause::Missing) => return Ok(Encryption::NoDataset),
                 all => all?,
             };
@@ -169,12 +124,9 @@ impl ZfsStore {
     }
 
     /// Exports a removable pool, or unloads the key on another machine.
-    pub(crate) async fn close(self) -> Result<()> {
+    pub(crate) async fn close(&self) -> Result<()> {
         match &self.imported {
-            Some((pool, _)) => {
-                let export = || async { self.tools.zpool(&["export", pool]).await };
-                self.tools.retry_while_busy(export).await.map(drop)
-            }
+            Some((pool, _)) => disk::export(&self.tools, pool).await,
             None => {
                 // This fails if the dataset has no key of its own, or while another node reads a backup.
                 let unloaded = self.tools.zfs(&["unload-key", &self.root]).await;
@@ -192,6 +144,23 @@ impl ZfsStore {
             .await?;
         let prefix = self.below("");
         Ok(out.lines().filter_map(|name| name.strip_prefix(&prefix)).map(str::to_owned).collect())
+    }
+
+    /// Returns the datasets below the root in which a property has a value, each with this value. Returns `None` if this
+    /// version of ZFS lacks the property.
+    async fn chains_with(&self, property: &str) -> Result<Option<Vec<(String, String)>>> {
+        let columns = format!("name,{property}");
+        let out = match self.tools.zfs(&["list", "-H", "-d", "1", "-o", &columns, &self.root]).await
+        {
+            Err(Cause::Program { message, .. }) if message.contains("invalid property") => {
+                return Ok(None);
+            }
+            out => out?,
+        };
+        let prefix = self.below("");
+        let rows = out.lines().filter_map(|row| row.strip_prefix(&prefix)?.split_once('\t'));
+        let rows = rows.filter(|(_, value)| *value != "-");
+        Ok(Some(rows.map(|(chain, value)| (chain.to_owned(), value.to_owned())).collect()))
     }
 
     /// Destroys a snapshot, or a dataset without snapshots. Ignores a missing one.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::id::{Epoch, NodeId, OperationId};
+use scrap_schema::backup::BackupError;
+use scrap_schema::command::{AssignCause, BackupCommand, Command, NewJob};
+use scrap_schema::id::{Epoch, Name, NodeId, OperationId};
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::{BackupPolicy, Policy};
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
 
@@ -340,4 +342,32 @@ fn snapshots_that_users_have_chosen_are_kept() {
     assert!(prunes(&facts, chosen));
     facts.used_snapshots.insert((WEB, chosen), 1);
     assert!(!prunes(&facts, chosen) && prunes(&facts, other));
+}
+
+#[test]
+fn snapshot_of_an_interrupted_backup_is_held_while_the_backup_is_repeated() {
+    let mut world = TestCluster::web(&[]);
+    let mut owner = host(&world, 1_000);
+    owner.runs.insert(WEB, running(1, true));
+    let held = [("resume.7".to_owned(), snapshot("1.4").guid)].into();
+    let looked = Dirty { bytes: Bytes(0), at: Timestamp(0), probed: world.now.boot };
+    owner.data.insert(WEB, DataFacts { held, dirty: Some(looked), ..head("1.4 1.5", 1) });
+    let [target, name]: [Name; 2] = ["nas", "prompt"].map(|name| name.parse().unwrap());
+    let spec = serde_json::from_str(r#"{"zfs": {"host": "nas", "dataset": "tank/b"}}"#).unwrap();
+    world.apply_ok(BackupCommand::PutTarget { name: target.clone(), if_index: None, spec }.into());
+    let plain = world.cluster.policies[&name].policy.clone();
+    let policy = Policy { backup: Some(BackupPolicy::to(vec![target.clone()])), ..plain.clone() };
+    world.apply_ok(Command::PutPolicy { name: name.clone(), if_index: None, policy });
+    assert_eq!(hold_actions(&world, 1, &owner), ["release resume.7 of web"]);
+
+    let job = NewJob::Backup { grain: WEB };
+    world.apply_ok(BackupCommand::BeginJob { target: target.clone(), job }.into());
+    assert!(hold_actions(&world, 1, &owner).is_empty());
+    let job = world.cluster.targets[&target].job.as_ref().unwrap().id;
+    let error = Some(BackupError::new("the connection was reset"));
+    world.apply_ok(BackupCommand::EndJob { target, job, error }.into());
+    assert!(hold_actions(&world, 1, &owner).is_empty());
+
+    world.apply_ok(Command::PutPolicy { name, if_index: None, policy: plain });
+    assert_eq!(hold_actions(&world, 1, &owner), ["release resume.7 of web"]);
 }

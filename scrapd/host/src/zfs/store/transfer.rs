@@ -8,6 +8,7 @@ use scrap_schema::unit::Bytes;
 use super::ZfsStore;
 use crate::datasets::system::random;
 use crate::datasets::{Cause, DatasetId, Datasets as _};
+use crate::os::files::ZFS_ACL_TYPE;
 use crate::zfs::Result;
 use crate::zfs::command::ZfsCommand;
 use crate::zfs::stream::PIECE;
@@ -28,10 +29,12 @@ pub(crate) struct Destination {
     pub(crate) previous: Option<(String, Guid)>,
     /// A name for people, which a new dataset gets as the property `scrap:name`.
     pub(crate) name: String,
+    /// Whether the store keeps the received part if the stream is interrupted.
+    pub(crate) resumable: bool,
 }
 
 /// The name of a new backup relative to the root, the size of its files, and the length of its stream.
-type Sent = (String, Bytes, Bytes);
+pub(crate) type Sent = (String, Bytes, Bytes);
 
 fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|&word| word.to_owned()).collect()
@@ -115,10 +118,29 @@ impl ZfsStore {
         let mut send = vec!["send"];
         send.extend(["-L", "-c"].into_iter().filter(|_| local.capabilities.compressed));
         send.extend(base.into_iter().flat_map(|base| ["-i", base]).chain([snapshot]));
-        let name = format!("{chain}@{}", to.snapshot);
-        let (receive, length) = (words(&["receive", "-u", &self.below(&name)]), AtomicU64::new(0));
-        pipe((&local.tools, &words(&send)), (&self.tools, &receive), &length).await?;
-        if base.is_none() {
+        self.receive(&send, chain, base.is_none(), to).await
+    }
+
+    /// Runs `zfs send` on this node, and receives its stream. `is_first`: the chain has no backup yet.
+    pub(super) async fn receive(
+        &self,
+        send: &[&str],
+        chain: &str,
+        is_first: bool,
+        to: &Destination,
+    ) -> Result<(String, Bytes)> {
+        let (name, length) = (format!("{chain}@{}", to.snapshot), AtomicU64::new(0));
+        let receive =
+            words(&["receive", if to.resumable { "-su" } else { "-u" }, &self.below(&name)]);
+        let send = words(send);
+        match pipe((&self.local.inner.tools, &send), (&self.tools, &receive), &length).await {
+            // The part would leave no space for other backups.
+            Err(Cause::NoSpace) if to.resumable => {
+                return self.discard_part(chain).await.and(Err(Cause::NoSpace));
+            }
+            piped => piped?,
+        }
+        if is_first {
             self.tools
                 .zfs(&["set", &format!("scrap:name={}", to.name), &self.below(chain)])
                 .await?;
@@ -172,13 +194,20 @@ impl ZfsStore {
         Ok(())
     }
 
+    /// Removes the clone that remains in a removable pool if its disk is unplugged, or the daemon ends, during a restore.
+    pub(crate) async fn remove_view(&self) -> Result<()> {
+        match self.imported {
+            Some(_) => self.destroy(VIEW).await,
+            None => Ok(()),
+        }
+    }
+
     /// Mounts a backup read-only on this node: as a clone in a removable pool, or as a copy of that on another machine.
     pub(crate) async fn mount(&self, name: &str, progress: &AtomicU64) -> Result<TemporaryDataset> {
         let snapshot = self.below(name);
         let (dataset, mountpoint) = match &self.imported {
             Some((_, mounts)) => {
-                // An earlier daemon can have left it.
-                self.destroy(VIEW).await?;
+                self.remove_view().await?;
                 let (tools, name) = (self.tools.clone(), self.below(VIEW));
                 tools.zfs(&["clone", &snapshot, &name]).await?;
                 (TemporaryDataset { tools, name, path: mounts.join(VIEW) }, format!("/{VIEW}"))
@@ -193,8 +222,14 @@ impl ZfsStore {
             }
         };
         let mountpoint = format!("mountpoint={mountpoint}");
+        // Streams contain no properties. Without these two, ZFS hides the ACLs and the attributes of the files.
+        let acls = format!("acltype={ZFS_ACL_TYPE}");
+        let is_modern = self.local.inner.capabilities.modern_properties;
+        let attributes = ["xattr=sa", &acls].into_iter().filter(|_| is_modern);
+        let properties: Vec<&str> =
+            RESTRICTED.into_iter().chain(attributes).chain(["readonly=on", &mountpoint]).collect();
         let mounted = async {
-            for property in RESTRICTED.into_iter().chain(["readonly=on", &mountpoint]) {
+            for property in properties {
                 dataset.tools.zfs(&["set", property, &dataset.name]).await?;
             }
             self.local.inner.mount(&dataset.name).await
