@@ -307,6 +307,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     // In parallel, because the lease of the previous daemon expires meanwhile.
     let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
     let (datasets, runtime) = (datasets?, runtime?);
+    let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
     let (net, guard) = (net(config)?, guard(config, timing).await?);
     Ok(Host { secrets: SecretsDir::of(&config.run_dir), datasets, runtime, net, guard, backups })
 }

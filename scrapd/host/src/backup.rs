@@ -38,6 +38,8 @@ pub struct BackupDirs {
     run: PathBuf,
     /// For the cache of restic.
     cache: PathBuf,
+    /// Whether the node runs containers, whose cgroups a nice value of restic does not yield to.
+    has_containers: bool,
 }
 
 impl BackupDirs {
@@ -47,7 +49,17 @@ impl BackupDirs {
     /// Returns the folders of a node. They are created when they are needed.
     #[must_use]
     pub fn of(run_dir: &Path, data_dir: &Path) -> Self {
-        Self { run: run_dir.join("backup"), cache: data_dir.join(Self::CACHE) }
+        Self {
+            run: run_dir.join("backup"),
+            cache: data_dir.join(Self::CACHE),
+            has_containers: false,
+        }
+    }
+
+    /// States whether the node runs containers. Then restic gets a cgroup beside theirs.
+    #[must_use]
+    pub fn beside_containers(self, has_containers: bool) -> Self {
+        Self { has_containers, ..self }
     }
 
     /// Removes the keys that an earlier daemon has left.
@@ -114,7 +126,7 @@ impl Target {
                     password: &secrets.password,
                     credential: secrets.credential.as_deref(),
                 };
-                Kind::Restic(Restic::open(settings, login, ssh, &dirs.cache, create).await?)
+                Kind::Restic(Restic::open(settings, login, ssh, dirs, create).await?)
             }
             None => {
                 let place = pool::Place { spec, disk, mounts: dirs.run.join("pools") };
@@ -177,6 +189,17 @@ impl Target {
         match &self.0 {
             Kind::Restic(restic) => restic.delete(backups).await,
             Kind::Pool(pool) => pool.delete(backups).await,
+        }
+    }
+
+    /// Compares stored data with their checksums. Of a repository it reads the part with this number, or all parts.
+    ///
+    /// # Errors
+    /// Returns an error of the kind [`TargetErrorKind::Damaged`] if data are damaged, or why they cannot be read.
+    pub async fn verify(&self, part: Option<u32>, may_write: bool) -> Result<()> {
+        match &self.0 {
+            Kind::Restic(restic) => restic.verify(part, may_write).await,
+            Kind::Pool(pool) => pool.verify().await,
         }
     }
 

@@ -1,6 +1,5 @@
 //! Measures, freezes, kills and removes the cgroup of a container in every mounted hierarchy, for cgroup v1 and v2. It
-//! starts no processes and never changes a cgroup outside that of the grain. [`programs`] limits the grains that are no
-//! containers.
+//! starts no processes and changes only cgroups of SCRAP. [`programs`] limits the grains that are no containers.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,6 +16,8 @@ pub(crate) mod programs;
 pub(crate) const PREFIX: &str = "scrap-";
 /// Name of the container's cgroup inside the cgroup of the grain.
 pub(crate) const SYSTEM: &str = "system";
+/// Name of the cgroup for backups.
+const BACKGROUND: &str = "scrap-backups";
 
 /// A mounted cgroup hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +99,21 @@ pub(crate) fn hierarchies() -> io::Result<Vec<Hierarchy>> {
         }
     }
     Ok(found)
+}
+
+/// Moves a process into a cgroup beside those of containers, which gets a twentieth of the share of one of them when
+/// processor or disk are short.
+pub(crate) fn move_to_background(pid: i32) -> io::Result<()> {
+    for hierarchy in hierarchies()?.iter().filter(|it| it.controllers.contains("cpu")) {
+        let folder = hierarchy.base.join(BACKGROUND);
+        fs::create_dir_all(&folder)?;
+        let shares = [("cpu.weight", "1"), ("cpu.shares", "10"), ("io.weight", "1")];
+        for (file, share) in shares.iter().filter(|(file, _)| folder.join(file).exists()) {
+            fs::write(folder.join(file), share)?;
+        }
+        fs::write(folder.join("cgroup.procs"), pid.to_string())?;
+    }
+    Ok(())
 }
 
 /// The cgroup of a grain. `path` is relative to the root of every hierarchy, without a slash at either end.

@@ -30,8 +30,11 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
             None => format!("add `ssh.key` or `restic.credentials`: {edit}"),
         },
         TargetErrorKind::Absent => format!(
-            "mount the disk that contains {}. If its data are gone for good, begin at another location: {edit}",
+            "mount the disk that contains {}. If the disk is new, or its backups are gone for good, create the repository: `scrapctl target init {name}`",
             spec.location()
+        ),
+        TargetErrorKind::WrongPassword if spec.restic.is_some() => format!(
+            "if the repository is your own, save `scrapctl backup key --password` in a file, run `restic key add --new-password-file FILE` on it, and then `scrapctl target init {name}`. If it belongs to a lost cluster, use `scrapd recover --from`, or enter its recovery key with `scrapctl backup key --set`"
         ),
         TargetErrorKind::WrongPassword => {
             "the target belongs to another cluster: use its backups with `scrapd recover --from`, enter its recovery key with `scrapctl backup key --set`, or use another location".to_owned()
@@ -42,6 +45,12 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
         TargetErrorKind::Full => {
             "free some space there, or keep fewer backups: `scrapctl edit policy POLICY`".to_owned()
         }
+        TargetErrorKind::AppendOnly => format!(
+            "if its server is append-only, add `appendOnly: true`, and prune on the server: {edit}"
+        ),
+        TargetErrorKind::NotMounted => format!(
+            "mount it, and run `scrapctl target init {name}`. To use the disk below it, remove its line from /etc/fstab"
+        ),
         TargetErrorKind::ReadOnly => {
             format!("check that {} is mounted read-write, and that its user may write there", spec.location())
         }

@@ -38,6 +38,10 @@ pub enum TargetErrorKind {
     Full,
     /// The target cannot be written.
     ReadOnly,
+    /// The target accepts new data, but deletes none.
+    AppendOnly,
+    /// The disk for a new repository is not mounted.
+    NotMounted,
     /// Stored data are missing, or differ from their checksum.
     Damaged,
     /// The target would store data without encryption.

@@ -183,14 +183,22 @@ impl PoolTarget {
                     let dataset = folder.dataset().ok_or_else(not_zfs)?;
                     Ok(self.store.save_temporary(dataset, &destination(label)).await?)
                 }
-                Source::Snapshot { id, bases, .. } => self.save_snapshot(id, bases, label).await,
+                Source::Snapshot { id, previous, bases } => {
+                    self.save_snapshot(id, previous, bases, label).await
+                }
             }
         };
         let (location, size, added) = self.watch(Box::pin(save)).await?;
         Ok(Saved { location, size, added, warning: None })
     }
 
-    async fn save_snapshot(&self, id: DatasetId, bases: &[String], label: &Label) -> Result<Sent> {
+    async fn save_snapshot(
+        &self,
+        id: DatasetId,
+        previous: Option<&str>,
+        bases: &[String],
+        label: &Label,
+    ) -> Result<Sent> {
         let (key, parts) = (&self.base_key, self.store.parts().await?);
         let mut to = Destination { resumable: parts.is_some(), ..destination(label) };
         for part in parts.iter().flatten() {
@@ -218,7 +226,8 @@ impl PoolTarget {
         if to.previous.is_none() {
             let all = self.list().await?.into_iter();
             let own = all.filter(|it| it.subject == label.subject && it.cluster == label.cluster);
-            let newest = own.max_by_key(|stored| stored.time);
+            // The last backup has an earlier time than others if a clock was wrong.
+            let newest = own.max_by_key(|it| (Some(it.location.as_str()) == previous, it.time));
             to.previous = newest.map(|stored| (chain_of(&stored).to_owned(), stored.id));
         }
         let damaged = self.store.damaged_chains().await?;
@@ -282,7 +291,6 @@ impl PoolTarget {
 
     /// Scrubs a removable pool, and waits for the result. If this is interrupted, the scrub continues whenever the pool is
     /// imported. On another machine, only reads what its own scrubs have found.
-    #[expect(dead_code, reason = "the maintenance does not call it yet")]
     pub(super) async fn verify(&self) -> Result<()> {
         match self.watch(async { Ok(self.store.verify().await?) }).await? {
             None => Ok(()),

@@ -1,9 +1,12 @@
 //! Repositories of restic, from version 0.14 on. A backup is one snapshot of restic, whose root is the data of the grain,
 //! and whose tags contain its label.
 
+mod messages;
+mod mountpoint;
 mod output;
 mod program;
 
+use std::fs::File;
 use std::path::Path;
 
 use scrap_schema::spec::{Repository, ResticTarget};
@@ -11,19 +14,23 @@ use scrap_schema::unit::Bytes;
 
 use self::output::{Entry, Summary};
 use self::program::{Call, Program};
-use super::Progress;
 use super::error::{Result, TargetError, TargetErrorKind};
 use super::item::{Label, Saved, Stored};
 use super::scratch::RestoreLock;
 use super::ssh::SshCommand;
+use super::{BackupDirs, Progress};
 use crate::file_tree::FolderEntry;
 use crate::runtime::IDS_FILE;
 
 pub use output::RepositoryLock;
 pub use program::is_lock_owner_gone;
 
-/// The only file in the backup of an empty grain, because restic makes no empty snapshots.
+/// The only file in the backup of an empty grain, because restic makes no empty snapshots. Nor may the file be empty.
 const EMPTY: &str = ".scrap-empty";
+/// The feature with which restic stores an unchanged directory once, although each view of it has another device number.
+const STABLE_TREES: &str = "device-id-for-hardlinks";
+/// Number of verifications that together read all data.
+const PARTS: u32 = 8;
 /// Maximum number of snapshots in one command line.
 const FORGET_AT_ONCE: usize = 500;
 
@@ -38,7 +45,7 @@ pub(super) struct Login<'a> {
 pub(super) struct Restic {
     program: Program,
     /// Keeps the files with the keys.
-    _keys: SshCommand,
+    keys: SshCommand,
 }
 
 impl Restic {
@@ -48,10 +55,10 @@ impl Restic {
         settings: &ResticTarget,
         login: Login<'_>,
         keys: SshCommand,
-        cache: &Path,
+        dirs: &BackupDirs,
         create: bool,
     ) -> Result<Self> {
-        let mut program = Program::new(cache)?;
+        let mut program = Program::new(dirs)?;
         let mut repository = settings.repository.clone();
         let secret = String::from_utf8_lossy(login.credential.unwrap_or_default());
         let credentials = settings.credentials.as_ref().map(|it| (it.user.as_str(), secret.trim()));
@@ -81,8 +88,12 @@ impl Restic {
         program
             .env
             .push(("RESTIC_PASSWORD_FILE", keys.write("password", login.password.as_bytes())?));
-        let restic = Self { program, _keys: keys };
+        let restic = Self { program, keys };
         if create {
+            if let Some(point) = mountpoint::unmounted(Path::new(&settings.repository)) {
+                let what = format!("{} is in /etc/fstab, but is not mounted", point.display());
+                return Err(TargetErrorKind::NotMounted.error(what));
+            }
             restic.create().await?;
         }
         Ok(restic)
@@ -94,6 +105,22 @@ impl Restic {
             Err(error) if error.what.contains("already initialized") => Ok(()),
             created => created.map(drop),
         }
+    }
+
+    /// Returns whether the output of a command mentions an option or a feature that older versions lack.
+    async fn offers(&self, command: &[&str], word: &str) -> bool {
+        self.program.output(command).await.is_ok_and(|output| output.contains(word))
+    }
+
+    /// Checks the structure of the repository, and reads the part of its data with this number, or all of them.
+    pub(super) async fn verify(&self, part: Option<u32>, may_write: bool) -> Result<()> {
+        let data = match part {
+            Some(part) => format!("--read-data-subset={}/{PARTS}", part % PARTS + 1),
+            None => "--read-data".to_owned(),
+        };
+        let mut arguments = vec!["check", "--quiet", &data];
+        arguments.extend((!may_write).then_some("--no-lock"));
+        self.program.output(&arguments).await.map(drop)
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
@@ -128,16 +155,27 @@ impl Restic {
         let (tags, time) = (output::tags(label), output::time(label.time));
         let mut arguments = vec!["backup", "--json", "--cleanup-cache", "--host", output::TAG];
         arguments.extend(["--tag", &tags, "--time", &time]);
-        arguments.extend(previous.into_iter().flat_map(|id| ["--parent", id]));
+        match previous {
+            Some(id) => arguments.extend(["--parent", id]),
+            None => arguments.push("--force"),
+        }
         let mut entries =
             std::fs::read_dir(folder).map_err(TargetError::local("cannot read the snapshot"))?;
-        match entries.next() {
-            Some(_) => arguments.push("."),
-            None => arguments.extend(["--stdin", "--stdin-filename", EMPTY]),
-        }
+        let stdin = match entries.next() {
+            Some(_) => {
+                arguments.push(".");
+                None
+            }
+            None => {
+                arguments.extend(["--stdin", "--stdin-filename", EMPTY]);
+                let path = self.keys.write("empty", b"\n")?;
+                Some(File::open(path).map_err(TargetError::local("cannot open a temporary file"))?)
+            }
+        };
         drop(entries);
         let mut summary = None;
-        let call = Call { folder: Some(folder), ..Call::of(&arguments) };
+        let features = self.offers(&["features"], STABLE_TREES).await.then_some(STABLE_TREES);
+        let call = Call { folder: Some(folder), stdin, features, ..Call::of(&arguments) };
         let warning = self
             .program
             .run(call, |line| summary = Summary::parse(line).or(summary.take()))
@@ -155,9 +193,15 @@ impl Restic {
     pub(super) async fn delete(&self, backups: &[&Stored]) -> Result<()> {
         for some in backups.chunks(FORGET_AT_ONCE) {
             let ids = some.iter().map(|stored| stored.location.as_str());
-            self.program
-                .output(&["forget", "--quiet"].into_iter().chain(ids).collect::<Vec<_>>())
-                .await?;
+            let arguments: Vec<&str> = ["forget", "--quiet"].into_iter().chain(ids).collect();
+            self.program.output(&arguments).await.map_err(|error| match error.kind {
+                TargetErrorKind::ReadOnly => TargetErrorKind::AppendOnly.error(error.what),
+                _ => error,
+            })?;
+        }
+        // Some versions report success although the server has refused.
+        if self.list().await?.iter().any(|left| backups.contains(&left)) {
+            return Err(TargetErrorKind::AppendOnly.error("the target has not deleted them"));
         }
         match self.program.output(&["prune", "--quiet"]).await {
             // Without repacking, a prune needs no space.
@@ -184,6 +228,9 @@ impl Restic {
         match &pattern {
             Some(pattern) => arguments.extend(["--include", pattern, "--include", &ids]),
             None => arguments.extend(["--exclude", &empty]),
+        }
+        if self.offers(&["restore", "--help"], "--sparse").await {
+            arguments.push("--sparse");
         }
         let stdin = lock.map(RestoreLock::share).transpose()?;
         let call = Call { stdin, written: Some(progress), ..Call::of(&arguments) };

@@ -1,6 +1,5 @@
 //! Runs restic with the lowest priority, and ends it if it stalls or if its caller stops waiting.
 
-use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -13,10 +12,11 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Child;
 
-use super::output::{self, RepositoryLock};
-use crate::backup::Progress;
+use super::messages::Messages;
+use super::output::RepositoryLock;
 use crate::backup::error::{Result, TargetError, TargetErrorKind};
-use crate::{os, run};
+use crate::backup::{BackupDirs, Progress};
+use crate::{cgroups, os, run};
 
 const NAME: &str = "restic";
 /// Exit status of a backup that lacks some files.
@@ -27,8 +27,8 @@ const STALLED: (u64, Duration) = (256 << 10, Duration::from_secs(20 * 60));
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// How long it may take to remove its lock after an interruption.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(5);
-/// Number of its last messages that an error contains, and the maximum length of each.
-const MESSAGES: (usize, usize) = (3, 300);
+/// The commands that no operator waits for, and that need much processor time.
+const BACKGROUND: [&str; 3] = ["backup", "prune", "check"];
 
 /// The options and the environment of all commands for one repository.
 pub(super) struct Program {
@@ -36,6 +36,7 @@ pub(super) struct Program {
     pub(super) env: Vec<(&'static str, String)>,
     /// A secret that must not appear in errors.
     pub(super) hidden: Option<String>,
+    has_containers: bool,
 }
 
 /// One command.
@@ -45,16 +46,18 @@ pub(super) struct Call<'a> {
     pub(super) stdin: Option<File>,
     /// Receives the number of bytes that restic has written.
     pub(super) written: Option<&'a Progress>,
+    /// The value of `RESTIC_FEATURES`.
+    pub(super) features: Option<&'a str>,
 }
 
 impl<'a> Call<'a> {
     pub(super) fn of(arguments: &'a [&'a str]) -> Self {
-        Self { arguments, folder: None, stdin: None, written: None }
+        Self { arguments, folder: None, stdin: None, written: None, features: None }
     }
 }
 
 impl Program {
-    pub(super) fn new(cache: &Path) -> Result<Self> {
+    pub(super) fn new(BackupDirs { cache, has_containers, .. }: &BackupDirs) -> Result<Self> {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(cache);
         created.map_err(TargetError::local("cannot create the cache of restic"))?;
         let cache = cache.display().to_string();
@@ -65,7 +68,7 @@ impl Program {
             // One line of progress per minute.
             ("RESTIC_PROGRESS_FPS", "0.016".to_owned()),
         ];
-        Ok(Self { options: Vec::new(), env, hidden: None })
+        Ok(Self { options: Vec::new(), env, hidden: None, has_containers: *has_containers })
     }
 
     /// Runs a command, and returns its output.
@@ -88,7 +91,7 @@ impl Program {
         let mut running = self.start(call)?;
         let Some(child) = running.0.as_mut() else { return Ok(None) };
         let (stdout, stderr, pid) = (child.stdout.take(), child.stderr.take(), child.id());
-        let mut messages = Messages { last: VecDeque::new(), hidden: self.hidden.as_deref() };
+        let mut messages = Messages::new(self.hidden.as_deref());
         let read_output = read_lines(stdout, |line| {
             on_line(line);
             Ok(())
@@ -105,7 +108,7 @@ impl Program {
         match status.code() {
             Some(0) => Ok(None),
             Some(INCOMPLETE) => Ok(Some(messages.text())),
-            _ if messages.last.is_empty() => {
+            _ if messages.is_empty() => {
                 Err(TargetErrorKind::Other.error(format!("restic ended with {status}")))
             }
             _ => Err(messages.error()),
@@ -118,6 +121,7 @@ impl Program {
         let mut command = run::command(OsStr::new(NAME), &arguments);
         command.envs(self.env.iter().cloned()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.current_dir(call.folder.unwrap_or(Path::new("/"))).process_group(0);
+        command.envs(call.features.map(|features| ("RESTIC_FEATURES", features)));
         if let Some(stdin) = call.stdin {
             command.stdin(stdin);
         }
@@ -130,6 +134,13 @@ impl Program {
         if let Some(pid) = pid_of(&child) {
             // This includes the threads that restic has started already, and fails only if it has ended.
             let _ = setpriority_pgrp(Some(pid), 19);
+            // A nice value counts only within a cgroup, and containers have their own.
+            if self.has_containers
+                && call.arguments.first().is_some_and(|name| BACKGROUND.contains(name))
+                && let Err(error) = cgroups::move_to_background(pid.as_raw_pid())
+            {
+                tracing::debug!(%error, "cannot reduce the share of restic");
+            }
         }
         Ok(Running(Some(child)))
     }
@@ -171,68 +182,6 @@ async fn read_lines(
         on_line(&String::from_utf8_lossy(&line))?;
     }
     Ok(())
-}
-
-/// The last lines on stderr.
-struct Messages<'a> {
-    last: VecDeque<String>,
-    hidden: Option<&'a str>,
-}
-
-impl Messages<'_> {
-    /// Returns an error if restic begins to repeat a write that cannot succeed. It would do so for a quarter of an hour.
-    fn add(&mut self, line: &str) -> Result<()> {
-        let mut message = output::message(line);
-        if let Some(hidden) = self.hidden.filter(|hidden| !hidden.is_empty()) {
-            message = message.replace(hidden, "***");
-        }
-        let message = shorten_ids(&message);
-        // Old versions print a stack trace after an unexpected error.
-        let is_trace = line.starts_with('\t')
-            || ["github.com/", "main.", "runtime.", "golang.org/"]
-                .iter()
-                .any(|it| line.starts_with(it));
-        if is_trace || message.is_empty() || self.last.contains(&message) {
-            return Ok(());
-        }
-        if let Some((_, rest)) = message.split_once("retrying") {
-            // The messages of all attempts differ only in the names of files and in the pauses.
-            let cause = rest.split_once(": ").map_or(rest, |(_, cause)| cause);
-            self.last = VecDeque::from([cause.chars().take(MESSAGES.1).collect()]);
-            let error = self.error();
-            let is_final = matches!(error.kind, TargetErrorKind::Full | TargetErrorKind::ReadOnly);
-            return if is_final { Err(error) } else { Ok(()) };
-        }
-        // The first message is usually the cause of the others.
-        if self.last.len() > MESSAGES.0 {
-            self.last.remove(1);
-        }
-        self.last.push_back(message.chars().take(MESSAGES.1).collect());
-        Ok(())
-    }
-
-    fn text(&self) -> String {
-        self.last
-            .iter()
-            .map(|line| line.trim_start_matches("Fatal: "))
-            .collect::<Vec<_>>()
-            .join(" ")
-    }
-
-    fn error(&self) -> TargetError {
-        let text = self.text();
-        TargetErrorKind::of(&text).error(format!("restic: {text}"))
-    }
-}
-
-/// Shortens the names of files in the repository, which have 64 digits.
-fn shorten_ids(message: &str) -> String {
-    let mut digits = 0;
-    let is_shown = |it: &char| {
-        digits = if it.is_ascii_hexdigit() { digits + 1 } else { 0 };
-        digits <= 16
-    };
-    message.chars().filter(is_shown).collect()
 }
 
 /// Measures what a process reads and writes, and returns when it has stalled. Never returns if the system does not
