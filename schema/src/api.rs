@@ -33,9 +33,9 @@ mod trash;
 mod upgrade;
 
 pub use backups::{
-    BackupBody, BackupDiscardBody, BackupRestoreBody, BackupSeriesView, BackupStatus,
-    BackupSummary, GrainTime, KeptBackup, RecoverBody, RecoverPoolsBody, RecoveredGrain,
-    RecoveryKeyBody, RecoveryView, SimulationView, TargetStatus, TargetView,
+    BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView,
+    BackupStatus, BackupSummary, GrainTime, KeptBackup, RecoverBody, RecoverPoolsBody,
+    RecoveredGrain, RecoveryKeyBody, RecoveryView, SimulationView, TargetStatus, TargetView,
 };
 pub use bodies::{
     ApplyAction, ApplyResult, ApplyView, CandidateView, CloneBody, ConfirmOffBody, DiscardBody,

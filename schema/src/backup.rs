@@ -1,13 +1,15 @@
 //! Backups, as the catalog in the replicated state describes them.
 
 use std::fmt;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::Name;
+use crate::id::{ClusterId, InvalidId, Name};
 use crate::snapshot::Guid;
+use crate::text::as_text;
 use crate::time::Timestamp;
-use crate::unit::Bytes;
+use crate::unit::{Bytes, Span};
 
 /// One backup of a grain on a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -31,7 +33,85 @@ pub struct Backup {
     /// Why the backup may be incomplete. A backup without a warning is a good one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// Its place among the backups of its grain, if an earlier one has a later time because a clock was wrong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sorts_as: Option<Timestamp>,
+    /// How long it stays, whatever the `keep` settings of its policy are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
+    /// Whether another cluster has made it, from which this one was recovered. Such a backup never expires.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherited: bool,
 }
+
+impl Backup {
+    /// Creates a good backup of this cluster, whose size is unknown.
+    #[must_use]
+    pub fn new(id: Guid, time: Timestamp, location: String) -> Self {
+        Self {
+            id,
+            time,
+            location,
+            disk: None,
+            size: None,
+            added: None,
+            warning: None,
+            sorts_as: None,
+            keep: None,
+            inherited: false,
+        }
+    }
+
+    /// Returns the key that sorts the backups of a grain in the order in which they were made.
+    #[must_use]
+    pub fn order(&self) -> Timestamp {
+        self.sorts_as.unwrap_or(self.time)
+    }
+
+    /// Returns whether `keep` protects the backup at this time.
+    #[must_use]
+    pub fn is_kept(&self, now: Timestamp) -> bool {
+        match self.keep {
+            Some(Keep::Forever) => true,
+            Some(Keep::For(span)) => now < self.time + span,
+            None => false,
+        }
+    }
+}
+
+/// How long a backup is exempt from pruning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keep {
+    /// Until an operator deletes it.
+    Forever,
+    /// Until it has this age.
+    For(Span),
+}
+
+impl fmt::Display for Keep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Forever => f.write_str("forever"),
+            Self::For(span) => span.fmt(f),
+        }
+    }
+}
+
+impl FromStr for Keep {
+    type Err = InvalidId;
+    fn from_str(text: &str) -> Result<Self, InvalidId> {
+        if text == "forever" {
+            return Ok(Self::Forever);
+        }
+        text.parse().map(Self::For).map_err(|_| InvalidId {
+            text: text.chars().take(80).collect(),
+            what: "a time to keep a backup",
+            reason: "write `forever`, or an age such as `30d`",
+        })
+    }
+}
+
+as_text!(Keep, "`forever`, or the age until which a backup is not pruned.", "30d");
 
 /// Why work on a target has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -93,4 +173,49 @@ pub struct RestoreTest {
     pub duration_ms: u64,
     /// Whether the copy was started. A grain of the template `process` is not, because it cannot be isolated.
     pub started: bool,
+}
+
+/// The results of the verifications of a target, or of one of its removable disks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Verification {
+    /// The removable disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Name>,
+    /// When the last verification ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// Number of verifications that have read a part of the data. Each reads the next part.
+    pub parts: u32,
+    /// The damage that was found. Only a verification of all data clears it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<BackupError>,
+    /// Why verifications cannot run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<BackupFailure>,
+}
+
+/// The cluster from whose backups a cluster was recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The earlier cluster.
+    pub cluster: ClusterId,
+    /// When the recovery began.
+    pub at: Timestamp,
+    /// What the new cluster is to the earlier one.
+    pub relation: Relation,
+    /// Whether the recovery has created all objects.
+    pub is_complete: bool,
+}
+
+/// What a recovered cluster is to its origin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Relation {
+    /// It replaces a cluster that did not answer.
+    Replacement,
+    /// It runs beside a cluster that still answered. No recovery prefers its backups to those of that cluster.
+    Duplicate,
+    /// It only tries the recovery, and writes to no target.
+    Rehearsal,
 }

@@ -160,6 +160,12 @@ pub struct Recover {
     /// Use the newest backups until this time, such as 2026-11-20T14:00:00Z
     #[arg(long, value_name = "TIME", requires = "from")]
     pub at: Option<Timestamp>,
+    /// Only try the recovery, in a cluster of its own: the targets are read-only, and the grains have no network
+    #[arg(long, requires = "from")]
+    pub rehearse: bool,
+    /// Use the backups of the cluster with this id, if several have written to the target
+    #[arg(long, value_name = "ID", requires = "from")]
+    pub cluster: Option<String>,
     /// Restore a lost cluster from the datasets on the nodes of this one. Prints only a preview without --confirm
     #[arg(long, conflicts_with_all = ["from", "show", "survivor", "new_authority"])]
     pub from_pools: bool,

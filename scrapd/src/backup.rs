@@ -12,6 +12,7 @@ mod locks;
 mod maintain;
 pub mod recover;
 mod save;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,6 +103,7 @@ async fn perform(local: Arc<LocalNode>, name: Name, job: Job, cancel: Cancellati
             save::save(&local, &name, order, warning.clone(), &cancel).await
         }
         Task::Maintain => maintain::maintain(&local, &name, &cancel).await,
+        Task::Verify { part } => verify::verify(&local, &name, *part, &cancel).await,
         Task::Test { .. } => return,
     };
     let result = match result {

@@ -1,11 +1,13 @@
-//! Tests of backups with real repositories of restic: restores, faults of the target, and the loss of a whole cluster.
+//! Tests of backups with real repositories of restic: restores, and faults of the target.
+
+mod identity;
+mod recovery;
+mod targets;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use reqwest::Method;
-use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::grain::{Guestbook, entries_in, idle_grain, policy};
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, program, wait_for};
 use tokio::process::Command;
@@ -52,6 +54,57 @@ async fn start(
     cluster.api.apply(&manifests).await?;
     ctl(&cluster, "target wait disk").await?;
     Ok((cluster, book, repository))
+}
+
+/// Starts one node with the target `disk`, which the policy `test` uses. `spec` and `settings` are the fields of the
+/// target and of the backups.
+async fn start_with_target(spec: &str, settings: &str) -> anyhow::Result<LocalCluster> {
+    let cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
+    apply_target(&cluster, spec, settings).await?;
+    Ok(cluster)
+}
+
+async fn apply_target(cluster: &LocalCluster, spec: &str, settings: &str) -> anyhow::Result<()> {
+    let manifests = format!(
+        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: disk}}\nspec: {{{spec}, verifyEvery: 0s}}\n---\n\
+         {}  backup: {{targets: [disk], every: 365d, testEvery: 0s, {settings}}}\n",
+        policy(0),
+    );
+    cluster.api.apply(&manifests).await.map(drop)
+}
+
+fn directory(repository: &Path) -> String {
+    format!("restic: {{repository: {}, shared: true}}", repository.display())
+}
+
+/// Creates a grain without files, and waits for its first backup.
+async fn launch(cluster: &LocalCluster, name: &str) -> anyhow::Result<()> {
+    cluster.api.apply(&idle_grain(name, "test")).await?;
+    ctl(cluster, &format!("wait grain/{name} --for running")).await?;
+    ctl(cluster, "target wait disk").await.map(drop)
+}
+
+/// Writes a word into the file `page` of a grain, and makes a backup with these options.
+async fn back_up(
+    cluster: &LocalCluster,
+    name: &str,
+    word: &str,
+    options: &str,
+) -> anyhow::Result<()> {
+    ctl(cluster, &format!("exec {name} -- sh -c echo\t{word}>page")).await?;
+    ctl(cluster, format!("backup now {name} {options}").trim()).await.map(drop)
+}
+
+/// Returns the word in the file `page` of the backup that a name with options selects.
+async fn page(cluster: &LocalCluster, choice: &str) -> anyhow::Result<String> {
+    let folder = tempfile::tempdir()?;
+    ctl(cluster, &format!("backup restore {choice} /page --to {}", folder.path().display()))
+        .await?;
+    Ok(std::fs::read_to_string(folder.path().join("page"))?.trim().to_owned())
+}
+
+async fn count(cluster: &LocalCluster, choice: &str) -> anyhow::Result<usize> {
+    Ok(ctl(cluster, &format!("backup ls {choice} -o name")).await?.lines().count())
 }
 
 async fn texts(book: &Guestbook) -> anyhow::Result<Vec<String>> {
@@ -136,43 +189,5 @@ async fn faults_of_a_target_are_reported_and_end() -> anyhow::Result<()> {
     assert_fails(&cluster, "backup now", "it was killed after 1s").await?;
     let list = ctl(&cluster, "backup ls book -o name").await?;
     assert_eq!(list.lines().count(), 2, "the last good backup has to stay: {list}");
-    cluster.end().await
-}
-
-#[tokio::test]
-async fn lost_cluster_is_recovered_from_its_target() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (lost, _, repository) = start(1, folder.path(), "testEvery: 0s").await?;
-    lost.api.send(&ApiRequest::new(Method::PUT, "/v1/secrets/db").bytes("hunter2")).await?;
-    let with_secret = idle_grain("db", "test").replace("spec:\n", "spec:\n  secrets: [db]\n");
-    lost.api.apply(&(with_secret + "---\n" + &idle_grain("cache", "relaxed"))).await?;
-    ctl(&lost, "wait grain/db --for running").await?;
-    ctl(&lost, "token create laptop --role viewer").await?;
-    ctl(&lost, "exec db -- touch row").await?;
-    // The port of the guestbook is reserved only while its cluster exists.
-    ctl(&lost, "stop book").await?;
-    ctl(&lost, "backup now").await?;
-    let key = ctl(&lost, "backup key").await?;
-    assert!(lost.node("ada")?.read_log().contains(&format!("recovery key: {key}")));
-    lost.end().await?;
-
-    let cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
-    let (from, file) = (repository.display().to_string(), folder.path().join("key"));
-    let arguments = ["recover", "--from", &from, "--key-file", &file.display().to_string()];
-    let recover = async |key: &str| {
-        std::fs::write(&file, key)?;
-        cluster.node("ada")?.run_to_end(&arguments).await
-    };
-    let (has_succeeded, output) = recover(&ctl(&cluster, "backup key").await?).await?;
-    assert!(!has_succeeded && output.contains("wrong password"), "{output}");
-    let (has_succeeded, output) = recover(&key).await?;
-    assert!(has_succeeded, "{output}");
-    for missing in ["grain cache: the target has no backup", "laptop: they are revoked"] {
-        assert!(output.contains(missing), "{output}");
-    }
-    ctl(&cluster, "exec db -- ls row").await?;
-    assert!(ctl(&cluster, "exec db -- sh -c cat<$SCRAP_SECRETS/db").await?.contains("hunter2"));
-    ctl(&cluster, "backup now db").await?;
-    assert_eq!(ctl(&cluster, "backup key").await?, key);
     cluster.end().await
 }

@@ -25,11 +25,16 @@ fn change_boot(node: &NodeUnderTest) -> anyhow::Result<()> {
 }
 
 /// Waits for an event about node ada with this end. Returns the messages of all events about it after a log index.
-async fn wait_for_event(cluster: &LocalCluster, after: u64, end: &str) -> anyhow::Result<Vec<String>> {
+async fn wait_for_event(
+    cluster: &LocalCluster,
+    after: u64,
+    end: &str,
+) -> anyhow::Result<Vec<String>> {
     wait_for(SOON, end, async || {
         let view: EventsView = cluster.api.get("/v1/events?topic=node&limit=200").await?;
         let new = view.events.into_iter().filter(|it| it.index > after);
-        let messages: Vec<_> = new.map(|it| it.message).filter(|it| it.starts_with("node ada")).collect();
+        let messages: Vec<_> =
+            new.map(|it| it.message).filter(|it| it.starts_with("node ada")).collect();
         Ok(messages.iter().any(|message| message.ends_with(end)).then_some(messages))
     })
     .await
@@ -79,7 +84,8 @@ async fn node_reports_why_its_daemon_has_started() -> anyhow::Result<()> {
         })
         .await?;
     }
-    let restart: OperationView = cluster.api.post("/v1/grains/idle/restart", &serde_json::json!({})).await?;
+    let restart: OperationView =
+        cluster.api.post("/v1/grains/idle/restart", &serde_json::json!({})).await?;
     cluster.api.wait_for_operation(restart.id, SOON).await?;
     assert_eq!(wait_for_restarts(&cluster, 0).await?.last_node_restart, None);
     cluster.end().await
@@ -113,14 +119,18 @@ async fn daemon_logs_start_crash_and_stop_of_a_grain() -> anyhow::Result<()> {
     let ada = cluster.node("ada")?;
     let wait_for_line = async |words: &[&str]| {
         let is_it = |line: &str| line.contains("idle") && words.iter().all(|it| line.contains(it));
-        wait_for(SOON, &words.join(" "), async || Ok(ada.read_log().lines().any(is_it).then_some(()))).await
+        wait_for(SOON, &words.join(" "), async || {
+            Ok(ada.read_log().lines().any(is_it).then_some(()))
+        })
+        .await
     };
     wait_for_line(&["INFO", "grain started"]).await?;
     let keepers = ada.keepers();
     let programs = ada.grain_processes().into_iter().filter(|it| !keepers.contains(it));
     programs.for_each(|program| program.signal(Signal::KILL));
     wait_for_line(&["WARN", "has ended and is restarted", "signal 9"]).await?;
-    let stop: OperationView = cluster.api.post("/v1/grains/idle/stop", &serde_json::json!({})).await?;
+    let stop: OperationView =
+        cluster.api.post("/v1/grains/idle/stop", &serde_json::json!({})).await?;
     cluster.api.wait_for_operation(stop.id, SOON).await?;
     wait_for_line(&["INFO", "grain stopped", "it should not run"]).await?;
     cluster.end().await

@@ -12,7 +12,9 @@ fn start_as_unit(cluster: &mut LocalCluster) -> anyhow::Result<UnixDatagram> {
     let path = cluster.root().join("supervisor");
     let socket = UnixDatagram::bind(&path)?;
     let path = path.to_str().context("the path of the test directory is not UTF-8")?;
-    cluster.node_mut("ada")?.start_with_env(&[("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "300000")])?;
+    cluster
+        .node_mut("ada")?
+        .start_with_env(&[("NOTIFY_SOCKET", path), ("WATCHDOG_USEC", "300000")])?;
     Ok(socket)
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::MetadataView;
-use crate::backup::{Backup, BackupFailure, RestoreTest};
+use crate::backup::{Backup, BackupError, BackupFailure, Keep, RestoreTest, Verification};
 use crate::id::{Name, OperationId};
 use crate::snapshot::Guid;
 use crate::spec::{KeepRule, TargetSpec};
@@ -50,6 +50,9 @@ pub struct TargetStatus {
     /// Time of the newest one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<Timestamp>,
+    /// The results of its verifications. Each removable disk has its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verifications: Vec<Verification>,
 }
 
 /// The backups of one grain on one target.
@@ -84,6 +87,15 @@ pub struct BackupStatus {
     /// Why restore tests fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub test_failure: Option<BackupFailure>,
+    /// Why the target cannot be pruned, or cannot receive the configuration that a recovery needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_failure: Option<BackupError>,
+    /// The damage that was found on the target. It may affect any of its backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<BackupError>,
+    /// Whether the target gets no new backups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 /// An element of `GET /v1/backups`.
@@ -132,6 +144,20 @@ pub struct BackupBody {
     pub target: Option<Name>,
     /// Test the restore of the newest backups instead of making new ones.
     pub test: bool,
+    /// How long the new backups are exempt from pruning. The default is 7d, unless their policy sets `keep-last`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
+}
+
+/// `POST /v1/backups/keep`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct BackupKeepBody {
+    /// The backups.
+    pub backups: Vec<Guid>,
+    /// How long they are exempt from pruning. Without it, only their policy decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Keep>,
 }
 
 /// `POST /v1/backups/{id}/restore`.
@@ -198,6 +224,12 @@ pub struct RecoverBody {
     /// Only return what would happen.
     #[serde(default)]
     pub dry_run: bool,
+    /// Only try the recovery: the targets are read-only, and the grains have no network.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rehearse: bool,
+    /// Id of the earlier cluster. It is required if several have written to the target at the same time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
 }
 
 /// `POST /v1/recover/pools`.
@@ -220,6 +252,9 @@ pub struct RecoveryView {
     pub grains: Vec<RecoveredGrain>,
     /// What is not recovered, with the reasons.
     pub missing: Vec<String>,
+    /// What else the operator has to know, such as grains for which no node has room.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A grain that a recovery creates.

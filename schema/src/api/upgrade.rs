@@ -23,7 +23,14 @@ const FUNCTIONS: &[(&str, &[&str])] = &[
     ),
     ("0.1.2", &["`node power`", "`stop.order`", "`node wake` without `--mac`"]),
     ("0.1.3", &["backups"]),
-    ("0.1.6", &["`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets"]),
+    (
+        "0.1.6",
+        &[
+            "`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets",
+            "kept backups, `timeZone`, `appendOnly` and `readOnly`",
+            "verification of targets, `target init` and `scrapd recover --from`",
+        ],
+    ),
 ];
 
 /// Functions that wait for the upgrade of some nodes.

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::GrainDefinition;
-use crate::backup::{Backup, BackupError};
+use crate::backup::{Backup, BackupError, Keep, Origin};
 use crate::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::{GrainNetwork, TargetSpec};
@@ -24,7 +24,21 @@ pub enum BackupCommand {
     /// Replaces the recovery key. `sealed` is encrypted like a secret.
     SetRecoveryKey { sealed: String },
     /// Requests backups or restore tests of these grains, on one target or on all of their policies.
-    Request { grains: Vec<GrainId>, target: Option<Name>, test: bool },
+    Request {
+        grains: Vec<GrainId>,
+        target: Option<Name>,
+        test: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keep: Option<Keep>,
+    },
+    /// Exempts backups from pruning, or ends this.
+    Keep { backups: Vec<Guid>, keep: Option<Keep> },
+    /// Requests that all data on a target are verified.
+    Verify { target: Name },
+    /// Permits the next job to create the repository of a target again.
+    Initialize { target: Name },
+    /// Records from which cluster this one is recovered.
+    SetOrigin { origin: Origin },
     /// Requests that all locks of a repository are removed.
     Unlock { target: Name },
     /// Requests that backups are deleted from their targets.
@@ -53,6 +67,8 @@ pub enum BackupCommand {
     ReportJob { target: Name, job: u64, node: NodeId, result: JobResult },
     /// Reports which removable disk is plugged in.
     ReportDisk { target: Name, node: NodeId, disk: Option<Name> },
+    /// Reports that a node has read damaged data from a target.
+    ReportDamage { target: Name, node: NodeId, disk: Option<Name>, error: BackupError },
 }
 
 /// The work of a new job.
@@ -65,6 +81,8 @@ pub enum NewJob {
     Test { backup: Guid },
     /// Prunes the target, and stores the configuration of the cluster on it.
     Maintain { node: NodeId },
+    /// Compares stored data with their checksums.
+    Verify { node: NodeId },
 }
 
 /// The result of a node's part of a job.
@@ -77,6 +95,8 @@ pub enum JobResult {
     Saved { backup: Backup },
     /// The catalog was compared with the target. `error` states which further step has failed.
     Maintained { changes: CatalogChanges, error: Option<BackupError> },
+    /// The verification has ended, and has found this damage.
+    Verified { damage: Option<BackupError> },
     /// The work has failed.
     Failed { error: BackupError },
 }
@@ -84,8 +104,11 @@ pub enum JobResult {
 /// The differences between the catalog of a target and its content.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogChanges {
-    /// Backups that the catalog lacks, each with its series.
+    /// Backups that the catalog lacks or describes wrongly, each with its series.
     pub found: Vec<(GrainId, Backup)>,
+    /// The series of removed grains that the catalog lacks. `found` contains their backups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub series: Vec<SeriesRecord>,
     /// Backups that the target has lost.
     pub missing: Vec<Guid>,
     /// Backups that are pruned.
@@ -115,6 +138,20 @@ impl fmt::Display for BackupCommand {
             Self::Request { grains, test, .. } => {
                 f.write_str(if *test { "test the restore of" } else { "back up" })?;
                 grains.iter().try_for_each(|grain| write!(f, " {grain}"))
+            }
+            Self::Keep { backups, keep } => {
+                f.write_str(if keep.is_some() {
+                    "keep the backups"
+                } else {
+                    "release the backups"
+                })?;
+                backups.iter().try_for_each(|backup| write!(f, " {backup}"))
+            }
+            Self::Verify { target } => write!(f, "verify target {target}"),
+            Self::Initialize { target } => write!(f, "create the repository of target {target}"),
+            Self::SetOrigin { origin } => write!(f, "recover from cluster {}", origin.cluster),
+            Self::ReportDamage { target, node, .. } => {
+                write!(f, "node {node} reports damage on target {target}")
             }
             Self::Unlock { target } => write!(f, "remove the locks of target {target}"),
             Self::Discard { backups } => {

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{InvalidId, Name};
 use crate::text::as_text;
+use crate::time::Timestamp;
 use crate::unit::Span;
 
 const DAY: Span = Span::from_secs(24 * 3600);
@@ -20,10 +22,14 @@ pub struct BackupPolicy {
     /// Interval of the backups, at least 1m. The default is 1d.
     #[serde(default = "default_every")]
     pub every: Span,
-    /// Time of day from which the interval is counted: `03:00` in UTC, or with an offset such as `03:00+01:00`.
+    /// Time of day from which the interval is counted: `03:00` in `timeZone`, or with an offset such as `03:00+01:00`.
     /// The offset also defines where the days of the `keep` settings begin. The default is 03:00.
     #[serde(default)]
     pub at: TimeOfDay,
+    /// Time zone of `at` and of the `keep` settings, such as `Europe/Berlin`. The schedule follows its daylight saving
+    /// time. The default is UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
     /// Number of newest backups that are kept.
     /// If no `keep` setting is written, the last 3, 7 daily, 4 weekly and 12 monthly backups are kept.
     #[serde(rename = "keep-last", default, skip_serializing_if = "Option::is_none")]
@@ -68,6 +74,7 @@ impl BackupPolicy {
             targets,
             every: default_every(),
             at: TimeOfDay::default(),
+            time_zone: None,
             keep_last: None,
             keep_hourly: None,
             keep_daily: None,
@@ -77,6 +84,32 @@ impl BackupPolicy {
             test_every: default_test_every(),
             alert_after: None,
         }
+    }
+
+    /// Returns the zone that `time_zone` names. The database is part of the program, so no file is read.
+    pub(crate) fn zone(&self) -> Option<TimeZone> {
+        TimeZoneDatabase::bundled().get(self.time_zone.as_ref()?).ok()
+    }
+
+    /// Returns what the local clock shows at a moment, as if it was UTC.
+    #[must_use]
+    pub fn local_time(&self, moment: Timestamp) -> Timestamp {
+        let in_zone = self.zone().zip(jiff::Timestamp::from_millisecond(moment.0).ok());
+        let offset = in_zone.map(|(zone, moment)| zone.to_offset(moment).seconds());
+        let offset = offset.unwrap_or(i32::from(self.at.offset) * 60);
+        Timestamp(moment.0.saturating_add(i64::from(offset) * 1000))
+    }
+
+    /// Returns the moment at which the local clock shows this time. Of a time that it shows twice, the first one counts.
+    /// A time that it skips is as much later as the clock was advanced.
+    #[must_use]
+    pub fn moment_of(&self, local: Timestamp) -> Timestamp {
+        let in_zone = self.zone().and_then(|zone| {
+            let shown = Offset::UTC.to_datetime(jiff::Timestamp::from_millisecond(local.0).ok()?);
+            zone.to_timestamp(shown).ok()
+        });
+        let fixed = local.0.saturating_sub(i64::from(self.at.offset) * 60_000);
+        Timestamp(in_zone.map_or(fixed, |moment| moment.as_millisecond()))
     }
 
     /// Returns the `keep` settings as they are written, in the order in which they apply.

@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
+use crate::unit::Span;
 use crate::version::DaemonVersion;
 
 /// Storage for backups. Exactly one of `restic`, `removable` and `zfs` must be set.
@@ -31,6 +32,16 @@ pub struct TargetSpec {
     /// Whether a ZFS target may be unencrypted, and a repository may be reached by HTTP without TLS.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_plaintext: bool,
+    /// Whether the cluster deletes nothing there, because the server forbids this. Prune the target on its server.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub append_only: bool,
+    /// Whether the cluster only restores the backups there. It adds none, and deletes none.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// Interval in which a part of a repository is compared with its checksums, or a removable disk is scrubbed.
+    /// `0s` disables this. The default is 7d, and 30d for removable disks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_every: Option<Span>,
 }
 
 /// A repository of restic. SCRAP creates it. Its password is the first half of the recovery key.
@@ -210,10 +221,31 @@ impl TargetSpec {
             !text.trim().contains('\n') && words.nth(1).is_some_and(|key| key.starts_with("AAAA"))
         };
         let host_key = self.ssh.as_ref().and_then(|ssh| ssh.host_key.as_deref());
-        match self.restic.as_ref().is_some_and(is_new) || !host_key.is_none_or(is_one_key) {
+        let has_new_key = !self.permits_deletion() || self.verify_every.is_some();
+        match has_new_key
+            || self.restic.as_ref().is_some_and(is_new)
+            || !host_key.is_none_or(is_one_key)
+        {
             true => DaemonVersion::V0_1_6,
             false => DaemonVersion::V0_1_3,
         }
+    }
+
+    /// Returns whether the cluster may delete backups on the target.
+    #[must_use]
+    pub fn permits_deletion(&self) -> bool {
+        !self.append_only && !self.read_only
+    }
+
+    /// Returns the interval of the verifications. Zero: there are none.
+    #[must_use]
+    pub fn verification_interval(&self) -> Span {
+        let days = match (self.read_only, &self.removable) {
+            (true, _) => 0,
+            (false, None) => 7,
+            (false, Some(_)) => 30,
+        };
+        self.verify_every.unwrap_or(Span::from_secs(days * 24 * 3600))
     }
 
     /// Returns the location of the target in one line.

@@ -1,9 +1,10 @@
 //! Samples of the commands about backups.
 
-use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::backup::{Backup, BackupError, Keep, Origin, Relation};
 use scrap_schema::command::{
     BackupCommand, CatalogChanges, Command, JobResult, NewJob, SeriesRecord,
 };
+use scrap_schema::id::ClusterId;
 use scrap_schema::snapshot::{Guid, Purpose};
 use scrap_schema::spec::TargetSpec;
 use scrap_schema::unit::Bytes;
@@ -12,19 +13,17 @@ use serde_json::json;
 use crate::values::{AT, EPOCH, GRAIN, NODE, OPERATION, OTHER, name, snapshot, text};
 
 pub(crate) fn of_backups() -> Vec<Command> {
-    let all = requests().into_iter().chain(jobs());
+    let all = requests().into_iter().chain(jobs()).chain(of_0_1_6());
     all.map(|command| Command::Backup(Box::new(command))).collect()
 }
 
 fn backup() -> Backup {
     Backup {
-        id: Guid(0xabc),
-        time: AT,
-        location: "4f2a".to_owned(),
         disk: Some(name("red")),
         size: Some(Bytes(4096)),
         added: Some(Bytes(512)),
         warning: Some("the command has failed".to_owned()),
+        ..Backup::new(Guid(0xabc), AT, "4f2a".to_owned())
     }
 }
 
@@ -54,7 +53,12 @@ fn requests() -> Vec<BackupCommand> {
         BackupCommand::ImportTarget { name: name("nas"), spec: zfs, series: vec![record.clone()] },
         BackupCommand::DeleteTarget { name: name("nas"), if_index: None },
         BackupCommand::SetRecoveryKey { sealed: "AAAA".to_owned() },
-        BackupCommand::Request { grains: vec![GRAIN], target: Some(name("nas")), test: true },
+        BackupCommand::Request {
+            grains: vec![GRAIN],
+            target: Some(name("nas")),
+            test: true,
+            keep: None,
+        },
         BackupCommand::Unlock { target: name("s3") },
         BackupCommand::Discard { backups: vec![backup] },
         BackupCommand::Restore { operation, backup, grain: OTHER, text: Some(text()) },
@@ -74,6 +78,7 @@ fn jobs() -> Vec<BackupCommand> {
     let error = BackupError::new("the target is full").with_hint("free some space");
     let changes = CatalogChanges {
         found: vec![(GRAIN, backup())],
+        series: Vec::new(),
         missing: vec![Guid(1)],
         pruned: vec![Guid(2)],
     };
@@ -91,4 +96,39 @@ fn jobs() -> Vec<BackupCommand> {
         report(JobResult::Failed { error }),
         BackupCommand::ReportDisk { target: target(), node: NODE, disk: Some(name("red")) },
     ]
+}
+
+fn of_0_1_6() -> Vec<BackupCommand> {
+    let (target, keep, error) =
+        (|| name("nas"), Some(Keep::Forever), BackupError::new("it differs"));
+    let backups = vec![Backup { sorts_as: Some(AT), keep, inherited: true, ..backup() }];
+    let series =
+        vec![SeriesRecord { id: GRAIN, definition: text(), networks: Vec::new(), backups }];
+    let changes = CatalogChanges { series, ..CatalogChanges::default() };
+    let spec = json!({"restic": {"repository": "rest:https://nas"}, "appendOnly": true, "readOnly": true, "verifyEvery": "1d"});
+    let origin = |relation| Origin { cluster: ClusterId(3), at: AT, relation, is_complete: true };
+    let report = |result| BackupCommand::ReportJob { target: target(), job: 9, node: NODE, result };
+    let mut all = vec![
+        BackupCommand::PutTarget {
+            name: target(),
+            if_index: None,
+            spec: serde_json::from_value(spec).unwrap(),
+        },
+        BackupCommand::Request { grains: vec![GRAIN], target: None, test: false, keep },
+        BackupCommand::Keep { backups: vec![Guid(0xabc)], keep: "30d".parse().ok() },
+        BackupCommand::Verify { target: target() },
+        BackupCommand::Initialize { target: target() },
+        BackupCommand::BeginJob { target: target(), job: NewJob::Verify { node: NODE } },
+        report(JobResult::Verified { damage: Some(error.clone()) }),
+        report(JobResult::Maintained { changes, error: None }),
+        BackupCommand::ReportDamage {
+            target: target(),
+            node: NODE,
+            disk: Some(name("red")),
+            error,
+        },
+    ];
+    let relations = [Relation::Replacement, Relation::Duplicate, Relation::Rehearsal];
+    all.extend(relations.map(|relation| BackupCommand::SetOrigin { origin: origin(relation) }));
+    all
 }

@@ -68,6 +68,18 @@ pub struct TlsSetupError(&'static str);
 /// # Errors
 /// Returns an error if there is no CA to trust, or if TLS 1.3 cannot be set up.
 pub fn external_client(authorities: Option<&[u8]>) -> Result<ClientBuilder, TlsSetupError> {
+    Ok(reqwest::Client::builder().tls_backend_preconfigured(trusting(authorities)?))
+}
+
+/// Creates an HTTP client for the nodes of another cluster, which has these CA certificates (PEM).
+///
+/// # Errors
+/// Returns an error if the text contains no certificate.
+pub fn other_cluster_client(authorities: &[u8]) -> Result<ClientBuilder, TlsSetupError> {
+    trusting(Some(authorities)).map(client)
+}
+
+fn trusting(authorities: Option<&[u8]>) -> Result<ClientConfig, TlsSetupError> {
     let found = match authorities {
         Some(pem) => CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect(),
         None => rustls_native_certs::load_native_certs().certs,
@@ -85,6 +97,5 @@ pub fn external_client(authorities: Option<&[u8]>) -> Result<ClientBuilder, TlsS
     let config = ClientConfig::builder_with_provider(crypto_provider())
         .with_protocol_versions(&[&version::TLS13])
         .map_err(|_| TlsSetupError("TLS 1.3 cannot be set up"))?;
-    let config = config.with_root_certificates(roots).with_no_client_auth();
-    Ok(reqwest::Client::builder().tls_backend_preconfigured(config))
+    Ok(config.with_root_certificates(roots).with_no_client_auth())
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use clap_complete::ArgValueCandidates;
+use scrap_schema::backup::Keep;
 use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 
@@ -21,6 +22,10 @@ pub(crate) enum TargetCommand {
     Info(TargetArgs),
     /// Wait until a target has no more work; for removable disks, until one is plugged in and can be unplugged
     Wait(TargetArgs),
+    /// Read all data on a target, and compare them with their checksums
+    Verify(TargetArgs),
+    /// Create the repository of a target again, after its disk was replaced or mounted late; keeps one that exists
+    Init(TargetArgs),
     /// Remove all locks of a restic repository; make sure first that no program uses it
     Unlock(TargetArgs),
     /// Remove a backup target that no policy uses; the backups on it stay
@@ -42,12 +47,14 @@ pub(crate) enum BackupCommand {
     /// List the last backup of each grain, all backups of one grain, or a folder in a backup
     #[command(alias = "list")]
     Ls(BackupLsArgs),
-    /// Back up grains now
+    /// Back up grains now; these backups are not pruned for 7 days, unless their policy sets `keep-last`
     Now(BackupNowArgs),
+    /// Keep a backup until you delete it, by default the newest one
+    Keep(BackupKeepArgs),
     /// Restore a grain or some of its files; the current data are kept as a snapshot
     Restore(BackupRestoreArgs),
     /// Restore the newest backups of grains into temporary copies, and run their health checks
-    Test(BackupNowArgs),
+    Test(BackupJobArgs),
     /// Delete backups permanently
     #[command(visible_alias = "delete")]
     Rm(BackupRmArgs),
@@ -69,6 +76,15 @@ pub(crate) struct BackupChoice {
     /// Use only the backups on this target
     #[arg(long, add = ArgValueCandidates::new(complete::backup_targets))]
     pub(crate) target: Option<Name>,
+    /// Use only the backups of removed grains with this name
+    #[arg(long, requires = "grain")]
+    pub(crate) removed: bool,
+    /// Use only the backups of the grain that has this name now
+    #[arg(long, requires = "grain", conflicts_with = "removed")]
+    pub(crate) present: bool,
+    /// Use only the backups of the cluster from which this one was recovered
+    #[arg(long, requires = "grain")]
+    pub(crate) inherited: bool,
 }
 
 /// Arguments of `backup ls`.
@@ -85,9 +101,32 @@ pub(crate) struct BackupLsArgs {
     pub(crate) list: ListArgs,
 }
 
-/// Arguments of `backup now` and `backup test`.
+/// Arguments of `backup now`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupNowArgs {
+    #[command(flatten)]
+    pub(crate) job: BackupJobArgs,
+    /// Keep the backups until you delete them, or for this time, as in `--keep=30d`
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "forever")]
+    pub(crate) keep: Option<Keep>,
+}
+
+/// Arguments of `backup keep`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupKeepArgs {
+    /// Name of the grain
+    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    pub(crate) grain: Name,
+    #[command(flatten)]
+    pub(crate) choice: BackupChoice,
+    /// Let the policy decide again whether it is kept
+    #[arg(long)]
+    pub(crate) release: bool,
+}
+
+/// Arguments of `backup now` and `backup test`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupJobArgs {
     /// Names of the grains; by default all whose policies make backups
     #[arg(value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
     pub(crate) grains: Vec<Name>,
@@ -132,7 +171,7 @@ pub(crate) struct BackupRestoreArgs {
 /// Arguments of `backup rm`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupRmArgs {
-    /// Name of the grain; by default all its backups are deleted
+    /// Name of the grain; by default all backups that this cluster has made of it are deleted
     #[arg(add = ArgValueCandidates::new(complete::grains))]
     pub(crate) grain: Name,
     #[command(flatten)]

@@ -6,17 +6,19 @@ mod restore;
 use std::collections::BTreeSet;
 
 use scrap_schema::api::{
-    BackupBody, BackupDiscardBody, BackupSeriesView, BackupStatus, FolderView, PolicyView,
-    RecoveryKeyBody, SimulationView,
+    BackupBody, BackupDiscardBody, BackupKeepBody, BackupSeriesView, BackupStatus, FolderView,
+    PolicyView, RecoveryKeyBody, SimulationView,
 };
+use scrap_schema::backup::Keep;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Exit;
 
-use self::choice::{choose, matching};
+use self::choice::{choose, matching, newest, to_delete};
 use super::names::Noun;
 use super::{Ctx, grain, show, target};
 use crate::cli::{
-    BackupCommand, BackupKeyArgs, BackupLsArgs, BackupNowArgs, BackupRmArgs, BackupSimulateArgs,
+    BackupCommand, BackupJobArgs, BackupKeepArgs, BackupKeyArgs, BackupLsArgs, BackupRmArgs,
+    BackupSimulateArgs,
 };
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -27,8 +29,9 @@ use crate::render::{backups as render, snapshots};
 pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<(), CommandFailure> {
     match command {
         BackupCommand::Ls(args) => ls(ctx, &args).await,
-        BackupCommand::Now(args) => request(ctx, args, false).await,
-        BackupCommand::Test(args) => request(ctx, args, true).await,
+        BackupCommand::Now(args) => request(ctx, args.job, false, args.keep).await,
+        BackupCommand::Keep(args) => keep(ctx, &args).await,
+        BackupCommand::Test(args) => request(ctx, args, true, None).await,
         BackupCommand::Restore(args) => restore::restore(ctx, &args).await,
         BackupCommand::Rm(args) => rm(ctx, &args).await,
         BackupCommand::Simulate(args) => simulate(ctx, &args).await,
@@ -79,8 +82,13 @@ async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
 }
 
 /// Requests backups or restore tests, and waits until their targets have no more work.
-async fn request(ctx: &Ctx, args: BackupNowArgs, test: bool) -> Result<(), CommandFailure> {
-    let body = BackupBody { grains: args.grains, target: args.target, test };
+async fn request(
+    ctx: &Ctx,
+    args: BackupJobArgs,
+    test: bool,
+    keep: Option<Keep>,
+) -> Result<(), CommandFailure> {
+    let body = BackupBody { grains: args.grains, target: args.target, test, keep };
     let sent = ctx.client.send_for_json(&ApiCall::post(&["backups"]).json(&body)).await;
     let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (Noun::Grain, grain)).collect();
     let requested: Vec<BackupSeriesView> = ctx.with_name_hint(sent, &names).await?;
@@ -132,9 +140,21 @@ async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFail
     Ok(!all.iter().any(|target| target.status.busy && names.contains(&target.metadata.name)))
 }
 
+async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
+    let backup = newest(ctx, &args.grain, &args.choice).await?.backup;
+    let keep = (!args.release).then_some(Keep::Forever);
+    let body = BackupKeepBody { backups: vec![backup.id], keep };
+    ctx.client.send(&ApiCall::post(&["backups", "keep"]).json(&body)).await?;
+    let end = if args.release { "its policy prunes it" } else { "you delete it" };
+    let (id, time) = (backup.id, ctx.clock().format_time(backup.time));
+    ctx.print.note(&format!("backup {id} of {time} is kept until {end}"));
+    Ok(())
+}
+
 async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
-    let (grain, all) = (&args.grain, matching(ctx, &args.grain, &args.choice).await?);
-    let what = format!("{} of grain {grain}", count(all.len(), "backup"));
+    let (grain, all) = (&args.grain, to_delete(ctx, &args.grain, &args.choice).await?);
+    let which = if all.iter().all(|it| it.removed) { "the removed grain" } else { "grain" };
+    let what = format!("{} of {which} {grain}", count(all.len(), "backup"));
     if !args.yes {
         grain::confirm(ctx, &format!("This deletes {what} for good."), grain.as_str())?;
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use scrap_schema::api::{BackupSeriesView, TargetView};
+use scrap_schema::backup::{BackupError, Verification};
 use scrap_schema::id::Name;
 
 use super::names::Noun;
@@ -21,6 +22,11 @@ pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), Command
         TargetCommand::Ls(list) => ls(ctx, &list).await,
         TargetCommand::Info(args) => info(ctx, &args.target).await,
         TargetCommand::Wait(args) => wait(ctx, &args.target).await,
+        TargetCommand::Verify(args) => verify(ctx, &args.target).await,
+        TargetCommand::Init(args) => {
+            request(ctx, &args.target, "init").await?;
+            wait(ctx, &args.target).await
+        }
         TargetCommand::Unlock(args) => unlock(ctx, &args.target).await,
         TargetCommand::Rm(args) => rm(ctx, &args.target).await,
     }
@@ -75,14 +81,24 @@ pub(super) async fn pause(ctx: &Ctx, unfinished: &str) -> Result<(), CommandFail
     }
 }
 
-/// Returns an error if the last maintenance of a target has failed. Prints that its disk can be unplugged.
+/// Returns the results of the verifications of a target, or of its disk that is plugged in.
+fn verification(view: &TargetView) -> Option<&Verification> {
+    view.status.verifications.iter().find(|it| it.disk == view.status.disk)
+}
+
+fn failed(ctx: &Ctx, what: &str, error: &BackupError) -> CommandFailure {
+    let message = format!("{what}: {}", ctx.clock().localize(&error.what));
+    CommandFailure::Local { message, hint: error.hint.clone() }
+}
+
+/// Returns an error if a target is damaged, or its last maintenance has failed. Prints that its disk can be unplugged.
 pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFailure> {
     let name = &view.metadata.name;
+    if let Some(damage) = verification(view).and_then(|it| it.damage.as_ref()) {
+        return Err(failed(ctx, &format!("target {name} is damaged"), damage));
+    }
     match (&view.status.failure, &view.status.disk) {
-        (Some(failure), _) => Err(CommandFailure::Local {
-            message: format!("target {name}: {}", ctx.clock().localize(&failure.error.what)),
-            hint: failure.error.hint.clone(),
-        }),
+        (Some(failure), _) => Err(failed(ctx, &format!("target {name}"), &failure.error)),
         (None, Some(disk)) => {
             ctx.print.note(&format!("disk {disk} of target {name} can be unplugged"));
             Ok(())
@@ -123,9 +139,27 @@ async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure>
     Ok(())
 }
 
+async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<(), CommandFailure> {
+    let sent = ctx.client.send(&ApiCall::post(&["targets", name.as_str(), action])).await;
+    ctx.with_name_hint(sent, &[(Noun::Target, name)]).await.map(drop)
+}
+
+async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    request(ctx, name, "verify").await?;
+    let view = until_idle(ctx, name, true).await?;
+    if let Some(failure) = verification(&view).and_then(|it| it.failure.as_ref()) {
+        return Err(failed(ctx, &format!("target {name} cannot be verified"), &failure.error));
+    }
+    check_result(ctx, &view)?;
+    ctx.print.note(&match view.spec.zfs {
+        Some(_) => format!("target {name} reports no damage; to read all data, scrub its pool"),
+        None => format!("all data on target {name} are intact"),
+    });
+    Ok(())
+}
+
 async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
-    let sent = ctx.client.send(&ApiCall::post(&["targets", name.as_str(), "unlock"])).await;
-    ctx.with_name_hint(sent, &[(Noun::Target, name)]).await?;
+    request(ctx, name, "unlock").await?;
     check_result(ctx, &until_idle(ctx, name, false).await?)?;
     ctx.print.note(&format!("the locks of target {name} are removed"));
     Ok(())

@@ -3,7 +3,7 @@
 use scrap_schema::api::{
     BackupSeriesView, BackupStatus, BackupSummary, GrainTime, KeptBackup, SimulationView,
 };
-use scrap_schema::backup::{Backup, BackupFailure, RestoreTest};
+use scrap_schema::backup::{Backup, BackupFailure, Keep, RestoreTest};
 use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
@@ -54,10 +54,15 @@ pub(crate) struct ListedBackup {
 
 fn state(status: &BackupStatus) -> (&'static str, Tone) {
     match status {
+        BackupStatus { damage: Some(_), .. } => ("target damaged", Tone::Bad),
         BackupStatus { removed: true, .. } => ("grain removed", Tone::Plain),
-        BackupStatus { next: None, .. } => ("not in its policy", Tone::Plain),
+        BackupStatus { read_only: true, test_failure: None, target_failure: None, .. } => {
+            ("target read-only", Tone::Plain)
+        }
+        BackupStatus { next: None, read_only: false, .. } => ("not in its policy", Tone::Plain),
         BackupStatus { failure: Some(_), .. } => ("failing", Tone::Bad),
         BackupStatus { test_failure: Some(_), .. } => ("restore test failed", Tone::Bad),
+        BackupStatus { target_failure: Some(_), .. } => ("target failing", Tone::Bad),
         BackupStatus { warning: Some(_), .. } => ("may be incomplete", Tone::Warn),
         BackupStatus { overdue: true, .. } => ("too old", Tone::Warn),
         BackupStatus { last_good: None, .. } => ("no backup yet", Tone::Warn),
@@ -87,13 +92,28 @@ pub(crate) fn series_grid(all: &[BackupSeriesView], clock: &LocalClock, theme: T
     Grid::new(SERIES_COLUMNS, all.iter().map(row).collect())
 }
 
+/// Describes how long a backup is exempt from pruning.
+fn kept(backup: &Backup, clock: &LocalClock) -> Option<String> {
+    Some(match backup.keep? {
+        Keep::Forever => "kept until deleted".to_owned(),
+        Keep::For(age) => format!("kept at least until {}", clock.format_time(backup.time + age)),
+    })
+}
+
 /// Returns the table of `backup ls GRAIN`.
 pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme) -> Grid {
     let size = |size: Option<Bytes>| {
         size.map_or_else(|| Cell::empty(theme), |it| Cell::raw(short_size(it), it.0))
     };
     let row = |ListedBackup { target, removed, backup }: &ListedBackup| {
-        let note = backup.warning.as_deref().or(removed.then_some("grain removed"));
+        let notes = [
+            backup.warning.clone(),
+            removed.then(|| "grain removed".to_owned()),
+            backup.inherited.then(|| "inherited".to_owned()),
+            kept(backup, clock),
+        ];
+        let notes: Vec<String> = notes.into_iter().flatten().collect();
+        let note = (!notes.is_empty()).then(|| notes.join("; "));
         vec![
             Cell::new(backup.id.to_string()).tone(Tone::Strong),
             Cell::raw(clock.format_time(backup.time), backup.time),
@@ -161,10 +181,11 @@ pub(crate) fn result(
         (None, Some(Backup { warning: Some(warning), .. })) => {
             format!("{cross} {grain} on {target}: backed up, but {}\n", clean(warning))
         }
-        (None, Some(Backup { size, added, .. })) => {
+        (None, Some(backup @ Backup { size, added, .. })) => {
+            let kept = kept(backup, clock).map(|kept| format!("; {kept}")).unwrap_or_default();
             let (size, added) =
                 (size.unwrap_or_default().rounded(), added.unwrap_or_default().rounded());
-            format!("{tick} {grain} on {target}: backed up {size}, {added} added\n")
+            format!("{tick} {grain} on {target}: backed up {size}, {added} added{kept}\n")
         }
         (None, None) => format!("{cross} {grain} on {target}: no backup\n"),
     }

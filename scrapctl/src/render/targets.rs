@@ -1,12 +1,13 @@
 //! Formats backup targets as a table and with all details.
 
 use scrap_schema::api::TargetView;
+use scrap_schema::backup::Verification;
 use scrap_schema::id::Name;
 
 use super::backups::failure_lines;
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, count};
+use super::text::{LocalClock, Theme, Tone, clean, count, hint};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -36,11 +37,15 @@ fn state(TargetView { spec, status, .. }: &TargetView) -> (String, Tone) {
     match (&status.job, &status.disk) {
         (Some(job), _) => (job.clone(), Tone::Plain),
         _ if status.busy => ("about to begin a job".to_owned(), Tone::Plain),
+        _ if status.verifications.iter().any(|it| it.damage.is_some()) => {
+            ("damaged".to_owned(), Tone::Bad)
+        }
         _ if status.failure.is_some() || !status.failing.is_empty() => {
             ("failing".to_owned(), Tone::Bad)
         }
         (None, Some(disk)) => (format!("{disk} can be unplugged"), Tone::Good),
         (None, None) if spec.removable.is_some() => ("no disk".to_owned(), Tone::Plain),
+        (None, None) if spec.read_only => ("read-only".to_owned(), Tone::Plain),
         (None, None) => ("idle".to_owned(), Tone::Good),
     }
 }
@@ -77,7 +82,21 @@ pub(crate) fn info(target: &TargetView, clock: &LocalClock, theme: Theme) -> Str
         .map(|at| format!(", the newest one {}", clock.ago(at)))
         .unwrap_or_default();
     field(&mut text, "content", &format!("{}{newest}", count(status.backups, "backup")));
-    field(&mut text, "pruned", &status.maintained.map_or("never".to_owned(), |at| clock.ago(at)));
+    let pruned = status.maintained.filter(|_| target.spec.permits_deletion());
+    field(&mut text, "pruned", &pruned.map_or("never".to_owned(), |at| clock.ago(at)));
+    if status.verifications.is_empty() {
+        field(&mut text, "verified", "never");
+    }
+    for Verification { disk, at, damage, failure, .. } in &status.verifications {
+        let disk = disk.as_ref().map(|disk| format!(" (disk {disk})")).unwrap_or_default();
+        let when = at.map_or("never".to_owned(), |at| clock.ago(at));
+        field(&mut text, "verified", &format!("{when}{disk}"));
+        if let Some(damage) = damage {
+            field(&mut text, "damage", &clean(&damage.what));
+            text.extend(damage.hint.iter().map(|advice| hint(advice, theme)));
+        }
+        text.extend(failure.iter().map(|it| failure_lines("not verified", it, clock, theme)));
+    }
     if !status.failing.is_empty() {
         let grains: Vec<&str> = status.failing.iter().map(Name::as_str).collect();
         field(

@@ -1,9 +1,11 @@
 //! Decides about backups: which job a target gets next, which node performs it, and which backups are kept.
 //!
-//! A target has one job at a time. Due backups come first, then due restore tests, and then the maintenance of the
-//! target.
+//! A target has one job at a time. Due backups come first, then due restore tests, and then the maintenance and the
+//! verification of the target.
 
+mod catalog;
 mod jobs;
+mod lineage;
 mod pools;
 mod retention;
 mod schedule;
@@ -17,11 +19,13 @@ use crate::host::{DatasetRole, HostFacts};
 
 pub use crate::rules::{
     CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
-    may_open_target, node_of_target, series_id,
+    is_trial, isolated, may_open_target, node_of_target, origin, series_id,
 };
-pub(crate) use jobs::{plan_jobs, restore_node};
+pub use catalog::{Content, at_place_of, needs_description, reconcile};
+pub(crate) use jobs::plan_jobs;
+pub use lineage::{Writer, original_writer};
 pub use pools::{FoundData, newest_data};
-pub use retention::{SimulationTooLong, kept, reconcile, simulate};
+pub use retention::{SimulationTooLong, kept, simulate};
 pub(crate) use schedule::{next_job, next_slot};
 
 /// Returns the name of the snapshot for a backup, or `None` if this node must not take a snapshot of the grain now.

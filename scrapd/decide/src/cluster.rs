@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use scrap_schema::audit::{AuditEntry, AuditKind};
+use scrap_schema::backup::Origin;
 use scrap_schema::event::Event;
 use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::node::NodeFacts;
@@ -135,6 +136,9 @@ pub struct Identity {
     /// The encrypted recovery key. `None`: it is derived from the CA key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_key: Option<String>,
+    /// The cluster from whose backups this one was recovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
 }
 
 impl Cluster {

@@ -12,7 +12,7 @@ use scrap_schema::time::Now;
 use crate::cluster::{Cluster, EpochRejection, Grain, Stage};
 use crate::leader_plan::PlannerInput;
 use crate::observed::Observed;
-use crate::place::{Loads, PlacementPurpose, PlacementRequest};
+use crate::place::Loads;
 use crate::rules::may_run;
 use crate::{
     arm, backup, battery, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
@@ -120,16 +120,8 @@ fn place_new(view: PlannerInput<'_>, grain: &Grain, loads: &mut Loads, plan: &mu
     if grain.trashed_until.is_some() {
         return;
     }
-    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
-    let mut ranking = loads.rank(view.cluster, wanted);
-    let only = backup::restore_node(view.cluster, grain);
-    if let Some(only) = only {
-        ranking.fit.retain(|candidate| candidate.node == only);
-        ranking.unfit.retain(|node, _| *node == only);
-    }
-    match ranking.best() {
-        Some(to) => {
-            loads.will_run(to, grain);
+    match loads.place_new(view.cluster, grain) {
+        Ok(to) => {
             plan.commands.push(Command::AssignGrain {
                 grain: grain.id,
                 epoch: grain.epoch,
@@ -138,9 +130,7 @@ fn place_new(view: PlannerInput<'_>, grain: &Grain, loads: &mut Loads, plan: &mu
                 cause: AssignCause::Place,
             });
         }
-        None => {
-            let mut refusals = ranking.refusals(view.cluster);
-            refusals.extend(only.map(|_| ", and no other node can read its backup"));
+        Err(refusals) => {
             let reason = BlockedReason::NoPlace { refusals };
             plan.commands.extend(operations::fail_without_place(view, grain, &reason));
             plan.wait(Subject::Grain(grain.id), reason);

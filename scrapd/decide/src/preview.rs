@@ -346,6 +346,16 @@ pub fn state_after(cluster: &Cluster, now: Now, command: Command) -> Result<Clus
     apply(&mut cluster_with_request, index, &proposal).outcome.map(|_| cluster_with_request)
 }
 
+/// Returns the new grains that no node can take, each with the reason. Only the space that specs reserve counts, because
+/// the reports of the nodes are on the leader.
+#[must_use]
+pub fn without_room(cluster: &Cluster) -> Vec<(&Grain, String)> {
+    let observed = Observed::default();
+    let mut loads = Loads::of(cluster, &observed, None);
+    let new = cluster.grains.values().filter(|it| it.owner.is_none() && it.trashed_until.is_none());
+    new.filter_map(|grain| Some((grain, loads.place_new(cluster, grain).err()?))).collect()
+}
+
 /// Previews a drain.
 #[must_use]
 pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> Preview {

@@ -116,12 +116,7 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
 #[expect(clippy::wildcard_enum_match_arm, reason = "version 0.1.0 has all other commands")]
 fn first_version_with(command: &Command) -> Option<DaemonVersion> {
     match command {
-        Command::Backup(backup) => Some(match &**backup {
-            BackupCommand::PutTarget { spec, .. } | BackupCommand::ImportTarget { spec, .. } => {
-                spec.first_version()
-            }
-            _ => DaemonVersion::V0_1_3,
-        }),
+        Command::Backup(command) => Some(first_version_with_backup(command)),
         Command::PutPolicy { policy, .. } => first_version_with_policy(policy),
         Command::ReportPower { .. }
         | Command::SuspendGrain { .. }
@@ -148,7 +143,35 @@ fn first_version_with(command: &Command) -> Option<DaemonVersion> {
 }
 
 fn first_version_with_policy(policy: &Policy) -> Option<DaemonVersion> {
-    policy.backup.as_ref().map(|_| DaemonVersion::V0_1_3)
+    let has_zone = policy.backup.as_ref()?.time_zone.is_some();
+    Some(if has_zone { DaemonVersion::V0_1_6 } else { DaemonVersion::V0_1_3 })
+}
+
+/// The leader begins a verification, and a node reports new fields, only if all members support this.
+fn first_version_with_backup(command: &BackupCommand) -> DaemonVersion {
+    match command {
+        BackupCommand::PutTarget { spec, .. } | BackupCommand::ImportTarget { spec, .. } => {
+            spec.first_version()
+        }
+        BackupCommand::Request { keep: Some(_), .. }
+        | BackupCommand::Keep { .. }
+        | BackupCommand::Verify { .. }
+        | BackupCommand::Initialize { .. }
+        | BackupCommand::SetOrigin { .. }
+        | BackupCommand::ReportDamage { .. } => DaemonVersion::V0_1_6,
+        BackupCommand::Request { keep: None, .. }
+        | BackupCommand::DeleteTarget { .. }
+        | BackupCommand::SetRecoveryKey { .. }
+        | BackupCommand::Unlock { .. }
+        | BackupCommand::Discard { .. }
+        | BackupCommand::Restore { .. }
+        | BackupCommand::Adopt { .. }
+        | BackupCommand::BeginJob { .. }
+        | BackupCommand::AssignJob { .. }
+        | BackupCommand::EndJob { .. }
+        | BackupCommand::ReportJob { .. }
+        | BackupCommand::ReportDisk { .. } => DaemonVersion::V0_1_3,
+    }
 }
 
 /// Returns the first version that supports all settings of a grain; `None`: every version does.
@@ -251,7 +274,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
 fn is_backup_report_of(node: NodeId, command: &BackupCommand) -> bool {
     matches!(
         command,
-        BackupCommand::ReportJob { node: of, .. } | BackupCommand::ReportDisk { node: of, .. }
+        BackupCommand::ReportJob { node: of, .. } | BackupCommand::ReportDisk { node: of, .. } | BackupCommand::ReportDamage { node: of, .. }
             if *of == node
     )
 }

@@ -13,9 +13,9 @@ mod templates;
 
 pub use backups::{
     CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
-    may_open_target, node_of_target, series_id,
+    is_trial, isolated, may_open_target, node_of_target, origin, series_id,
 };
-pub(crate) use backups::{backup_nodes, policy_for};
+pub(crate) use backups::{backup_nodes, policy_for, restore_node};
 pub use battery::stop_duration;
 pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};

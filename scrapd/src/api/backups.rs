@@ -10,8 +10,8 @@ use scrap_decide::preview::state_after;
 use scrap_decide::proposal_policy::require_platform;
 use scrap_host::clock;
 use scrap_schema::api::{
-    BackupBody, BackupDiscardBody, BackupRestoreBody, BackupSeriesView, DryRun, OperationView,
-    SimulationView,
+    BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
+    OperationView, SimulationView,
 };
 use scrap_schema::command::{BackupCommand, GrainDefinition};
 use scrap_schema::id::{GrainId, Name};
@@ -50,11 +50,11 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
     responses((status = 200, description = "The series on which the work is pending", body = [BackupSeriesView])))]
 pub(super) async fn request(State(api): State<Api>, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
-    let BackupBody { grains, target, test } = request.json_or_default()?;
+    let BackupBody { grains, target, test, keep } = request.json_or_default()?;
     let ids = api.read(|cluster| requested_grains(cluster, &grains, target.as_ref()))?;
     api.propose(
         &request,
-        BackupCommand::Request { grains: ids, target: target.clone(), test }.into(),
+        BackupCommand::Request { grains: ids, target: target.clone(), test, keep }.into(),
     )
     .await?;
     Ok(api.with_view_input(|input| {
@@ -101,6 +101,17 @@ pub(super) async fn discard(State(api): State<Api>, request: ApiRequest) -> ApiR
     request.query(&[])?;
     let BackupDiscardBody { backups } = request.json()?;
     api.propose(&request, BackupCommand::Discard { backups }.into()).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Exempts backups from pruning, or ends this.
+#[utoipa::path(post, path = "/v1/backups/keep", operation_id = "keep_backups", tag = "backups",
+    request_body = BackupKeepBody,
+    responses((status = 204, description = "It is recorded")))]
+pub(super) async fn keep(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let BackupKeepBody { backups, keep } = request.json()?;
+    api.propose(&request, BackupCommand::Keep { backups, keep }.into()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -170,7 +181,11 @@ fn plan_restore(
         let mut steps = Vec::from_iter(grain.started.map(|_| format!("stop grain {}", grain.name)));
         steps
             .extend([format!("keep the current data of grain {} as a snapshot", grain.name), read]);
-        steps.push("replace all its files by those of the backup".to_owned());
+        steps.push(match own {
+            Some(_) => "replace all its files by those of the backup".to_owned(),
+            None => "replace all its files by those of another, removed grain with the same name"
+                .to_owned(),
+        });
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
         return (BackupCommand::Restore { operation, backup, grain: grain.id, text: None }, steps);
     }

@@ -99,9 +99,43 @@ pub(super) async fn unlock(
     Named(name): Named,
     request: ApiRequest,
 ) -> ApiResult {
+    act(&api, &name, &request, |target| BackupCommand::Unlock { target }).await
+}
+
+/// Requests that all data on a target, or on its disk that is plugged in, are compared with their checksums.
+#[utoipa::path(post, path = "/v1/targets/{name}/verify", operation_id = "verify_target", tag = "backups",
+    params(("name" = String, Path, description = "Its name")),
+    responses((status = 200, description = "The target, which is busy until `verifications` has the result", body = TargetView)))]
+pub(super) async fn verify(
+    State(api): State<Api>,
+    Named(name): Named,
+    request: ApiRequest,
+) -> ApiResult {
+    act(&api, &name, &request, |target| BackupCommand::Verify { target }).await
+}
+
+/// Creates the repository of a target again, for example on a new disk. An existing repository stays as it is.
+#[utoipa::path(post, path = "/v1/targets/{name}/init", operation_id = "init_target", tag = "backups",
+    params(("name" = String, Path, description = "Its name")),
+    responses((status = 200, description = "The target, which is busy until it has new backups", body = TargetView)))]
+pub(super) async fn init(
+    State(api): State<Api>,
+    Named(name): Named,
+    request: ApiRequest,
+) -> ApiResult {
+    act(&api, &name, &request, |target| BackupCommand::Initialize { target }).await
+}
+
+/// Commits the command of a request without a body, and returns its target.
+async fn act(
+    api: &Api,
+    name: &str,
+    request: &ApiRequest,
+    command: impl FnOnce(Name) -> BackupCommand,
+) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let name: Name = name.parse()?;
-    api.propose(&request, BackupCommand::Unlock { target: name.clone() }.into()).await?;
-    show(&api, &name)
+    api.propose(request, command(name.clone()).into()).await?;
+    show(api, &name)
 }

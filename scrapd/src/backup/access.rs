@@ -1,11 +1,15 @@
 //! Opens backup targets. A node with the CA key decrypts their secrets, and sends them to nodes that work on them.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use scrap_decide::cluster::Cluster;
-use scrap_host::backup::{Target, TargetAccess, TargetError, TargetSecrets};
+use scrap_decide::proposal_policy::require_versions;
+use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
+use scrap_host::clock;
 use scrap_schema::backup::BackupError;
-use scrap_schema::id::Name;
+use scrap_schema::command::{BackupCommand, Command, Proposal};
+use scrap_schema::id::{Name, NodeId};
 use scrap_schema::spec::TargetSpec;
 use tokio::sync::OwnedMutexGuard;
 
@@ -14,6 +18,7 @@ use crate::certificates::CertificateManager;
 use crate::local_node::LocalNode;
 use crate::logging::chain;
 use crate::peer::messages::{SealedSecrets, TargetKeys};
+use crate::raft::Consensus;
 use crate::trust::{RecoveryKey, SecretCipher};
 
 /// Converts an error of this node.
@@ -126,7 +131,11 @@ pub(super) struct OpenTarget {
     /// During the maintenance: the secrets of the cluster, encrypted with the recovery key.
     pub(super) secrets_of_grains: Option<SealedSecrets>,
     /// Closing a ZFS target ends the work of all its users, so it has one at a time.
-    _turn: Option<OwnedMutexGuard<()>>,
+    turn: Option<OwnedMutexGuard<()>>,
+    /// The first error that has shown damaged data.
+    damage: OnceLock<BackupError>,
+    /// Where the damage is reported, and by which node. `None`: the target does not belong to this cluster.
+    reporter: Option<(Consensus, NodeId)>,
 }
 
 impl OpenTarget {
@@ -140,10 +149,13 @@ impl OpenTarget {
         let state = state.ok_or_else(|| no_target(name))?;
         let TargetKeys { secrets, of_grains } = keys(&local.keeper, name).await?;
         // Each removable disk is new once, and a ZFS dataset cannot be created while its pool is missing.
-        let create = writes && (!state.initialized || state.spec.restic.is_none());
+        let is_new = !state.initialized || state.spec.restic.is_none();
+        let create = writes && is_new && !state.spec.read_only;
         let access =
             TargetAccess { spec: &state.spec, secrets: &secrets, disk: state.disk_name(), create };
-        Ok(Self { secrets_of_grains: of_grains, ..Self::open_with(local, name, access).await? })
+        let (open, reporter) =
+            (Self::open_with(local, name, access).await?, local.consensus.clone());
+        Ok(Self { secrets_of_grains: of_grains, reporter: Some((reporter, local.me)), ..open })
     }
 
     /// Opens a target that the replicated state need not contain.
@@ -159,18 +171,43 @@ impl OpenTarget {
         };
         let opened = Target::open(&local.host.datasets, &local.host.backups, access).await;
         let target = opened.map_err(|error| explain(name, &spec, error))?;
-        Ok(Self { target, name: name.clone(), spec, disk, secrets_of_grains: None, _turn: turn })
+        let (name, damage) = (name.clone(), OnceLock::new());
+        Ok(Self { target, name, spec, disk, secrets_of_grains: None, turn, damage, reporter: None })
+    }
+
+    /// Returns whether another task of this node waits until this one closes the target.
+    pub(super) fn is_wanted(&self) -> bool {
+        // The guard and the list of all turns have one reference each.
+        self.turn.as_ref().is_some_and(|turn| Arc::strong_count(OwnedMutexGuard::mutex(turn)) > 2)
+    }
+
+    /// Returns whether an error of this target has shown damaged data.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.damage.get().is_some()
     }
 
     /// Adds advice for the operator to an error of this target.
     pub(super) fn explain(&self, error: TargetError) -> BackupError {
-        explain(&self.name, &self.spec, error)
+        let is_damage = error.kind == TargetErrorKind::Damaged;
+        let error = explain(&self.name, &self.spec, error);
+        if is_damage {
+            self.damage.get_or_init(|| error.clone());
+        }
+        error
     }
 
-    /// Closes the target. Returns the result of the work on it, unless only the closing has failed.
+    /// Closes the target, and reports damage. Returns the result of the work on it, unless only the closing has failed.
     pub(super) async fn close<T>(self, result: Result<T, BackupError>) -> Result<T, BackupError> {
         let closed =
             self.target.close().await.map_err(|error| explain(&self.name, &self.spec, error));
+        if let Some(((consensus, node), error)) = self.reporter.zip(self.damage.into_inner()) {
+            let (target, disk) = (self.name, self.disk);
+            let report: Command = BackupCommand::ReportDamage { target, node, disk, error }.into();
+            if consensus.read(|cluster| require_versions(cluster, &report)).is_ok() {
+                // If this fails, a later verification finds the damage.
+                drop(consensus.propose(Proposal::own(clock::wall(), report)).await);
+            }
+        }
         result.and_then(|value| closed.map(|()| value))
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use scrap_decide::backup::awaited_backup;
-use scrap_decide::cluster::BackupSource;
+use scrap_decide::backup::{awaited_backup, find_backup};
+use scrap_decide::cluster::{BackupSource, Cluster};
 use scrap_host::backup::{Progress, replace_files};
 use scrap_host::clock;
 use scrap_host::datasets::{DatasetId, DatasetOptions, Datasets as _};
@@ -34,13 +34,15 @@ struct Load<'a> {
     progress: Progress,
     /// Cancelled when the grain does not wait for this backup here any more.
     obsolete: CancellationToken,
+    /// Whether the backup has turned out to be damaged.
+    is_damaged: AtomicBool,
 }
 
 /// Carries out `HostAction::LoadBackup`.
 ///
 /// # Errors
 /// Returns an error if the work has to be repeated. If an existing grain cannot get its backup, it gets its previous
-/// data back instead, and its operation fails.
+/// data back instead, and its operation fails. That of a new grain fails if it is a test, or if the backup is damaged.
 pub async fn load(
     local: &Arc<LocalNode>,
     grain: GrainId,
@@ -48,6 +50,9 @@ pub async fn load(
     before: Option<Guid>,
 ) -> ActionResult {
     let Some(source) = awaited(local, grain, epoch) else { return Ok(Vec::new()) };
+    if let Some(error) = known_damage(local, grain, &source) {
+        return Err(error.into());
+    }
     let load = Load {
         local,
         grain,
@@ -55,6 +60,7 @@ pub async fn load(
         source,
         progress: Progress::default(),
         obsolete: CancellationToken::new(),
+        is_damaged: AtomicBool::new(false),
     };
     let work = async {
         // Each restic needs some hundred megabytes of memory, and a recovery restores all grains at once.
@@ -73,15 +79,19 @@ pub async fn load(
             datasets.set_properties(DatasetId::Grain(grain), done).await?;
         }
         (Ok(None), _) => (),
-        (Err(error), None) => return Err(error.into()),
+        (Err(error), None) => {
+            let is_test = |it: &Cluster| it.grains.get(&grain).is_some_and(|it| it.backups.is_test);
+            if load.is_damaged.load(Ordering::Relaxed) || local.consensus.read(is_test) {
+                load.fail_operation(format!("the backup cannot be restored: {error}")).await?;
+            }
+            return Err(error.into());
+        }
         (Err(error), Some(before)) => {
             // An earlier attempt may have replaced some files.
             datasets.restore(grain, before).await?;
             let why =
                 format!("the grain keeps its data, because its backup cannot be restored: {error}");
-            let command = Command::OperationStuck { grain, operation, node: local.me, why };
-            let committed = local.consensus.propose(Proposal::own(clock::wall(), command)).await?;
-            local.wait_applied(committed.index).await;
+            load.fail_operation(why).await?;
         }
     }
     read_dataset(&local.host, grain).await
@@ -93,7 +103,31 @@ fn awaited(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Option<BackupSour
     })
 }
 
+/// Returns the damage of the target if the operation of a new grain has ended. Further attempts wait for the repair,
+/// because each would read the whole backup.
+fn known_damage(local: &LocalNode, grain: GrainId, source: &BackupSource) -> Option<BackupError> {
+    local.consensus.read(|cluster| {
+        let (grain, target) = (cluster.grains.get(&grain)?, cluster.targets.get(&source.target)?);
+        target.damage().filter(|_| grain.operation.is_none()).cloned()
+    })
+}
+
 impl Load<'_> {
+    async fn fail_operation(&self, why: String) -> Result<(), BackupError> {
+        let (grain, operation, node) = (self.grain, self.source.operation, self.local.me);
+        let command = Command::OperationStuck { grain, operation, node, why };
+        let committed = self.local.consensus.propose(Proposal::own(clock::wall(), command)).await;
+        self.local.wait_applied(committed.map_err(local_error)?.index).await;
+        Ok(())
+    }
+
+    /// Returns the name of the backup on its target. A repair changes it.
+    fn location(&self) -> String {
+        let listed =
+            |it: &Cluster| Some(find_backup(it, self.source.backup.id)?.backup.location.clone());
+        self.local.consensus.read(listed).unwrap_or_else(|| self.source.backup.location.clone())
+    }
+
     /// Reports the progress, and cancels obsolete work. Never returns.
     async fn watch<T>(&self) -> T {
         loop {
@@ -122,11 +156,11 @@ impl Load<'_> {
         host.datasets.destroy(DatasetId::Grain(grain)).await.map_err(local_error)?;
         host.datasets.create(grain, self.epoch, options).await.map_err(local_error)?;
         let open = OpenTarget::open(self.local, &self.source.target, false).await?;
-        let data = host.datasets.path(grain);
-        let restore =
-            open.target.restore(&self.source.backup.location, &data, Some(&lock), &self.progress);
+        let (data, location) = (host.datasets.path(grain), self.location());
+        let restore = open.target.restore(&location, &data, Some(&lock), &self.progress);
         let restored = self.obsolete.run_until_cancelled(restore).await.transpose();
         let restored = restored.map_err(|error| open.explain(error));
+        self.is_damaged.store(open.is_damaged(), Ordering::Relaxed);
         open.close(restored).await
     }
 

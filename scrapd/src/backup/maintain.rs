@@ -1,19 +1,20 @@
 //! The maintenance of a target: compares it with the catalog, prunes it, and saves the templates and the configuration
 //! of the cluster.
 
-use scrap_decide::backup::{kept, reconcile};
+use scrap_decide::backup::{Content, is_trial, kept, needs_description, reconcile};
+use scrap_decide::cluster::TargetState;
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::backup::{Label, Source, Stored, Subject};
 use scrap_host::clock;
 use scrap_host::datasets::{DatasetId, Datasets as _};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{CatalogChanges, JobResult};
-use scrap_schema::id::{GrainId, Name};
+use scrap_schema::id::{ClusterId, GrainId, Name};
 use scrap_schema::spec::BackupPolicy;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
-use super::configuration;
+use super::configuration::{self, saved_by};
 use super::locks::despite_stale_locks;
 use crate::local_node::LocalNode;
 
@@ -35,41 +36,54 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
         open.target.remove_locks().await.map_err(explain)?;
     }
     let stored = open.target.list().await.map_err(explain)?;
-    let backups = backups_of_grains(&stored, open.disk.as_ref());
-    let backups: Vec<_> =
-        backups.map(|(id, backup, it)| (id, backup, it.cluster == local.keeper.cluster)).collect();
-    let mut changes = local.consensus.read(|cluster| reconcile(cluster, &open.name, &backups));
+    let (me, may_prune) =
+        (local.keeper.cluster, state.as_ref().is_some_and(TargetState::may_prune));
+    let backups = backups_of_grains(&stored, open.disk.as_ref(), me);
+    let described = match local.consensus.read(|cluster| needs_description(cluster, &backups)) {
+        true => configuration::load_last(local, open, &saved_by(&stored, me)).await?,
+        false => None,
+    };
+    let described = described.as_ref().map(|(_, saved)| saved.catalog()).unwrap_or_default();
+    let content = Content { stored: &backups, described };
+    let mut changes = local.consensus.read(|it| reconcile(it, &open.name, content, clock::wall()));
+    if open.spec.read_only {
+        return Ok(JobResult::Maintained { changes, error: None });
+    }
     // A prune that has failed is repeated even if nothing else has expired.
     let must_prune = state.is_some_and(|state| state.failure.is_some());
-    let pruned = prune(local, open, &stored, &mut changes, must_prune).await;
+    let pruned = match may_prune {
+        true => prune(local, open, &stored, &mut changes, must_prune).await,
+        false => {
+            changes.pruned.clear();
+            Ok(())
+        }
+    };
     let pruned = pruned.map_err(|error| in_step("cannot prune old backups", error));
     let saved = async {
         save_templates(local, open, &stored).await?;
-        configuration::save(local, open).await
+        configuration::save(local, open, &stored, &changes).await
     };
     let saved =
         saved.await.map_err(|error| in_step("cannot save the configuration of the cluster", error));
-    Ok(JobResult::Maintained { changes, error: pruned.and(saved).err() })
+    Ok(JobResult::Maintained { changes, error: saved.and(pruned).err() })
 }
 
 fn in_step(step: &str, error: BackupError) -> BackupError {
     BackupError { what: format!("{step}: {}", error.what), ..error }
 }
 
-/// Returns the backups of grains as the catalog describes them, each with its series.
-pub(super) fn backups_of_grains<'a>(
-    stored: &'a [Stored],
-    disk: Option<&'a Name>,
-) -> impl Iterator<Item = (GrainId, Backup, &'a Stored)> {
-    stored.iter().filter_map(move |stored @ Stored { id, time, location, .. }| {
-        let Subject::Grain(series) = stored.subject else { return None };
-        let (location, disk) = (location.clone(), disk.cloned());
-        Some((
-            series,
-            Backup { id: *id, time: *time, location, disk, size: None, added: None, warning: None },
-            stored,
-        ))
-    })
+/// Returns the backups of grains as the catalog of the cluster `maker` describes them, each with its series.
+pub(super) fn backups_of_grains(
+    stored: &[Stored],
+    disk: Option<&Name>,
+    maker: ClusterId,
+) -> Vec<(GrainId, Backup)> {
+    let describe = |Stored { subject, cluster, id, time, location }: &Stored| {
+        let Subject::Grain(series) = *subject else { return None };
+        let (disk, inherited) = (disk.cloned(), *cluster != maker);
+        Some((series, Backup { disk, inherited, ..Backup::new(*id, *time, location.clone()) }))
+    };
+    stored.iter().filter_map(describe).collect()
 }
 
 /// Deletes what has expired. Afterwards `changes` names only the backups that are really gone.
@@ -80,9 +94,7 @@ async fn prune(
     changes: &mut CatalogChanges,
     must_prune: bool,
 ) -> Result<(), BackupError> {
-    let is_own_configuration =
-        |it: &&Stored| it.subject == Subject::Configuration && it.cluster == local.keeper.cluster;
-    let configurations: Vec<&Stored> = stored.iter().filter(is_own_configuration).collect();
+    let configurations = saved_by(stored, local.keeper.cluster);
     let times: Vec<_> = configurations.iter().map(|stored| stored.time).collect();
     let rules = configurations.into_iter().zip(kept(&configuration_retention(), &times));
     let mut expired: Vec<&Stored> =
@@ -131,7 +143,8 @@ async fn save_templates(
         // The template is being removed, or reported. The next maintenance saves it if it still exists.
         let Some(_lock) = local.agent.reserve(ActionLock::Template(template.id)) else { continue };
         let (cluster, time) = (local.keeper.cluster, clock::wall());
-        let label = Label { subject, name: template.name, cluster, id: template.guid, time };
+        let (name, is_trial) = (template.name, local.consensus.read(is_trial));
+        let label = Label { subject, name, cluster, is_trial, id: template.guid, time };
         let source = Source::Snapshot { id, previous: None, bases: &[] };
         let saved = despite_stale_locks(local, open, || {
             open.target.save(&local.host.datasets, source, &label)

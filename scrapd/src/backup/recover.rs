@@ -1,11 +1,14 @@
 //! Creates the objects of a lost cluster in this one: from a backup target, or from the datasets on its nodes. Never
 //! replaces an object that an operator has created here, so a recovery can be repeated.
 
+mod objects;
 mod pools;
+mod source;
 mod target;
 
 use scrap_decide::apply::apply;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::preview::without_room;
 use scrap_decide::proposal_policy::require_versions;
 use scrap_decide::refusal::Refusal;
 use scrap_host::clock;
@@ -38,6 +41,19 @@ impl<'a> Recovery<'a> {
     fn new(local: &'a LocalNode, by: &'a str, dry_run: bool, source: String) -> Self {
         let preview = dry_run.then(|| local.consensus.read(Clone::clone));
         Self { local, by, preview, view: RecoveryView { source, ..RecoveryView::default() } }
+    }
+
+    /// Returns the result, with a warning for each grain that no node can take.
+    fn finish(mut self) -> RecoveryView {
+        let warnings = self.read(|cluster| {
+            let warning = |(grain, why): (&Grain, String)| {
+                let name = &grain.name;
+                format!("grain {name} does not fit on any node: {why}. It is restored as soon as it fits: add a node, or after the recovery change its `resources` or `placement` with `scrapctl edit grain {name}`")
+            };
+            without_room(cluster).into_iter().map(warning).collect::<Vec<_>>()
+        });
+        self.view.warnings.extend(warnings);
+        self.view
     }
 
     fn read<R>(&self, f: impl FnOnce(&Cluster) -> R) -> R {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::backup::{series_id, snapshot_name};
+use scrap_decide::backup::{is_trial, series_id, snapshot_name};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::backup::{Label, Source, Subject, base_key};
@@ -138,11 +138,19 @@ pub(super) async fn save(
     let described = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain)?;
         let series = cluster.series.get(&(name.clone(), series_id(grain)));
-        let previous =
-            series.and_then(|series| Some(series.backups().next_back()?.location.clone()));
-        let subject = Subject::Grain(series_id(grain));
-        let label =
-            Label { subject, name: grain.name.clone(), cluster: local.keeper.cluster, id, time };
+        // After a repair, all files are read again, so that they replace what the repair has removed.
+        let target = cluster.targets.get(name)?;
+        let is_here = |it: &&Backup| it.disk.as_ref() == target.disk_name();
+        let previous = series.and_then(|series| series.backups().rfind(is_here));
+        let previous = previous.filter(|_| target.damage().is_none()).map(|it| it.location.clone());
+        let label = Label {
+            subject: Subject::Grain(series_id(grain)),
+            name: grain.name.clone(),
+            cluster: local.keeper.cluster,
+            is_trial: is_trial(cluster),
+            id,
+            time,
+        };
         Some((label, previous, base_keys(cluster)))
     });
     let Some((label, previous, bases)) = described else { return Ok(None) };
@@ -166,6 +174,6 @@ pub(super) async fn save(
     let disk = open.disk.clone();
     let Some(saved) = open.close(saved.transpose()).await? else { return Ok(None) };
     let (size, added, warning) = (Some(saved.size), Some(saved.added), warning.or(saved.warning));
-    let backup = Backup { id, time, location: saved.location, disk, size, added, warning };
+    let backup = Backup { disk, size, added, warning, ..Backup::new(id, time, saved.location) };
     Ok(Some(JobResult::Saved { backup }))
 }

@@ -3,6 +3,7 @@
 
 use std::io::IsTerminal as _;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use scrap_host::clock;
@@ -22,6 +23,9 @@ use crate::config::Config;
 use crate::identity::NodeIdentity;
 use crate::setup::refusal;
 use crate::stdout::print_line;
+
+/// Interval in which the command prints what it is waiting for.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 
 /// Runs the command.
 pub(super) async fn recover(args: Recover) -> anyhow::Result<()> {
@@ -55,12 +59,22 @@ pub(super) async fn recover(args: Recover) -> anyhow::Result<()> {
                 key: key(args.key_file.as_deref())?,
                 at: args.at,
                 dry_run,
+                rehearse: args.rehearse,
+                cluster: args.cluster,
             };
+            print_line("reading the target");
             http.post("http://localhost/v1/recover/target").json(&body)
         }
         None => http.post("http://localhost/v1/recover/pools").json(&RecoverPoolsBody { dry_run }),
     };
-    let view: RecoveryView = send(request).await?;
+    let work = match args.from.is_some() && !dry_run {
+        true => "still restoring the configuration and the templates",
+        false => "still reading",
+    };
+    let view: RecoveryView = tokio::select! {
+        view = send(request) => view?,
+        never = print_regularly(work, began) => never,
+    };
     print_view(&view, dry_run);
     if dry_run {
         let next = if args.from_pools {
@@ -80,6 +94,13 @@ pub(super) async fn recover(args: Recover) -> anyhow::Result<()> {
             format!("{failed} of {} grains are not ready", view.grains.len()),
             "the cluster continues to try; `scrapctl status` shows what they need",
         )),
+    }
+}
+
+async fn print_regularly<T>(work: &str, began: Timestamp) -> T {
+    loop {
+        tokio::time::sleep(PROGRESS_EVERY).await;
+        print_line(format!("after {}: {work}", clock::wall().since(began).rounded()));
     }
 }
 
@@ -162,6 +183,9 @@ fn print_view(view: &RecoveryView, dry_run: bool) {
     for missing in &view.missing {
         print_line(format!("missing: {missing}"));
     }
+    for warning in &view.warnings {
+        print_line(format!("warning: {warning}"));
+    }
 }
 
 /// Prints the result for a grain as soon as it is known, and returns whether it is ready.
@@ -171,9 +195,9 @@ async fn wait_for_grain(
     began: Timestamp,
 ) -> anyhow::Result<bool> {
     let (name, Some(id)) = (&grain.name, grain.operation) else { return Ok(false) };
+    let url = format!("http://localhost/v1/operations/{id}?wait={}s", PROGRESS_EVERY.as_secs());
     loop {
-        let operation: OperationView =
-            send(http.get(format!("http://localhost/v1/operations/{id}?wait=30s"))).await?;
+        let operation: OperationView = send(http.get(&url)).await?;
         let (after, message) = (clock::wall().since(began).rounded(), &operation.summary.message);
         match operation.state {
             OperationState::Succeeded => {
@@ -185,9 +209,8 @@ async fn wait_for_grain(
                 return Ok(false);
             }
             OperationState::Running => {
-                operation.waiting.iter().for_each(|it| {
-                    print_line(format!("after {after}: grain {name}: {}", it.reason))
-                });
+                let waits = operation.waiting.as_ref().map_or("in progress", |it| &it.reason);
+                print_line(format!("after {after}: grain {name}: {waits}"));
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use scrap_decide::backup::{awaited_backup, describe_grain, reconcile, snapshot_name};
+use scrap_decide::backup::{self, awaited_backup, describe_grain, reconcile, snapshot_name};
 use scrap_decide::cluster::{Job, Task};
 use scrap_decide::plan_node::DatasetRole;
 use scrap_schema::backup::{Backup, BackupError};
@@ -99,24 +99,19 @@ impl Sim {
                         error: BackupError::new("the snapshot is gone"),
                     });
                 };
-                let backup = Backup {
-                    id,
-                    time,
-                    location,
-                    disk: None,
-                    size: None,
-                    added: None,
-                    warning: None,
-                };
+                let backup = Backup::new(id, time, location);
                 self.backups.insert(id, (*grain, backup.clone(), read.content.clone()));
                 JobResult::Saved { backup }
             }
             Task::Maintain => {
-                let stored = self.backups.values().map(|(grain, it, _)| (*grain, it.clone(), true));
-                let changes = reconcile(&machine.cluster, target, &stored.collect::<Vec<_>>());
+                let stored = self.backups.values().map(|(grain, it, _)| (*grain, it.clone()));
+                let content =
+                    backup::Content { stored: &stored.collect::<Vec<_>>(), described: &[] };
+                let changes = reconcile(&machine.cluster, target, content, now.wall);
                 self.backups.retain(|id, _| !changes.pruned.contains(id));
                 JobResult::Maintained { changes, error: None }
             }
+            Task::Verify { .. } => JobResult::Verified { damage: None },
             Task::Test { .. } => return None,
         })
     }

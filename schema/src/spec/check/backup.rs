@@ -55,6 +55,18 @@ impl Validate for BackupPolicy {
             "every backup would be reported as too old before the next one is due",
             &format!("use more than {} (`every`)", self.every),
         );
+        faults.require(
+            self.time_zone.is_none() || self.zone().is_some(),
+            "/timeZone",
+            "there is no time zone with this name",
+            "write a name such as `Europe/Berlin`: `timedatectl list-timezones` prints them",
+        );
+        faults.require(
+            self.time_zone.is_none() || self.at.offset == 0,
+            "/at",
+            "the offset contradicts `timeZone`",
+            "write the local time alone, as in `03:00`",
+        );
         for (rule, count) in self.written_rules() {
             let (at, hint) = (format!("/keep-{rule}"), format!("use at most {KEEP_MAX}"));
             faults.require(count <= Some(KEEP_MAX), &at, "the number is too large", &hint);
@@ -106,6 +118,12 @@ impl Validate for TargetSpec {
             "",
             "removable disks need the node into which they are plugged",
             "add `node: NAME`",
+        );
+        faults.require(
+            self.verify_every.is_none_or(|every| every == Span::ZERO || every >= EVERY_MIN),
+            "/verifyEvery",
+            "the interval is too short",
+            &format!("use at least {EVERY_MIN}, or 0s for no verifications"),
         );
         let uses_ssh = self.zfs.is_some() || matches!(repository, Some(Repository::Sftp { .. }));
         let unused = "this target is not reached by ssh";
@@ -353,6 +371,9 @@ mod tests {
         for (policy, expected) in [
             (json!({"targets": ["a"]}), None),
             (json!({"targets": ["a"], "keep-last": 0, "keep-daily": 1, "testEvery": "0s"}), None),
+            (json!({"targets": ["a"], "timeZone": "Europe/Berlin"}), None),
+            (json!({"targets": ["a"], "timeZone": "Europe/Bonn"}), Some("/timeZone")),
+            (json!({"targets": ["a"], "timeZone": "UTC", "at": "03:00+01:00"}), Some("/at")),
             (json!({"targets": []}), Some("/targets")),
             (json!({"targets": ["a", "a"]}), Some("/targets")),
             (json!({"targets": ["a"], "every": "59s"}), Some("/every")),

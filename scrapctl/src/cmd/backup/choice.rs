@@ -1,4 +1,4 @@
-//! Selects backups by their grain, time, id and target.
+//! Selects backups by their grain, time, id and target. Never mixes up two grains that have had the same name.
 
 use scrap_schema::api::{BackupSeriesView, TargetView};
 use scrap_schema::id::Name;
@@ -10,7 +10,7 @@ use crate::client::call::ApiCall;
 use crate::cmd::Ctx;
 use crate::failure::CommandFailure;
 use crate::render::backups::ListedBackup;
-use crate::render::text::clean;
+use crate::render::text::{clean, count};
 
 fn not_found(detail: String, hint: String) -> CommandFailure {
     let problem =
@@ -28,7 +28,7 @@ fn parse_time(ctx: &Ctx, text: &str) -> Result<Timestamp, CommandFailure> {
     })
 }
 
-/// Returns the selected backups of all grains with this name, oldest first. There is at least one.
+/// Returns the selected backups of all grains with this name, in the order in which they were made. There is at least one.
 pub(super) async fn matching(
     ctx: &Ctx,
     grain: &Name,
@@ -53,8 +53,12 @@ pub(super) async fn matching(
         until.is_none_or(|until| it.backup.time <= until)
             && choice.id.as_ref().is_none_or(|id| it.backup.id.to_string().starts_with(id))
             && choice.target.as_ref().is_none_or(|target| it.target == *target)
+            && (it.removed || !choice.removed)
+            && (!it.removed || !choice.present)
+            && (it.backup.inherited || !choice.inherited)
     });
-    all.sort_by_key(|it| it.backup.time);
+    // Of grains with the same name, the present one is the last.
+    all.sort_by_key(|it| (!it.removed, it.backup.order()));
     let hint = format!("`scrapctl backup ls {grain}` lists its backups");
     match (all.len(), &choice.id) {
         (0, _) => {
@@ -68,13 +72,93 @@ pub(super) async fn matching(
     }
 }
 
+/// Returns the selected backups of one grain, the best one last. This is the present grain if it has any backups, unless
+/// an option selects another one.
+async fn candidates(
+    ctx: &Ctx,
+    grain: &Name,
+    choice: &BackupChoice,
+) -> Result<Vec<ListedBackup>, CommandFailure> {
+    let mut all = matching(ctx, grain, choice).await?;
+    if all.iter().any(|it| !it.removed) {
+        if all.iter().any(|it| it.removed) {
+            ctx.print.note("a removed grain had the same name; for its backups, add --removed");
+        }
+        all.retain(|it| !it.removed);
+    } else if !choice.removed && choice.id.is_none() && has_present_backups(ctx, grain).await? {
+        return Err(not_found(
+            format!(
+                "no backup of grain `{grain}` matches these options, only one of a removed grain with the same name"
+            ),
+            "to use the data of the removed grain, add `--removed`".to_owned(),
+        ));
+    }
+    if choice.at.is_some() {
+        all.sort_by_key(|it| it.backup.time);
+    }
+    Ok(all)
+}
+
+async fn has_present_backups(ctx: &Ctx, grain: &Name) -> Result<bool, CommandFailure> {
+    let series: Vec<BackupSeriesView> =
+        ctx.read(ApiCall::get(&["backups"]).query("grain", grain)).await?;
+    Ok(series.iter().any(|it| !it.status.removed && !it.backups.is_empty()))
+}
+
+/// Returns the newest selected backup.
+pub(super) async fn newest(
+    ctx: &Ctx,
+    grain: &Name,
+    choice: &BackupChoice,
+) -> Result<ListedBackup, CommandFailure> {
+    let last = candidates(ctx, grain, choice).await?.pop();
+    last.ok_or_else(|| CommandFailure::local("there is no backup"))
+}
+
+/// Returns the backups that `backup rm` deletes. Those of another cluster need an option that selects them.
+pub(super) async fn to_delete(
+    ctx: &Ctx,
+    grain: &Name,
+    choice: &BackupChoice,
+) -> Result<Vec<ListedBackup>, CommandFailure> {
+    let mut all = matching(ctx, grain, choice).await?;
+    if all.iter().any(|it| it.removed) && all.iter().any(|it| !it.removed) {
+        return Err(CommandFailure::Usage {
+            message: format!(
+                "both the present grain {grain} and a removed one with this name have backups"
+            ),
+            hint: Some(format!(
+                "choose one: `scrapctl backup rm {grain} --removed`, or `--present`"
+            )),
+        });
+    }
+    if choice.at.is_some() {
+        // A backup with an earlier time than those before it was made while the clock was behind.
+        let last = all.iter().max_by_key(|it| it.backup.time).map(|it| it.backup.order());
+        all.retain(|it| Some(it.backup.order()) <= last);
+    }
+    let inherited = all.iter().filter(|it| it.backup.inherited).count();
+    if inherited == 0 || choice.inherited || choice.id.is_some() {
+        return Ok(all);
+    }
+    all.retain(|it| !it.backup.inherited);
+    let what =
+        format!("{} of the cluster from which this one was recovered", count(inherited, "backup"));
+    let hint = "if that cluster is gone for good, add `--inherited`";
+    if all.is_empty() {
+        return Err(not_found(format!("grain `{grain}` has only {what}"), hint.to_owned()));
+    }
+    ctx.print.note(&format!("this leaves {what}; {hint}"));
+    Ok(all)
+}
+
 /// Returns the newest selected backup that can be read now, and prints which one it is.
 pub(super) async fn choose(
     ctx: &Ctx,
     grain: &Name,
     choice: &BackupChoice,
 ) -> Result<ListedBackup, CommandFailure> {
-    let (all, clock) = (matching(ctx, grain, choice).await?, ctx.clock());
+    let (all, clock) = (candidates(ctx, grain, choice).await?, ctx.clock());
     let targets: Vec<TargetView> = ctx.read(ApiCall::get(&["targets"])).await?;
     let is_available = |it: &&ListedBackup| {
         targets
@@ -95,7 +179,7 @@ pub(super) async fn choose(
     }
     if let Some((newer, disk)) = all
         .last()
-        .filter(|it| it.backup.time > backup.time)
+        .filter(|it| it.backup.id != backup.id)
         .and_then(|it| Some((it, it.backup.disk.as_ref()?)))
     {
         ctx.print.note(&format!(
@@ -103,11 +187,8 @@ pub(super) async fn choose(
             clock.format_time(newer.backup.time)
         ));
     }
-    if let Some(earlier) = all.iter().rfind(|it| it.removed && !chosen.removed) {
-        let (id, time) = (earlier.backup.id, clock.format_time(earlier.backup.time));
-        ctx.print.note(&format!(
-            "a removed grain had the same name; for its backup of {time}, add --id {id}"
-        ));
+    if chosen.removed {
+        ctx.print.note("it is the backup of a removed grain");
     }
     Ok(chosen.clone())
 }

@@ -5,21 +5,27 @@ mod jobs;
 mod maintenance;
 mod restores;
 mod targets;
+mod verification;
 
 use std::sync::Arc;
 
+use scrap_schema::backup::{Keep, Origin};
 use scrap_schema::command::BackupCommand;
 use scrap_schema::event::{Severity, Topic};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
+use scrap_schema::unit::Span;
 
-use self::failures::{no_backup, no_target};
+use self::failures::{no_backup, no_target, protected};
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Cluster, Key, Outcome, Series, TargetState};
+use crate::cluster::{Cluster, DaemonVersion, Key, Outcome, Series, TargetState, Task};
 use crate::refusal::Refusal;
 use crate::rules::{backup_policy, describe_grain, find_backup, series_id};
 
 pub(super) use targets::put as put_target;
+
+/// How long a requested backup is kept by default. It often precedes a risky change, whose effects show only later.
+const KEEP_REQUESTED: Keep = Keep::For(Span::from_secs(7 * 24 * 3600));
 
 pub(super) fn apply(
     change: &mut StateChange<'_>,
@@ -37,8 +43,15 @@ pub(super) fn apply(
             targets::report_disk(change, target, *node, disk.as_ref())
         }
         BackupCommand::SetRecoveryKey { sealed } => set_recovery_key(change, sealed),
-        BackupCommand::Request { grains, target, test } => {
-            request(change, grains, target.as_ref(), *test)
+        BackupCommand::SetOrigin { origin } => set_origin(change, *origin),
+        BackupCommand::Request { grains, target, test, keep } => {
+            request(change, grains, target.as_ref(), *test, *keep)
+        }
+        BackupCommand::Keep { backups, keep } => set_keep(change, backups, *keep),
+        BackupCommand::Initialize { target } => targets::initialize(change, target),
+        BackupCommand::Verify { target } => verification::request(change, target),
+        BackupCommand::ReportDamage { target, disk, error, .. } => {
+            verification::report_damage(change, target, disk.as_ref(), error)
         }
         BackupCommand::Unlock { target } => {
             change.target_mut(target)?.unlock = true;
@@ -118,6 +131,21 @@ impl StateChange<'_> {
         names.iter().try_for_each(|name| self.retry_target(name))
     }
 
+    /// Gives the series of a grain its new name, under which its backups are listed after it is removed.
+    pub(super) fn rename_series(&mut self, grain: GrainId, to: &Name) {
+        let id = self.cluster.grains.get(&grain).map(series_id).filter(|_| self.is_current());
+        let keys = self.cluster.series.keys().filter(|(_, of)| Some(*of) == id);
+        for (target, id) in keys.cloned().collect::<Vec<_>>() {
+            let series = self.series_mut(&target, id).into_iter();
+            series.for_each(|series| series.record.definition.name = to.clone());
+        }
+    }
+
+    /// Returns whether all nodes apply the rules for backups of version 0.1.6.
+    fn is_current(&self) -> bool {
+        self.cluster.all_run(DaemonVersion::V0_1_6)
+    }
+
     fn emit_backup_event(&mut self, severity: Severity, grain: Option<GrainId>, message: String) {
         let about = EventSubject { grain, ..EventSubject::default() };
         self.emit_event(Topic::Backup, severity, about, message);
@@ -136,12 +164,27 @@ fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcom
     Ok(Outcome::Done)
 }
 
+fn set_origin(change: &mut StateChange<'_>, origin: Origin) -> Result<Outcome, Refusal> {
+    let identity = change.cluster.identity.as_mut();
+    let identity = identity.ok_or_else(|| Refusal::out_of_date("there is no cluster yet"))?;
+    let before = identity.origin.replace(origin);
+    change.touch(Key::Identity);
+    // A later recovery reads the relation from the saved configuration.
+    if before.is_some_and(|before| before.relation != origin.relation) {
+        for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
+            change.retry_target(&name)?;
+        }
+    }
+    Ok(Outcome::Done)
+}
+
 /// Requests backups or restore tests. Refuses all of them if one grain has no target that can perform its part.
 fn request(
     change: &mut StateChange<'_>,
     grains: &[GrainId],
     only: Option<&Name>,
     test: bool,
+    keep: Option<Keep>,
 ) -> Result<Outcome, Refusal> {
     only.map(|name| change.target(name)).transpose()?;
     let mut requests = Vec::new();
@@ -153,7 +196,16 @@ fn request(
     for (target, grain) in requests {
         let failure = &mut change.target_mut(&target)?.failure;
         failure.iter_mut().for_each(|failure| failure.retry_at = at);
+        // `keep-last` states how many of the newest backups the operator wants.
+        let policy = backup_policy(change.cluster, change.grain(grain)?);
+        let has_default = change.is_current() && policy.is_some_and(|it| it.keep_last.is_none());
+        let default = has_default.then_some((index, KEEP_REQUESTED));
         let Some(series) = change.series_of_grain(&target, grain) else { continue };
+        if !test {
+            let first = series.keep_requested.map_or(index, |(first, _)| first);
+            let given = keep.map(|keep| (first, keep));
+            series.keep_requested = given.or(series.keep_requested).or(default);
+        }
         *(if test { &mut series.test_requested } else { &mut series.requested }) = Some(index);
     }
     Ok(Outcome::Done)
@@ -175,6 +227,13 @@ fn requested_targets(
         let hint = format!("add the target to `backup.targets`: scrapctl edit policy {policy}");
         return Err(Refusal::Impossible { why, hint });
     }
+    let is_read_only = |it: &Name| cluster.targets.get(it).is_some_and(|it| it.spec.read_only);
+    if let Some(target) =
+        targets.first().filter(|_| !test && targets.iter().all(|it| is_read_only(it)))
+    {
+        return Err(protected(target, "readOnly"));
+    }
+    targets.retain(|it| test || !is_read_only(it));
     targets.retain(|it| cluster.targets.get(*it).is_some_and(|target| !target.lacks_disk()));
     if targets.is_empty() {
         let why = format!("no removable disk for grain {name} is plugged in");
@@ -194,12 +253,40 @@ fn requested_targets(
     Ok(targets.into_iter().cloned().collect())
 }
 
-fn discard(change: &mut StateChange<'_>, backups: &[Guid]) -> Result<Outcome, Refusal> {
+/// Returns the target and the series of each backup.
+fn places(cluster: &Cluster, backups: &[Guid]) -> Result<Vec<(Name, GrainId, Guid)>, Refusal> {
     let place = |id: &Guid| {
-        let entry = find_backup(change.cluster, *id).ok_or_else(|| no_backup(*id))?;
+        let entry = find_backup(cluster, *id).ok_or_else(|| no_backup(*id))?;
         Ok((entry.target.clone(), entry.series.record.id, *id))
     };
-    let places = backups.iter().map(place).collect::<Result<Vec<_>, Refusal>>()?;
+    backups.iter().map(place).collect()
+}
+
+fn set_keep(
+    change: &mut StateChange<'_>,
+    backups: &[Guid],
+    keep: Option<Keep>,
+) -> Result<Outcome, Refusal> {
+    for (name, series, id) in places(change.cluster, backups)? {
+        let all =
+            change.series_mut(&name, series).into_iter().flat_map(|it| &mut it.record.backups);
+        all.filter(|backup| backup.id == id).for_each(|backup| backup.keep = keep);
+        let target = change.target_mut(&name)?;
+        // A prune that runs could delete the backup. The next one also saves the change on the target.
+        target.job.take_if(|job| job.task == Task::Maintain);
+        target.needs_maintenance = true;
+    }
+    Ok(Outcome::Done)
+}
+
+fn discard(change: &mut StateChange<'_>, backups: &[Guid]) -> Result<Outcome, Refusal> {
+    let places = places(change.cluster, backups)?;
+    for (name, ..) in &places {
+        let spec = &change.target(name)?.spec;
+        if !spec.permits_deletion() {
+            return Err(protected(name, if spec.read_only { "readOnly" } else { "appendOnly" }));
+        }
+    }
     for (target, series, id) in places {
         change.series_mut(&target, series).map(|series| series.discarded.insert(id));
         change.target_mut(&target)?.needs_maintenance = true;

@@ -55,6 +55,7 @@ fn rename_grain(
     }
     let discards = |work: &Work| matches!(work, Work::Discard { of, .. } if *of == id);
     rename_targets(change, |work| work.grain() == Some(id) || discards(work), to);
+    change.rename_series(id, to);
     let message = format!("grain {from} was renamed to {to}");
     change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)

@@ -8,12 +8,12 @@ use scrap_schema::operation::OperationState;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Span;
 
-use super::schedule::{must_yield, next_job};
-use crate::cluster::{Cluster, Grain, Job, Stage, TargetState, Task};
+use super::schedule::{is_job_requested, must_yield, next_job};
+use crate::cluster::{Grain, Job, Stage, TargetState, Task};
 use crate::leader_plan::{ClusterPlan, PlannerInput};
 use crate::proposal_policy::require_platform_at_target;
 use crate::refusal::Refusal;
-use crate::rules::{awaited_backup, node_of_target, series_id};
+use crate::rules::{node_of_target, series_id};
 
 /// How long the leader waits until all copies have the snapshot, before it chooses among the nodes that have it.
 const COPIES_WITHIN: Span = Span::from_secs(20);
@@ -56,11 +56,6 @@ pub(crate) fn plan_jobs(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     }
 }
 
-/// Returns the only node on which a new grain can get its data, because no other node can reach its backup.
-pub(crate) fn restore_node(cluster: &Cluster, grain: &Grain) -> Option<NodeId> {
-    node_of_target(cluster, cluster.targets.get(&awaited_backup(grain)?.target)?)
-}
-
 fn step(view: PlannerInput<'_>, name: &Name, target: &TargetState, job: &Job) -> Step {
     if let Task::Test { backup, copy, operation, .. } = job.task {
         return test_step(view, backup, copy, operation);
@@ -87,7 +82,9 @@ fn step(view: PlannerInput<'_>, name: &Name, target: &TargetState, job: &Job) ->
             Some(_) => Step::Wait,
             None => Step::End,
         },
-        Task::Test { .. } | Task::Maintain => Step::Wait,
+        // A verification can take hours. It is repeated later.
+        Task::Verify { .. } if is_job_requested(view.cluster, name, view.now.wall) => Step::End,
+        Task::Test { .. } | Task::Maintain | Task::Verify { .. } => Step::Wait,
     }
 }
 

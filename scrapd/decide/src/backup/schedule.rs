@@ -9,45 +9,104 @@ use scrap_schema::spec::BackupPolicy;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, Grain, Series, TargetState};
+use crate::cluster::{Cluster, DaemonVersion, Grain, Series, TargetState};
 use crate::rules::{awaited_backup, node_of_target, policy_for, series_id};
 
 /// How long a migration or a failover delays new jobs. One that is stuck must not stop all backups.
 const YIELD_FOR: Span = Span::from_secs(15 * 60);
 /// A time further in the future than this comes from a wrong clock, and is ignored.
 const CLOCK_TOLERANCE: Span = Span::from_secs(3600);
+/// The usual difference between standard time and daylight saving time.
+const CLOCK_CHANGE: Span = Span::from_secs(3600);
 /// 1970-01-04, a Sunday. Intervals are counted from this day, so that weekly backups are made on Sundays.
 const FIRST_SUNDAY_MS: i64 = 3 * 86_400_000;
 
+/// Returns the times around `now` at which the schedule of a policy requires a backup.
+fn slots(policy: &BackupPolicy, now: Timestamp) -> impl Iterator<Item = Timestamp> {
+    let first = FIRST_SUNDAY_MS + i64::from(policy.at.minutes) * 60_000;
+    let every = i64::try_from(policy.every.ms()).unwrap_or(i64::MAX).max(1);
+    let local = policy.local_time(now).0;
+    let since_last = local.saturating_sub(first).rem_euclid(every);
+    let from_now =
+        (-1..=2).map(move |count| every.saturating_mul(count).saturating_sub(since_last));
+    from_now.map(move |distance| match policy.every > CLOCK_CHANGE {
+        true => policy.moment_of(Timestamp(local.saturating_add(distance))),
+        // The hour that the local clock repeats needs its backups, too.
+        false => Timestamp(now.0.saturating_add(distance)),
+    })
+}
+
 /// Returns the last time until `now` at which the schedule of a policy requires a backup.
 pub(super) fn last_slot(policy: &BackupPolicy, now: Timestamp) -> Timestamp {
-    let first = FIRST_SUNDAY_MS + i64::from(policy.at.minutes - policy.at.offset) * 60_000;
-    let every = i64::try_from(policy.every.ms()).unwrap_or(i64::MAX).max(1);
-    Timestamp(now.0.saturating_sub(now.0.saturating_sub(first).rem_euclid(every)))
+    slots(policy, now).filter(|slot| *slot <= now).max().unwrap_or(now)
 }
 
 /// Returns the first time after `now` at which the schedule of a policy requires a backup.
 pub(crate) fn next_slot(policy: &BackupPolicy, now: Timestamp) -> Timestamp {
-    last_slot(policy, now) + policy.every
+    slots(policy, now).filter(|slot| *slot > now).min().unwrap_or(now + policy.every)
 }
 
-/// Returns the job that should begin on a target without one.
+/// Returns a recorded time, unless it comes from a clock that was ahead.
+fn plausible(time: Timestamp, now: Timestamp) -> Option<Timestamp> {
+    Some(time).filter(|time| *time <= now + CLOCK_TOLERANCE)
+}
+
+/// Returns whether regular work is due that was last done at this time. An interval of zero disables it.
+fn is_due(last: Option<Timestamp>, every: Span, now: Timestamp) -> bool {
+    let last = last.and_then(|last| plausible(last, now));
+    every > Span::ZERO && last.is_none_or(|last| now.since(last) >= every)
+}
+
+/// Returns the targets from which grains are being restored, until these grains run or their operations stall.
+fn restore_sources(cluster: &Cluster) -> Vec<&Name> {
+    let is_advancing = |grain: &&Grain| {
+        let operation = grain.operation.and_then(|id| cluster.operations.get(&id));
+        !grain.backups.is_test && operation.is_some_and(|operation| operation.needs.is_none())
+    };
+    let restored = cluster.grains.values().filter(|grain| grain.backups.source.is_some());
+    restored
+        .filter(is_advancing)
+        .filter_map(|it| Some(&it.backups.source.as_ref()?.target))
+        .collect()
+}
+
+/// Returns the grains whose policies name a target.
+fn scheduled<'a>(
+    cluster: &'a Cluster,
+    name: &'a Name,
+    now: Timestamp,
+) -> impl Iterator<Item = Scheduled<'a>> + Clone {
+    cluster.grains.values().filter_map(move |grain| {
+        let (target, policy) = (cluster.targets.get(name)?, policy_for(cluster, grain, name)?);
+        let series = cluster.series.get(&(name.clone(), series_id(grain))).map(AsRef::as_ref);
+        Some(Scheduled { cluster, target, grain, policy, series, now })
+    })
+}
+
+/// Returns the job that should begin on a target without one. Restores come before all work that no operator waits for.
 pub(crate) fn next_job(cluster: &Cluster, name: &Name, now: Timestamp) -> Option<NewJob> {
     let target = cluster.targets.get(name).filter(|target| !target.lacks_disk())?;
-    let of_grain = |grain| {
-        let policy = policy_for(cluster, grain, name)?;
-        let series = cluster.series.get(&(name.clone(), series_id(grain))).map(AsRef::as_ref);
-        Some(Scheduled { target, grain, policy, series, now })
-    };
-    let scheduled = cluster.grains.values().filter_map(of_grain);
+    let (scheduled, sources) = (scheduled(cluster, name, now), restore_sources(cluster));
+    let is_free = !sources.contains(&name);
     // A grain that has failed comes after the others, so that its attempts cannot delay them.
-    let due = scheduled.clone().filter(Scheduled::needs_backup);
+    let due = scheduled.clone().filter(|it| it.needs_backup(is_free));
     let first = due.min_by_key(|it| it.series.and_then(|it| Some(it.failure.as_ref()?.retry_at)));
     let backup = first.map(|it| NewJob::Backup { grain: it.grain.id });
-    let test = || scheduled.clone().find_map(|it| it.backup_to_test());
-    backup
-        .or_else(|| test().map(|backup| NewJob::Test { backup: backup.id }))
-        .or_else(|| maintenance(cluster, name, target, now))
+    // A node restores one grain at a time, whatever its target is.
+    let test = || scheduled.clone().find_map(|it| it.backup_to_test(sources.is_empty()));
+    let job = backup.or_else(|| test().map(|backup| NewJob::Test { backup: backup.id }));
+    job.or_else(|| {
+        let maintain = maintenance(cluster, name, target, now);
+        let verify = verification(cluster, name, target, now).filter(|_| is_free);
+        // The maintenance of a removable disk ends with the message that it can be unplugged.
+        if target.disk.is_some() { verify.or(maintain) } else { maintain.or(verify) }
+    })
+}
+
+/// Returns whether a backup or a restore test that an operator has requested could begin.
+pub(super) fn is_job_requested(cluster: &Cluster, name: &Name, now: Timestamp) -> bool {
+    scheduled(cluster, name, now)
+        .any(|it| it.needs_backup(false) || it.backup_to_test(false).is_some())
 }
 
 /// Returns whether a migration or a failover needs the disks and the network.
@@ -69,6 +128,7 @@ fn may_retry(failure: Option<&BackupFailure>, now: Timestamp) -> bool {
 
 /// A grain whose policy names a target.
 struct Scheduled<'a> {
+    cluster: &'a Cluster,
     target: &'a TargetState,
     grain: &'a Grain,
     policy: &'a BackupPolicy,
@@ -77,42 +137,73 @@ struct Scheduled<'a> {
 }
 
 impl<'a> Scheduled<'a> {
-    /// Returns the newest backup that the target has now. Only the removable disk that is plugged in counts.
+    /// Returns the last backup that the target has now. Only the removable disk that is plugged in counts.
     fn newest(&self) -> Option<&'a Backup> {
-        let disk = self.target.disk_name();
-        let counts =
-            |it: &&Backup| it.disk.as_ref() == disk && it.time <= self.now + CLOCK_TOLERANCE;
-        self.series?.backups().rfind(counts)
+        self.series?.backups().rfind(|it| it.disk.as_ref() == self.target.disk_name())
     }
 
     /// Returns whether the operator may be unplugging the disk.
     fn is_disk_released(&self) -> bool {
-        let released = self.target.disk.as_ref().and_then(|disk| disk.released);
+        let released = self.target.disk.as_ref().and_then(|it| plausible(it.released?, self.now));
         released.is_some_and(|released| released >= last_slot(self.policy, self.now))
     }
 
-    fn needs_backup(&self) -> bool {
+    /// Without `on_schedule`, only a request counts.
+    fn needs_backup(&self, on_schedule: bool) -> bool {
         let plugged_in = self.target.disk.as_ref().map(|disk| disk.since);
+        let plugged_in = plugged_in.filter(|since| *since <= self.now);
         let required = plugged_in.max(Some(last_slot(self.policy, self.now)));
+        let made = self.series.into_iter().flat_map(Series::backups).rev();
+        let made = made.filter(|it| it.disk.as_ref() == self.target.disk_name());
+        let mut times = made.map(|it| plausible(it.time, self.now));
+        // Older versions sort the catalog by time, so a backup from the future stays at its end.
+        let is_in_order = self.cluster.all_run(DaemonVersion::V0_1_6);
+        let last = times.find(|time| is_in_order || time.is_some()).flatten();
         // Only a backup that succeeds ends a failure, even if the schedule needs none.
         let failure = self.series.and_then(|series| series.failure.as_ref());
-        let is_due = (self.newest().map(|newest| newest.time) < required || failure.is_some())
+        let is_due = on_schedule
+            && (last < required || failure.is_some())
             && !self.is_disk_released()
             && may_retry(failure, self.now);
         let is_requested = self.series.is_some_and(|series| series.requested.is_some());
-        (is_due || is_requested) && self.grain.has_dataset && self.grain.is_free()
+        let is_possible =
+            self.grain.has_dataset && self.grain.is_free() && !self.target.spec.read_only;
+        (is_due || is_requested) && is_possible
     }
 
-    fn backup_to_test(&self) -> Option<&'a Backup> {
-        let (series, every) = (self.series?, self.policy.test_every);
-        let is_due = every > Span::ZERO
-            && series.last_test.as_ref().is_none_or(|test| self.now.since(test.at) >= every)
+    /// Without `on_schedule`, only a request counts.
+    fn backup_to_test(&self, on_schedule: bool) -> Option<&'a Backup> {
+        let series = self.series?;
+        let last = series.last_test.as_ref().map(|test| test.at);
+        let is_due = on_schedule
+            && is_due(last, self.policy.test_every, self.now)
             && !self.is_disk_released()
             && may_retry(series.test_failure.as_ref(), self.now)
-            // A cluster that is being recovered restores its grains first.
-            && self.grain.has_dataset;
+            && self.grain.has_dataset
+            && !self.target.spec.read_only;
         self.newest().filter(|_| is_due || series.test_requested.is_some())
     }
+}
+
+fn verification(
+    cluster: &Cluster,
+    name: &Name,
+    target: &TargetState,
+    now: Timestamp,
+) -> Option<NewJob> {
+    let last = target.verification();
+    let series = cluster.series.iter().filter(|((of, _), _)| of == name);
+    let mut backups = series.flat_map(|(_, series)| series.backups());
+    let is_due = is_due(last.and_then(|it| it.at), target.spec.verification_interval(), now)
+        && may_retry(last.and_then(|it| it.failure.as_ref()), now)
+        && target.disk.as_ref().map_or(target.failure.is_none(), |it| it.released.is_none())
+        && backups.any(|it| it.disk.as_ref() == target.disk_name())
+        && cluster.all_run(DaemonVersion::V0_1_6);
+    if !is_due && target.verify_requested.is_none() {
+        return None;
+    }
+    let node = node_of_target(cluster, target).or_else(|| node_with_templates(cluster))?;
+    Some(NewJob::Verify { node })
 }
 
 fn maintenance(

@@ -1,13 +1,15 @@
 //! Table tests of backups. The test performs the jobs of the nodes, and the leader's plan decides about everything else.
 
+mod catalog;
 mod jobs;
 mod restores;
 mod retention;
+mod verification;
 
 use std::collections::BTreeMap;
 
-use scrap_schema::backup::{Backup, BackupError};
-use scrap_schema::command::{BackupCommand, Command, JobResult};
+use scrap_schema::backup::{Backup, BackupError, Keep};
+use scrap_schema::command::{BackupCommand, CatalogChanges, Command, JobResult, SeriesRecord};
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{BackupPolicy, TargetSpec};
@@ -15,7 +17,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, Span};
 use serde_json::{Value, json};
 
-use super::reconcile;
+use super::{Content, reconcile};
 use crate::cluster::{Job, Series, Task};
 use crate::fixture::{TestCluster, WEB, copy, data, snapshot};
 use crate::plan_cluster::plan_cluster;
@@ -38,13 +40,19 @@ fn policy(fields: Value) -> BackupPolicy {
 }
 
 fn repository() -> TargetSpec {
-    serde_json::from_value(json!({"restic": {"repository": "sftp:u@nas:/backup"}})).unwrap()
+    serde_json::from_value(
+        json!({"restic": {"repository": "sftp:u@nas:/backup"}, "verifyEvery": "0s"}),
+    )
+    .unwrap()
 }
 
 fn disks(names: &[&str]) -> TargetSpec {
     let disk = |name: &&str| json!({"name": name, "guid": name.len().to_string()});
     let disks: Vec<Value> = names.iter().map(disk).collect();
-    serde_json::from_value(json!({"removable": {"disks": disks}, "node": "n2"})).unwrap()
+    serde_json::from_value(
+        json!({"removable": {"disks": disks}, "node": "n2", "verifyEvery": "0s"}),
+    )
+    .unwrap()
 }
 
 /// The grain [`WEB`] on n1 with a copy on n2, and the target `nas`.
@@ -56,13 +64,16 @@ struct World {
     error: Option<BackupError>,
     /// The warning of all following backups.
     warning: Option<String>,
+    /// The result of all following verifications.
+    damage: Option<BackupError>,
 }
 
 impl World {
     fn new(target: TargetSpec, backup: BackupPolicy) -> Self {
         let mut test = TestCluster::web(&[2]);
         test.now.wall = time("2027-01-01T12:00");
-        let mut world = Self { test, stored: BTreeMap::new(), error: None, warning: None };
+        let mut world =
+            Self { test, stored: BTreeMap::new(), error: None, warning: None, damage: None };
         world.put_target(target);
         let mut policy = world.test.cluster.policies[&name("prompt")].policy.clone();
         policy.backup = Some(backup);
@@ -93,6 +104,28 @@ impl World {
 
     fn series(&self) -> &Series {
         &self.test.cluster.series[&(name("nas"), WEB)]
+    }
+
+    fn request(&mut self, keep: Option<Keep>) {
+        self.apply(BackupCommand::Request { grains: vec![WEB], target: None, test: false, keep });
+    }
+
+    /// Returns the ids in the catalog, in its order.
+    fn ids(&self) -> Vec<Guid> {
+        self.series().backups().map(|backup| backup.id).collect()
+    }
+
+    fn reconcile(
+        &self,
+        stored: &[(GrainId, Backup)],
+        described: &[SeriesRecord],
+    ) -> CatalogChanges {
+        reconcile(
+            &self.test.cluster,
+            &name("nas"),
+            Content { stored, described },
+            self.test.now.wall,
+        )
     }
 
     fn messages(&self) -> Vec<&str> {
@@ -132,16 +165,19 @@ impl World {
             (Task::Save { grain, .. }, None) => {
                 let (id, time, warning) = (Guid(job.id), self.test.now.wall, self.warning.clone());
                 let (location, size) = (id.to_string(), Some(Bytes(10 << 20)));
-                let backup = Backup { id, time, location, disk, size, added: None, warning };
+                let backup = Backup { disk, size, warning, ..Backup::new(id, time, location) };
                 self.stored.insert(id, (grain, backup.clone()));
                 ("save", JobResult::Saved { backup })
             }
             (Task::Maintain, _) => {
                 let here = self.stored.values().filter(|(_, backup)| backup.disk == disk);
-                let here: Vec<_> = here.map(|(id, backup)| (*id, backup.clone(), true)).collect();
-                let changes = reconcile(&self.test.cluster, &name("nas"), &here);
+                let changes = self.reconcile(&here.cloned().collect::<Vec<_>>(), &[]);
                 self.stored.retain(|id, _| !changes.pruned.contains(id));
                 ("maintain", JobResult::Maintained { changes, error: None })
+            }
+            (Task::Verify { part }, _) => {
+                let word = if part.is_some() { "verify a part" } else { "verify" };
+                (word, JobResult::Verified { damage: self.damage.clone() })
             }
             (Task::Test { .. }, _) => return None,
         };

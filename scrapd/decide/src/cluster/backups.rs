@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::backup::{Backup, BackupFailure, RestoreTest};
+use scrap_schema::backup::{Backup, BackupError, BackupFailure, Keep, RestoreTest, Verification};
 use scrap_schema::command::SeriesRecord;
 use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, Snapshot};
@@ -32,9 +32,34 @@ pub struct TargetState {
     pub maintained: Option<Timestamp>,
     /// Why the maintenance fails.
     pub failure: Option<BackupFailure>,
+    /// The results of verifications: one entry, or one for each removable disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub verifications: Vec<Verification>,
+    /// Log index of a request to verify all data that has not ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_requested: Option<u64>,
 }
 
 impl TargetState {
+    /// Returns the results of the verifications of the target, or of its disk that is plugged in.
+    #[must_use]
+    pub fn verification(&self) -> Option<&Verification> {
+        self.verifications.iter().find(|it| it.disk.as_ref() == self.disk_name())
+    }
+
+    /// Returns the damage that was found on the target, or on its disk that is plugged in.
+    #[must_use]
+    pub fn damage(&self) -> Option<&BackupError> {
+        self.verification()?.damage.as_ref()
+    }
+
+    /// Returns whether anything may be deleted on the target. On a damaged one, an old backup can be the last intact
+    /// one, and a prune can destroy what a repair needs.
+    #[must_use]
+    pub fn may_prune(&self) -> bool {
+        self.spec.permits_deletion() && self.damage().is_none()
+    }
+
     /// Returns the name of the removable disk that is plugged in.
     #[must_use]
     pub fn disk_name(&self) -> Option<&Name> {
@@ -86,6 +111,8 @@ pub enum Task {
     Test { series: GrainId, backup: Guid, copy: GrainId, operation: OperationId },
     /// A node prunes the target, and writes the configuration of the cluster to it.
     Maintain,
+    /// A node compares stored data with their checksums: the part with this number, or all of them.
+    Verify { part: Option<u32> },
 }
 
 /// Identifies a series: the name of its target and its id.
@@ -110,6 +137,9 @@ pub struct Series {
     pub discarded: BTreeSet<Guid>,
     /// The node that made the last backup.
     pub reader: Option<NodeId>,
+    /// How long requested backups are kept, with the log index of the first request. It stays until they have succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_requested: Option<(u64, Keep)>,
 }
 
 impl Series {
@@ -125,6 +155,7 @@ impl Series {
             test_failure: None,
             discarded: BTreeSet::new(),
             reader: None,
+            keep_requested: None,
         }
     }
 

@@ -1,16 +1,17 @@
 //! The state of backups and their targets, with a sentence for every problem.
 
 use scrap_schema::api::{BackupSeriesView, BackupStatus, BackupSummary, GrainTime, TargetStatus};
-use scrap_schema::backup::BackupError;
+use scrap_schema::backup::{BackupError, Relation, Verification};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::BackupPolicy;
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
 use super::text::names;
 use crate::backup::{next_job, next_slot};
 use crate::cluster::{Cluster, Grain, Job, Series, TargetState, Task};
-use crate::rules::{backup_policy, grain_of_series, policy_for, series_id};
+use crate::rules::{backup_policy, grain_of_series, origin, policy_for, series_id};
 
 /// Lower limits for the default age from which on a backup is too old: for all targets, and for removable disks.
 const ALERT_AFTER_MIN: (Span, Span) = (Span::from_secs(3600), Span::from_secs(14 * 24 * 3600));
@@ -30,20 +31,26 @@ fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatu
     let last_good = series.and_then(Series::last_good).map(|backup| backup.time);
     // No job corrects the problems of a series that no policy names.
     let active = series.filter(|_| policy.is_some());
-    let limit = policy.map(|policy| backup_alert_after(policy, target));
+    let is_rehearsal = origin(cluster).is_some_and(|it| it.relation == Relation::Rehearsal);
+    let limit = policy.filter(|_| !is_rehearsal).map(|policy| backup_alert_after(policy, target));
+    // The age of a backup from the future is unknown.
+    let is_overdue = |(last, limit)| now.since(last).max(Timestamp::since(last, now)) > limit;
     let recorded_name = || series.map(|series| &series.record.definition.name);
     Some(BackupStatus {
         grain: grain.map(|grain| &grain.name).or_else(recorded_name)?.clone(),
         removed: grain.is_none_or(|grain| grain.trashed_until.is_some()),
         target: name.clone(),
         last_good,
-        next: policy.map(|policy| next_slot(policy, now)),
+        next: policy.filter(|_| !target.spec.read_only).map(|policy| next_slot(policy, now)),
         pending: active.is_some_and(|it| it.requested.or(it.test_requested).is_some()),
-        overdue: last_good.zip(limit).is_some_and(|(last, limit)| now.since(last) > limit),
+        overdue: last_good.zip(limit).is_some_and(is_overdue),
         warning: active.and_then(|series| series.backups().next_back()?.warning.clone()),
         failure: active.and_then(|series| series.failure.clone()),
         last_test: series.and_then(|series| series.last_test.clone()),
         test_failure: active.and_then(|series| series.test_failure.clone()),
+        target_failure: target.failure.as_ref().map(|failure| failure.error.clone()),
+        damage: target.verifications.iter().find_map(|it| it.damage.clone()),
+        read_only: target.spec.read_only,
     })
 }
 
@@ -119,21 +126,24 @@ pub fn backup_summary(input: &ViewInput<'_>) -> BackupSummary {
 pub fn target_status(input: &ViewInput<'_>, name: &Name, target: &TargetState) -> TargetStatus {
     let cluster = input.cluster;
     let series = cluster.series.iter().filter(|((of, _), _)| of == name);
-    let times: Vec<_> = series.clone().flat_map(|(_, it)| it.backups()).map(|it| it.time).collect();
+    let backups: Vec<_> = series.clone().flat_map(|(_, it)| it.backups()).collect();
+    let last =
+        series.clone().filter_map(|(_, it)| it.backups().next_back()).map(|it| it.time).max();
     let states = series.filter_map(|((_, id), _)| status(input, name, *id));
     TargetStatus {
         busy: target.job.is_some() || next_job(cluster, name, input.now.wall).is_some(),
-        job: target.job.as_ref().map(|job| describe_job(cluster, job)),
+        job: target.job.as_ref().map(|job| describe_job(cluster, target, job)),
         disk: target.disk_name().cloned(),
         maintained: target.maintained,
         failure: target.failure.clone(),
         failing: states.filter(|it| it.failure.is_some()).map(|it| it.grain).collect(),
-        backups: u32::try_from(times.len()).unwrap_or(u32::MAX),
-        last_backup: times.into_iter().max(),
+        backups: u32::try_from(backups.len()).unwrap_or(u32::MAX),
+        last_backup: last,
+        verifications: target.verifications.clone(),
     }
 }
 
-fn describe_job(cluster: &Cluster, job: &Job) -> String {
+fn describe_job(cluster: &Cluster, target: &TargetState, job: &Job) -> String {
     let node = job.worker.map(|(node, _)| cluster.node_name(node));
     match (&job.task, node) {
         (Task::Snapshot { grain, .. }, _) => {
@@ -149,16 +159,59 @@ fn describe_job(cluster: &Cluster, job: &Job) -> String {
             let grain = grain_of_series(cluster, *series).map_or(*series, |grain| grain.id);
             format!("testing the restore of {}", cluster.grain_name(grain))
         }
+        (Task::Maintain, _) if !target.may_prune() => "comparing it with the catalog".to_owned(),
         (Task::Maintain, _) => "pruning, and saving the configuration".to_owned(),
+        (Task::Verify { part: Some(_) }, _) => "verifying a part of its data".to_owned(),
+        (Task::Verify { part: None }, _) => "verifying its data".to_owned(),
     }
+}
+
+/// Describes a recovery that has not ended, and the grains that are down until they have their backups.
+fn recovery_reasons(cluster: &Cluster) -> Vec<String> {
+    let mut reasons = Vec::new();
+    let again = "repeat `scrapd recover --from`";
+    match origin(cluster) {
+        Some(origin) if !origin.is_complete => reasons.push(format!(
+            "a recovery has not created all grains yet; if it was interrupted, {again}"
+        )),
+        Some(origin) if origin.relation == Relation::Duplicate => reasons.push(format!(
+            "this cluster was recovered while its original still ran, so a later recovery ignores its backups; to replace the original, switch off its nodes and {again}"
+        )),
+        Some(_) | None => (),
+    }
+    let is_restored = |it: &&Grain| it.backups.source.is_some() && it.operation.is_some();
+    let waiting = grains_of_users(cluster).filter(|it| it.should_run()).filter(is_restored);
+    let mut waiting: Vec<String> = waiting.map(|grain| grain.name.to_string()).collect();
+    waiting.sort();
+    if !waiting.is_empty() {
+        let grains = names(&waiting);
+        reasons
+            .push(format!("the restore of {grains} has not ended: scrapctl op ls --state running"));
+    }
+    reasons
+}
+
+/// Describes the damage on a target, and verifications that cannot run.
+fn verification_reasons(name: &Name, target: &TargetState) -> Vec<String> {
+    let mut reasons = Vec::new();
+    for Verification { disk, damage, failure, .. } in &target.verifications {
+        let disk = disk.as_ref().map(|disk| format!("disk {disk} of ")).unwrap_or_default();
+        reasons.extend(damage.iter().map(|it| format!("{disk}target {name} is damaged: {it}")));
+        let failure = failure.iter().filter(|_| target.failure.is_none());
+        reasons.extend(
+            failure.map(|it| format!("{disk}target {name} cannot be verified: {}", it.error)),
+        );
+    }
+    reasons
 }
 
 /// Returns a sentence for each problem. The grains whose backups fail on one target share a sentence.
 pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<String> {
-    let mut reasons = Vec::new();
+    let mut reasons = recovery_reasons(input.cluster);
     let all: Vec<BackupStatus> =
         grains_of_users(input.cluster).flat_map(|grain| grain_backups(input, grain)).collect();
     for (name, target) in &input.cluster.targets {
+        reasons.extend(verification_reasons(name, target));
         let here = all.iter().filter(|status| status.target == *name);
         let grains = |has: fn(&BackupStatus) -> bool| {
             let mut found: Vec<_> =

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::cluster::{Cluster, Grain, Node};
 use crate::observed::{NodeReport, Observed};
+use crate::rules::restore_node;
 
 /// A node with the data that the placements of a round need repeatedly.
 #[derive(Debug, Clone, Copy)]
@@ -97,6 +98,24 @@ impl<'a> Loads<'a> {
 
     fn position(&self, node: NodeId) -> Option<usize> {
         self.candidates.binary_search_by_key(&node, |candidate| candidate.node.id).ok()
+    }
+
+    /// Chooses the node for a grain that has none yet, and counts the grain there. Returns the refusals if no node can
+    /// take it.
+    pub(crate) fn place_new(&mut self, cluster: &Cluster, grain: &Grain) -> Result<NodeId, String> {
+        let mut ranking = self.rank(cluster, PlacementRequest::of(grain, PlacementPurpose::Run));
+        let only = restore_node(cluster, grain);
+        if let Some(only) = only {
+            ranking.fit.retain(|candidate| candidate.node == only);
+            ranking.unfit.retain(|node, _| *node == only);
+        }
+        let Some(to) = ranking.best() else {
+            let mut refusals = ranking.refusals(cluster);
+            refusals.extend(only.map(|_| ", and no other node can read its backup"));
+            return Err(refusals);
+        };
+        self.will_run(to, grain);
+        Ok(to)
     }
 
     /// Records that a grain will run on a node.

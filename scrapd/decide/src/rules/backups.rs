@@ -1,10 +1,10 @@
 //! Relations between grains, backup targets and the catalog.
 
-use scrap_schema::backup::Backup;
+use scrap_schema::backup::{Backup, Origin, Relation};
 use scrap_schema::command::{GrainDefinition, SeriesRecord};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::{BackupPolicy, GrainNetwork};
+use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec};
 
 use crate::cluster::{BackupSource, Cluster, Grain, Series, Stage, TargetState};
 
@@ -96,6 +96,23 @@ pub fn awaited_backup(grain: &Grain) -> Option<&BackupSource> {
     grain.backups.source.as_ref().filter(|_| is_waiting && grain.trashed_until.is_none())
 }
 
+/// Returns the only node on which a new grain can get its data, because no other node can reach its backup.
+pub(crate) fn restore_node(cluster: &Cluster, grain: &Grain) -> Option<NodeId> {
+    node_of_target(cluster, cluster.targets.get(&awaited_backup(grain)?.target)?)
+}
+
+/// Returns the cluster from whose backups this one was recovered.
+#[must_use]
+pub fn origin(cluster: &Cluster) -> Option<Origin> {
+    cluster.identity.as_ref()?.origin
+}
+
+/// Returns whether the cluster was recovered beside its origin, which the operator still uses.
+#[must_use]
+pub fn is_trial(cluster: &Cluster) -> bool {
+    origin(cluster).is_some_and(|origin| origin.relation != Relation::Replacement)
+}
+
 /// Returns whether a node may have the password and the other secrets of a target.
 #[must_use]
 pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
@@ -107,4 +124,11 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
     worker.is_some_and(|(worker, _)| worker == node)
         || node_of_target(cluster, target) == Some(node)
         || cluster.grains.values().any(restores)
+}
+
+/// Returns the spec of a grain that cannot reach anything. A program without isolation is not started.
+#[must_use]
+pub fn isolated(spec: GrainSpec) -> GrainSpec {
+    let running = spec.running && spec.template.is_system();
+    GrainSpec { network: None, second_network: None, ingress: Vec::new(), running, ..spec }
 }

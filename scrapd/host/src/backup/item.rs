@@ -49,6 +49,9 @@ pub struct Label {
     pub name: Name,
     /// The cluster that makes it.
     pub cluster: ClusterId,
+    /// Whether this cluster runs beside the one from which it was recovered. People must not find its backups by the
+    /// name of the original.
+    pub is_trial: bool,
     /// Its identity. For a snapshot, this is its guid.
     pub id: Guid,
     /// Its time.

@@ -2,6 +2,8 @@
 
 use scrap_decide::health::{ViewInput, backup_summary};
 use scrap_schema::api::{BackupStatus, GrainView};
+use scrap_schema::backup::Verification;
+use scrap_schema::id::Name;
 
 use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample, seconds, unix_time};
@@ -47,6 +49,24 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
         .map(|(name, it)| sample([("target", name.as_str())], u8::from(it.failure.is_some())));
     let help = "1 if the target cannot be pruned, or cannot receive the configuration";
     metrics.add("scrap_backup_target_failing", Gauge, help, failing);
+    let verified =
+        targets.clone().flat_map(|(name, it)| it.verifications.iter().map(move |it| (name, it)));
+    let labels = |name: &Name, it: &Verification, value: String| {
+        let disk = it.disk.as_ref().map_or("", Name::as_str);
+        sample([("target", name.as_str()), ("disk", disk)], value)
+    };
+    let damaged = verified
+        .clone()
+        .map(|(name, it)| labels(name, it, u8::from(it.damage.is_some()).to_string()));
+    metrics.add(
+        "scrap_backup_target_damaged",
+        Gauge,
+        "1 if damaged data were found on the target",
+        damaged,
+    );
+    let times = verified.filter_map(|(name, it)| Some(labels(name, it, unix_time(it.at?))));
+    let help = "When the last verification of the target ended";
+    metrics.add("scrap_backup_target_verified_timestamp_seconds", Gauge, help, times);
     let released = targets.filter_map(|(name, target)| {
         let disk = target.disk.as_ref()?;
         Some(sample(

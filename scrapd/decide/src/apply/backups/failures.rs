@@ -1,4 +1,4 @@
-//! Failed attempts with their pauses, and the refusals for unknown targets and backups.
+//! Failed attempts with their pauses, and the refusals of requests about targets and backups.
 
 use scrap_schema::backup::{BackupError, BackupFailure};
 use scrap_schema::id::Name;
@@ -10,6 +10,8 @@ use crate::refusal::Refusal;
 
 /// The first and the longest pause after a failed backup or maintenance. It doubles with each attempt.
 pub(super) const RETRY: (Span, Span) = (Span::from_secs(60), Span::from_secs(3600));
+/// The same for a restore test or a verification, which read much data.
+pub(super) const READ_RETRY: (Span, Span) = (Span::from_secs(3600), Span::from_secs(24 * 3600));
 
 /// Counts a failed attempt. Returns whether it is the first one, which gets an event.
 pub(super) fn count_failure(
@@ -31,4 +33,14 @@ pub(super) fn no_target(name: &Name) -> Refusal {
 
 pub(super) fn no_backup(id: Guid) -> Refusal {
     Refusal::NotFound { what: "backup".to_owned(), name: id.to_string() }
+}
+
+/// Returns the refusal of a change that a setting of a target forbids.
+pub(super) fn protected(target: &Name, setting: &str) -> Refusal {
+    Refusal::Impossible {
+        why: format!("target {target} has `{setting}: true`"),
+        hint: format!(
+            "if this cluster may change its backups, remove that: scrapctl edit target {target}"
+        ),
+    }
 }

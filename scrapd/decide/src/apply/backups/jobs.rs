@@ -4,18 +4,15 @@ use scrap_schema::backup::{Backup, BackupError, RestoreTest};
 use scrap_schema::command::{JobResult, NewJob, SeriesRecord};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{BootId, GrainId, Name, NodeId};
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use super::failures::{RETRY, count_failure};
-use super::{maintenance, restores};
+use super::failures::{READ_RETRY, RETRY, count_failure};
+use super::{maintenance, restores, verification};
 use crate::apply::change::StateChange;
-use crate::apply::grains;
 use crate::cluster::{Job, Outcome, Task};
 use crate::refusal::Refusal;
 use crate::rules::{describe_grain, grain_of_series};
-
-/// The first and the longest pause after a failed restore test, which reads a whole backup.
-const TEST_RETRY: (Span, Span) = (Span::from_secs(3600), Span::from_secs(24 * 3600));
 
 fn worker(change: &StateChange<'_>, node: NodeId) -> Result<Option<(NodeId, BootId)>, Refusal> {
     let boot = change.node(node)?.boot;
@@ -40,6 +37,9 @@ pub(super) fn begin(
             (task, worker)
         }
         NewJob::Maintain { node } => (Task::Maintain, worker(change, *node)?),
+        NewJob::Verify { node } => {
+            (verification::task(change.target(name)?), worker(change, *node)?)
+        }
         NewJob::Test { backup } => match restores::begin_test(change, *backup)? {
             Ok(task) => (task, None),
             Err((series, refusal)) => {
@@ -85,12 +85,8 @@ pub(super) fn end(
     let job = running(change, name, id)?;
     match (&job.task, error) {
         (Task::Test { series, backup, copy, .. }, error) => {
-            let grain = change.cluster.grains.get(copy);
-            let started = grain.is_some_and(|copy| copy.started.is_some());
-            if grain.is_some_and(|copy| copy.trashed_until.is_none()) {
-                // The leader purges the copy as soon as it has stopped.
-                grains::trash(change, *copy, None, change.at)?;
-            }
+            let started = change.cluster.grains.get(copy).is_some_and(|it| it.started.is_some());
+            restores::remove_copy(change, *copy)?;
             let (at, duration_ms) = (change.at, change.at.since(job.began).ms());
             let passed = RestoreTest { at, backup: *backup, duration_ms, started };
             record_test(change, name, *series, id, error.map_or(Ok(passed), Err));
@@ -99,7 +95,13 @@ pub(super) fn end(
             record_failed_backup(change, name, id, *grain, error);
         }
         (Task::Maintain, Some(error)) => maintenance::record_result(change, name, Some(error))?,
-        (Task::Snapshot { .. } | Task::Save { .. } | Task::Maintain, None) => (),
+        (Task::Verify { part }, Some(error)) => {
+            verification::record_result(change, name, (id, *part), Err(error))?;
+        }
+        (
+            Task::Snapshot { .. } | Task::Save { .. } | Task::Maintain | Task::Verify { .. },
+            None,
+        ) => (),
     }
     let target = change.target_mut(name)?;
     target.job = None;
@@ -108,7 +110,7 @@ pub(super) fn end(
         Task::Save { .. } => true,
         // The maintenance ends with the message that the disk can be unplugged.
         Task::Snapshot { .. } | Task::Test { .. } => target.disk.is_some(),
-        Task::Maintain => false,
+        Task::Maintain | Task::Verify { .. } => false,
     };
     Ok(Outcome::Done)
 }
@@ -144,9 +146,16 @@ pub(super) fn report(
             maintenance::record_result(change, name, error.as_ref())?;
             None
         }
+        (Task::Verify { part }, JobResult::Verified { damage }) => {
+            verification::record_result(change, name, (id, *part), Ok(damage.as_ref()))?;
+            None
+        }
         (
             _,
-            JobResult::Snapshot { .. } | JobResult::Saved { .. } | JobResult::Maintained { .. },
+            JobResult::Snapshot { .. }
+            | JobResult::Saved { .. }
+            | JobResult::Maintained { .. }
+            | JobResult::Verified { .. },
         ) => {
             return Err(Refusal::out_of_date("the job has another task"));
         }
@@ -180,12 +189,19 @@ fn record_backup(
 ) {
     let Some(record) = change.cluster.grains.get(&grain).map(describe_grain) else { return };
     let mut message = format!("grain {} is backed up to target {name}", record.definition.name);
+    // The clock may have been ahead for an earlier backup, or may be behind now.
+    let of_grain = change.cluster.series.values().filter(|it| it.record.id == record.id);
+    let last = of_grain.flat_map(|series| &series.record.backups).map(Backup::order).max();
+    let last = last.filter(|last| *last > backup.time && change.is_current());
+    let sorts_as = last.map(|last| Timestamp(last.0.saturating_add(1)));
     let Some(series) = change.series_of_grain(name, grain) else { return };
     series.requested.take_if(|requested| *requested < job);
+    let keep = series.keep_requested.filter(|(first, _)| *first < job).map(|(_, keep)| keep);
+    series.keep_requested.take_if(|_| keep.is_some() && series.requested.is_none());
     (series.failure, series.reader) = (None, Some(node));
     let mut backups = std::mem::take(&mut series.record.backups);
-    backups.push(backup.clone());
-    backups.sort_by_key(|backup| backup.time);
+    backups.push(Backup { sorts_as, keep, ..backup.clone() });
+    backups.sort_by_key(Backup::order);
     series.record = SeriesRecord { backups, ..record };
     message.extend(backup.warning.iter().map(|warning| format!(", but {warning}")));
     let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
@@ -211,7 +227,7 @@ fn record_test(
             (Severity::Info, format!("{test} passed in {took}"))
         }
         Err(error) => {
-            count_failure(&mut series.test_failure, error, at, TEST_RETRY);
+            count_failure(&mut series.test_failure, error, at, READ_RETRY);
             (Severity::Warning, format!("{test} failed: {error}"))
         }
     };

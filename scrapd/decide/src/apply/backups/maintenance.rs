@@ -1,13 +1,15 @@
 //! Records the results of the maintenance of a target.
 
-use scrap_schema::backup::BackupError;
+use std::sync::Arc;
+
+use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::CatalogChanges;
 use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 
 use super::failures::{RETRY, count_failure};
 use crate::apply::change::StateChange;
-use crate::cluster::{AttachedDisk, Cluster, Grain, Key};
+use crate::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
 use crate::refusal::Refusal;
 use crate::rules::{grain_of_series, policy_for, series_id};
 
@@ -17,15 +19,24 @@ pub(super) fn update_catalog(
     name: &Name,
     changes: &CatalogChanges,
 ) -> Result<(), Refusal> {
-    change.target_mut(name)?.initialized = true;
+    let is_current = change.is_current();
+    let target = change.target_mut(name)?;
+    target.initialized = true;
+    // Otherwise its server or another cluster prunes it.
+    let is_pruned_here = target.spec.permits_deletion();
+    for record in &changes.series {
+        let series = change.cluster.series.entry((name.clone(), record.id));
+        series.or_insert_with(|| Arc::new(Series::new(record.clone())));
+    }
     for (id, backup) in &changes.found {
         let series = match grain_of_series(change.cluster, *id).map(|grain| grain.id) {
             Some(grain) => change.series_of_grain(name, grain),
             None => change.series_mut(name, *id),
         };
         let Some(backups) = series.map(|series| &mut series.record.backups) else { continue };
+        backups.retain(|known| known.id != backup.id || !is_current);
         backups.push(backup.clone());
-        backups.sort_by_key(|backup| backup.time);
+        backups.sort_by_key(Backup::order);
     }
     let is_gone = |id: &_| changes.missing.contains(id) || changes.pruned.contains(id);
     for id in change.series_ids(name) {
@@ -42,7 +53,7 @@ pub(super) fn update_catalog(
             series.discarded.retain(|id| !is_gone(id));
         }
     }
-    if !changes.missing.is_empty() {
+    if !changes.missing.is_empty() && is_pruned_here {
         let count = changes.missing.len();
         let message = format!("target {name} lacks backups that SCRAP has not deleted: {count}");
         change.emit_backup_event(Severity::Warning, None, message);
@@ -85,8 +96,9 @@ fn describe_disk(cluster: &Cluster, name: &Name, disk: &AttachedDisk) -> (Severi
         policy_for(cluster, grain, name).is_some()
             && !backups.any(|it| it.disk.as_ref() == Some(&disk.name) && it.time >= disk.since)
     };
-    let lacking: Vec<&str> =
-        cluster.grains.values().filter(lacks).map(|it| it.name.as_str()).collect();
+    let is_written = cluster.targets.get(name).is_some_and(|target| !target.spec.read_only);
+    let lacking = cluster.grains.values().filter(|grain| is_written && lacks(grain));
+    let lacking: Vec<&str> = lacking.map(|grain| grain.name.as_str()).collect();
     let message = format!("disk {} of target {name} can be unplugged", disk.name);
     match lacking.is_empty() {
         true => (Severity::Info, message),

@@ -13,7 +13,7 @@ use crate::apply::change::StateChange;
 use crate::apply::{grains, operations};
 use crate::cluster::{BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task};
 use crate::refusal::Refusal;
-use crate::rules::{find_backup, grain_of_series, node_of_target};
+use crate::rules::{find_backup, grain_of_series, isolated, node_of_target};
 
 /// Returns a backup with its series. Refuses one on a removable disk that is not plugged in.
 fn source(
@@ -53,9 +53,37 @@ pub(super) fn begin(
         }
     }
     // A prune moves the data that the restore reads. It is repeated later.
-    change.target_mut(&source.target)?.job.take_if(|job| job.task == Task::Maintain);
+    let job = &mut change.target_mut(&source.target)?.job;
+    job.take_if(|job| matches!(job.task, Task::Maintain | Task::Verify { .. }));
     change.grain_mut(grain)?.backups.source = Some(source);
+    if change.is_current() {
+        postpone_tests(change)?;
+    }
     Ok(Outcome::Operation { operation })
+}
+
+/// Ends all restore tests without a result, because a node restores one grain at a time. They are repeated later.
+fn postpone_tests(change: &mut StateChange<'_>) -> Result<(), Refusal> {
+    for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
+        let task = change.target(&name)?.job.as_ref().map(|job| &job.task);
+        // The copy stays while an operator works on it.
+        if let Some(&Task::Test { copy, .. }) = task
+            && remove_copy(change, copy).is_ok()
+        {
+            let target = change.target_mut(&name)?;
+            target.job = None;
+            target.needs_maintenance |= target.disk.is_some();
+        }
+    }
+    Ok(())
+}
+
+/// Moves the copy of a restore test to the trash. The leader purges it as soon as it has stopped.
+pub(super) fn remove_copy(change: &mut StateChange<'_>, copy: GrainId) -> Result<(), Refusal> {
+    if change.cluster.grains.get(&copy).is_some_and(|copy| copy.trashed_until.is_none()) {
+        grains::trash(change, copy, None, change.at)?;
+    }
+    Ok(())
 }
 
 /// Refuses to replace the data of a grain if it cannot run with the backup, or if its owner cannot read it.
@@ -181,20 +209,13 @@ pub(super) fn begin_test(
     Ok(Ok(Task::Test { series: record.id, backup, copy, operation }))
 }
 
-/// Returns the spec of a copy that cannot reach anything. A program without isolation is not started. The copy reserves
-/// only the disk space that a backup of this size needs, because no node may have room for the whole limit of the grain.
+/// Returns the spec of the copy for a restore test. It reserves only the disk space that a backup of this size needs,
+/// because no node may have room for the whole limit of the grain.
 fn spec_of_copy(mut spec: GrainSpec, size: Option<Bytes>) -> GrainSpec {
     const FOR_WRITES: u64 = 256 << 20;
     let needed = size.map(|size| Bytes(size.0.saturating_mul(2).saturating_add(FOR_WRITES)));
     spec.resources.disk = needed.into_iter().fold(spec.resources.disk, Bytes::min);
     spec.resources.reserve = None;
-    GrainSpec {
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        backup: None,
-        placement: Placement::default(),
-        running: spec.template.is_system(),
-        ..spec
-    }
+    (spec.backup, spec.placement, spec.running) = (None, Placement::default(), true);
+    isolated(spec)
 }

@@ -7,6 +7,7 @@ use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::spec::TargetSpec;
 
+use super::failures::protected;
 use crate::apply::change::{StateChange, unchanged_since};
 use crate::apply::secrets::require_secrets;
 use crate::cluster::{AttachedDisk, Key, Outcome, Series, TargetState, Task};
@@ -24,6 +25,8 @@ fn new_target(spec: &TargetSpec, modified: u64) -> TargetState {
         unlock: false,
         maintained: None,
         failure: None,
+        verifications: Vec::new(),
+        verify_requested: None,
     }
 }
 
@@ -44,6 +47,10 @@ pub(in crate::apply) fn put(
     require_secrets(change, spec.secrets())?;
     require_own_location(change, name, spec)?;
     let word = if before.is_some() { "changed" } else { "created" };
+    let is_moved = before.is_some_and(|before| before.spec.location() != spec.location());
+    if is_moved && change.is_current() {
+        forget_results(change, name)?;
+    }
     let index = change.index;
     let target = change.cluster.targets.entry(name.clone());
     let target = target.or_insert_with(|| new_target(spec, index));
@@ -53,16 +60,43 @@ pub(in crate::apply) fn put(
     target.job.take_if(|job| !matches!(job.task, Task::Test { .. }));
     let is_listed = |name: &Name| spec.disks().iter().any(|disk| disk.name == *name);
     target.disk.take_if(|disk| !is_same_node || !is_listed(&disk.name));
+    let is_removable = spec.removable.is_some();
+    target.verifications.retain(|it| it.disk.as_ref().map_or(!is_removable, is_listed));
     (target.spec, target.modified) = (spec.clone(), index);
     for id in change.series_ids(name) {
         // A disk that is not listed any more is lost or retired.
         if let Some(series) = change.series_mut(name, id) {
-            let is_removable = spec.removable.is_some();
             series.record.backups.retain(|it| it.disk.as_ref().map_or(!is_removable, is_listed));
         }
     }
     change.retry_target(name)?;
     change.emit_backup_event(Severity::Info, None, format!("target {name} was {word}"));
+    Ok(Outcome::Done)
+}
+
+/// Forgets the tests and verifications of a target, because they were those of other storage.
+fn forget_results(change: &mut StateChange<'_>, name: &Name) -> Result<(), Refusal> {
+    let target = change.target_mut(name)?;
+    (target.maintained, target.verifications) = (None, Vec::new());
+    for id in change.series_ids(name) {
+        if let Some(series) = change.series_mut(name, id) {
+            (series.last_test, series.test_failure) = (None, None);
+        }
+    }
+    Ok(())
+}
+
+/// Lets the next job create the repository, for example on a new disk. An existing repository stays as it is.
+pub(super) fn initialize(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
+    if change.target(name)?.spec.read_only {
+        return Err(protected(name, "readOnly"));
+    }
+    let target = change.target_mut(name)?;
+    target.initialized = false;
+    // Its node has opened the target without creating it.
+    target.job.take_if(|job| !matches!(job.task, Task::Test { .. }));
+    forget_results(change, name)?;
+    change.retry_target(name)?;
     Ok(Outcome::Done)
 }
 

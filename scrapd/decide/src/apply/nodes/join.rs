@@ -35,6 +35,7 @@ pub(super) fn form(
         generation: 0,
         leases: 0,
         recovery_key: None,
+        origin: None,
     });
     change.touch(Key::Identity);
     for (name, policy) in Policy::built_in() {

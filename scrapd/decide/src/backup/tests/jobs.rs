@@ -5,11 +5,11 @@ use scrap_schema::command::{BackupCommand, Command, JobResult, NewJob};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Work;
 use scrap_schema::spec::SshLogin;
+use scrap_schema::time::Timestamp;
 use serde_json::json;
 
 use super::{DAY_MS, World, disks, name, policy, repository, time};
-use crate::backup::next_slot;
-use crate::fixture::WEB;
+use crate::backup::schedule::{last_slot, next_slot};
 use crate::refusal::Refusal;
 
 const BACKUP: [&str; 3] = ["snapshot n1", "save n2", "maintain n1"];
@@ -36,6 +36,29 @@ fn schedule_counts_from_the_time_of_day() {
 }
 
 #[test]
+fn schedule_follows_daylight_saving_time() {
+    // In Berlin, 2027-03-28 lacks the hour after 02:00, and 2027-10-31 has it twice.
+    for (fields, from, expected) in [
+        (json!({}), "03-26T12:00", ["03-27T02:00", "03-28T01:00", "03-29T01:00"]),
+        (json!({}), "10-29T12:00", ["10-30T01:00", "10-31T02:00", "11-01T02:00"]),
+        (json!({"at": "02:30"}), "03-26T12:00", ["03-27T01:30", "03-28T01:30", "03-29T00:30"]),
+        (json!({"at": "02:30"}), "10-29T12:00", ["10-30T00:30", "10-31T00:30", "11-01T01:30"]),
+        (json!({"every": "1h"}), "10-30T23:30", ["10-31T00:00", "10-31T01:00", "10-31T02:00"]),
+        (json!({"every": "7d"}), "03-15T12:00", ["03-21T02:00", "03-28T01:00", "04-04T01:00"]),
+    ] {
+        let mut policy = policy(fields.clone());
+        policy.time_zone = Some("Europe/Berlin".to_owned());
+        let mut now = time(&format!("2027-{from}"));
+        for slot in expected.map(|slot| time(&format!("2027-{slot}"))) {
+            now = next_slot(&policy, now);
+            assert_eq!(now, slot, "{fields}");
+            let before_next = Timestamp(next_slot(&policy, now).0 - 1);
+            assert_eq!(last_slot(&policy, before_next), slot, "{fields}");
+        }
+    }
+}
+
+#[test]
 fn first_backup_is_immediate_and_missed_ones_are_made_once() {
     let mut world = nightly();
     assert_eq!(world.settle(), BACKUP);
@@ -45,7 +68,7 @@ fn first_backup_is_immediate_and_missed_ones_are_made_once() {
     assert_eq!(world.settle(), BACKUP);
     world.wait("5d");
     assert_eq!(world.settle(), BACKUP);
-    world.apply(BackupCommand::Request { grains: vec![WEB], target: None, test: false });
+    world.request(None);
     assert_eq!(world.settle(), BACKUP);
 }
 
@@ -84,7 +107,7 @@ fn requested_backup_is_repeated_until_it_succeeds() {
     let mut world = nightly();
     world.settle();
     world.error = Some(BackupError::new("the server is off"));
-    world.apply(BackupCommand::Request { grains: vec![WEB], target: None, test: false });
+    world.request(None);
     world.settle();
     world.error = None;
     world.wait("1m");

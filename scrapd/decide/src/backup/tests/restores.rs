@@ -11,6 +11,7 @@ use super::{World, disks, name, policy, repository};
 use crate::backup::{FoundData, awaited_backup, may_open_target, newest_data};
 use crate::cluster::Task;
 use crate::fixture::{WEB, add_template, snapshot, text};
+use crate::preview::without_room;
 use crate::proposal_policy::require_platform;
 
 fn restore(backup: Guid, new: Option<&str>) -> Command {
@@ -82,9 +83,42 @@ fn backup_that_is_being_restored_is_not_pruned() {
     let id = world.series().last_good().unwrap().id;
     world.test.apply_ok(restore(id, Some("old")));
     assert!(awaited_backup(world.test.grain_state(GrainId(9))).is_some());
-    world.wait("1d");
+    world.request(None);
     world.settle();
     assert!(world.stored.len() == 2 && world.stored.contains_key(&id));
+}
+
+#[test]
+fn restore_comes_before_tests_and_scheduled_backups() {
+    let mut world = World::new(repository(), policy(json!({"testEvery": "30d"})));
+    world.settle();
+    let Some(Task::Test { copy, backup, .. }) = world.job().map(|job| job.task) else {
+        panic!("no restore test")
+    };
+    world.test.apply_ok(restore(backup, Some("old")));
+    assert!(world.job().is_none() && world.test.grain_state(copy).trashed_until.is_some());
+    assert_eq!((&world.series().last_test, &world.series().test_failure), (&None, &None));
+    world.wait("1d");
+    assert!(
+        world.settle().iter().all(|task| task.starts_with("maintain")) && world.job().is_none()
+    );
+
+    let (operation, summary) = (OperationId(9), Summary::default());
+    let (failed, cancelled) = (true, false);
+    world.test.apply_ok(Command::FinishOperation { operation, failed, cancelled, summary });
+    assert_eq!(world.settle(), ["snapshot n1", "save n2"]);
+    assert!(matches!(world.job().map(|job| job.task), Some(Task::Test { .. })));
+}
+
+#[test]
+fn preview_names_the_restored_grain_that_fits_nowhere() {
+    let mut world = World::new(repository(), policy(json!({})));
+    world.settle();
+    world.test.apply_ok(restore(world.ids()[0], Some("old")));
+    assert!(without_room(&world.test.cluster).is_empty());
+    world.test.cluster.grains.get_mut(&GrainId(9)).unwrap().spec.resources.disk.0 = 1 << 50;
+    let [(grain, why)] = &without_room(&world.test.cluster)[..] else { panic!("it fits") };
+    assert!(grain.name == name("old") && why.contains("more disk"), "{why}");
 }
 
 #[test]

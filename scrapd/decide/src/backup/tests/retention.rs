@@ -1,15 +1,14 @@
 //! Which backups are kept.
 
+use scrap_schema::backup::Keep;
 use scrap_schema::command::BackupCommand;
-use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::KeepRule;
+use scrap_schema::spec::{KeepRule, TargetSpec};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 use serde_json::json;
 
-use super::{DAY_MS, World, name, policy, repository, time};
-use crate::backup::{SimulationTooLong, kept, reconcile, simulate};
-use crate::fixture::WEB;
+use super::{DAY_MS, World, policy, repository, time};
+use crate::backup::{SimulationTooLong, kept, simulate};
 
 #[test]
 fn rules_keep_the_last_backup_of_periods_that_no_earlier_rule_covers() {
@@ -22,6 +21,7 @@ fn rules_keep_the_last_backup_of_periods_that_no_earlier_rule_covers() {
         (json!({"keep-last": 2}), "- - - - last last"),
         (json!({"keep-daily": 3}), "- - daily daily - daily"),
         (json!({"keep-daily": 3, "at": "03:00+01:00"}), "- daily - daily - daily"),
+        (json!({"keep-daily": 3, "timeZone": "Europe/Berlin"}), "- daily - daily - daily"),
         (json!({"keep-last": 1, "keep-daily": 1}), "- - - daily - last"),
         (json!({"keep-daily": 1, "keep-weekly": 1}), "- - weekly - - daily"),
         (json!({"keep-hourly": 2, "keep-monthly": 5}), "monthly - - - hourly hourly"),
@@ -70,25 +70,72 @@ fn last_good_backup_outlives_newer_ones_with_warnings() {
 }
 
 #[test]
-fn catalog_follows_the_target_but_leaves_backups_of_other_clusters() {
+fn last_backup_is_kept_and_used_after_the_clock_was_wrong() {
+    for wrong in ["2027-01-05T12:00", "2037-01-01T12:00", "2001-01-01T12:00"] {
+        let mut world = World::new(repository(), policy(json!({"keep-last": 2})));
+        world.settle();
+        let mut made = world.ids();
+        for now in [wrong, "2027-01-02T12:00", "2027-01-03T12:00"] {
+            world.test.now.wall = time(now);
+            assert_eq!(world.settle().len(), 3, "{wrong} {now}");
+            let last = world.series().last_good().unwrap();
+            assert_eq!(last.time, time(now));
+            made.push(last.id);
+            assert_eq!(world.ids(), made[made.len() - 2..], "{wrong} {now}");
+        }
+    }
+}
+
+#[test]
+fn requested_backup_outlives_the_rules_as_long_as_it_is_kept() {
+    let month = Keep::For(Span::from_ms(30 * DAY_MS));
+    for (fields, keep, days) in [
+        (json!({"keep-daily": 1}), None, 7),
+        (json!({"keep-last": 1}), None, 1),
+        (json!({"keep-last": 1}), Some(month), 30),
+        (json!({"keep-daily": 1}), Some(Keep::Forever), 40),
+    ] {
+        let mut world = World::new(repository(), policy(fields.clone()));
+        world.settle();
+        world.request(keep);
+        world.settle();
+        let id = world.series().last_good().unwrap().id;
+        let mut age = 0;
+        while age < 40 && world.stored.contains_key(&id) {
+            world.wait("1d");
+            world.settle();
+            age += 1;
+        }
+        assert_eq!(age, days, "{fields} {keep:?}");
+    }
+}
+
+#[test]
+fn kept_backup_is_pruned_after_its_release() {
     let mut world = World::new(repository(), policy(json!({"keep-last": 1})));
     world.settle();
-    let known = world.series().last_good().unwrap().clone();
-    let mut older = known.clone();
-    (older.id, older.time) = (Guid(1), time("2026-01-01T03:00"));
-    for (stored, found, missing, pruned) in [
-        (vec![(known.clone(), true)], 0, vec![], vec![]),
-        (vec![], 0, vec![known.id], vec![]),
-        (vec![(known.clone(), true), (older.clone(), true)], 1, vec![], vec![older.id]),
-        (vec![(known.clone(), true), (older.clone(), false)], 0, vec![], vec![]),
-        (vec![(older.clone(), true)], 1, vec![known.id], vec![]),
-    ] {
-        let stored: Vec<_> = stored.into_iter().map(|(it, is_own)| (WEB, it, is_own)).collect();
-        let changes = reconcile(&world.test.cluster, &name("nas"), &stored);
-        assert_eq!(
-            (changes.found.len(), changes.missing, changes.pruned),
-            (found, missing, pruned)
-        );
+    let backups = world.ids();
+    for (keep, left) in [(Some(Keep::Forever), 2), (None, 1)] {
+        world.apply(BackupCommand::Keep { backups: backups.clone(), keep });
+        world.wait("1d");
+        world.settle();
+        assert_eq!(world.stored.len(), left);
+    }
+}
+
+#[test]
+fn protected_target_loses_no_backup() {
+    for (append_only, read_only, made) in [(true, false, 3), (false, true, 1)] {
+        let mut world = World::new(repository(), policy(json!({"keep-last": 1})));
+        world.settle();
+        world.put_target(TargetSpec { append_only, read_only, ..repository() });
+        for _ in 0..2 {
+            world.wait("1d");
+            world.settle();
+        }
+        assert_eq!(world.stored.len(), made);
+        let discard = BackupCommand::Discard { backups: world.ids() };
+        assert!(world.test.apply_refused(discard.into()).to_string().contains("Only: true`"));
     }
 }
 

@@ -16,7 +16,8 @@ pub(super) const TAG: &str = "scrap";
 /// Returns the tags for a label. People select snapshots by the second one, such as `grain=mail`.
 pub(super) fn tags(label: &Label) -> String {
     let (Label { name, cluster, id, .. }, (kind, subject)) = (label, label.subject.words());
-    format!("{TAG},{kind}={name},id={kind}.{subject}.{cluster}.{id}")
+    let trial = if label.is_trial { "trial-" } else { "" };
+    format!("{TAG},{trial}{kind}={name},id={kind}.{subject}.{cluster}.{id}")
 }
 
 /// Formats a time in UTC for `restic backup --time`.
@@ -144,7 +145,8 @@ mod tests {
     fn only_snapshots_with_a_label_are_listed() {
         let (subject, cluster, id) = (Subject::Grain(GrainId(7)), ClusterId(1), Guid(2));
         let time: Timestamp = "2026-12-01T09:00:00Z".parse().unwrap();
-        let tags = tags(&Label { subject, name: "mail".parse().unwrap(), cluster, id, time });
+        let name = "mail".parse().unwrap();
+        let tags = tags(&Label { subject, name, cluster, is_trial: false, id, time });
         let tags: Vec<&str> = tags.split(',').collect();
         let listed = json!([
             {"id": "1c38307e728c539f", "time": "2026-12-01T10:00:00+01:00", "tags": tags},

@@ -93,6 +93,12 @@ groups:
         annotations:
           summary: Backups to target {{ $labels.target }} fail. Run `scrapctl status`.
 
+      - alert: ScrapBackupTargetDamaged
+        expr: scrap_backup_target_damaged == 1
+        labels: {severity: warning}
+        annotations:
+          summary: Backup target {{ $labels.target }} has damaged data. Run `scrapctl status`.
+
       - alert: ScrapRestoreTestFailing
         expr: scrap_restore_test_failing == 1
         labels: {severity: warning}

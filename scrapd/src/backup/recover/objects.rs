@@ -1,0 +1,159 @@
+//! Creates the targets, policies, networks and grains of a saved configuration, and restores the labels of nodes.
+
+use std::cmp::Reverse;
+
+use scrap_decide::backup::{grain_of_series, isolated};
+use scrap_schema::api::RecoverBody;
+use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::command::{BackupCommand, Command, SeriesRecord};
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::spec::{Labels, selector};
+
+use super::source::Source;
+use super::{Recovery, new_id};
+use crate::backup::configuration::Configuration;
+
+impl Recovery<'_> {
+    /// Creates the targets. The one that is being read gets the location with which it was found.
+    pub(super) async fn recover_targets(
+        &mut self,
+        Source { saved, series, .. }: &Source,
+        RecoverBody { target: given, rehearse, .. }: &RecoverBody,
+        disk: Option<Name>,
+    ) -> Result<(), BackupError> {
+        for (name, target) in &saved.targets {
+            if self.read(|cluster| cluster.targets.contains_key(name)) {
+                continue;
+            }
+            let (mut spec, mut series) = (target.spec.clone(), series.clone());
+            let node =
+                spec.node.clone().filter(|node| self.read(|it| it.node_named(node).is_none()));
+            if *name != saved.target {
+                series.clone_from(&target.series);
+                let note = |node| {
+                    format!(
+                        "node {node} of target {name}: choose another one with `scrapctl edit target {name}`"
+                    )
+                };
+                self.view.missing.extend(node.map(note));
+            } else if spec.location() == given.location()
+                && given.ssh.is_none()
+                && given.secrets().next().is_none()
+                && given.removable.is_none()
+            {
+                // The saved login works on all nodes.
+                spec.node = given.node.clone().filter(|_| spec.node.is_some());
+            } else {
+                // A location alone does not state what the target permits.
+                let append_only = spec.append_only && spec.location() == given.location();
+                spec = given.clone();
+                spec.append_only |= append_only;
+            }
+            spec.read_only |= rehearse;
+            series.iter_mut().flat_map(|it| &mut it.backups).for_each(|it| it.inherited = true);
+            let command = BackupCommand::ImportTarget { name: name.clone(), spec, series };
+            self.create(format!("target {name}"), command.into()).await?;
+        }
+        if disk.is_some() {
+            let report = BackupCommand::ReportDisk {
+                target: saved.target.clone(),
+                node: self.local.me,
+                disk,
+            };
+            // If this is refused, the restores state that the disk is missing.
+            drop(self.commit(report.into()).await?);
+        }
+        Ok(())
+    }
+
+    /// Creates networks and policies, and gives the nodes the labels of their predecessors with the same names.
+    pub(super) async fn recover_objects(
+        &mut self,
+        saved: &Configuration,
+    ) -> Result<(), BackupError> {
+        for (name, network) in &saved.networks {
+            self.create_network(name, network).await?;
+        }
+        for (name, policy) in &saved.policies {
+            self.create_policy(name, policy).await?;
+        }
+        for (name, labels) in saved.nodes.iter().filter(|(_, labels)| !labels.is_empty()) {
+            self.recover_labels(name, labels).await?;
+        }
+        if !saved.tokens.is_empty() {
+            let names: Vec<&str> = saved.tokens.iter().map(Name::as_str).collect();
+            self.view.missing.push(format!(
+                "tokens {}: they are revoked; create new ones with `scrapctl token create NAME --role ROLE`",
+                names.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds the labels that a node lacks. One that it has keeps its value, because the machine may be in another place.
+    async fn recover_labels(&mut self, name: &Name, former: &Labels) -> Result<(), BackupError> {
+        let Some(node) = self.read(|cluster| cluster.node_named(name).cloned()) else {
+            self.view.missing.push(format!(
+                "node {name}, which had the labels {}; add it, and repeat the command",
+                selector(former)
+            ));
+            return Ok(());
+        };
+        let labels: Labels = former.clone().into_iter().chain(node.labels.clone()).collect();
+        let mut replaced = former.clone();
+        replaced.retain(|key, value| labels.get(key) != Some(value));
+        if !replaced.is_empty() {
+            self.view.missing.push(format!(
+                "the labels {} of node {name}: it keeps its own values; to change them: scrapctl edit node {name}",
+                selector(&replaced)
+            ));
+        }
+        if labels == node.labels {
+            return Ok(());
+        }
+        let command =
+            Command::UpdateNode { node: node.id, if_index: None, labels, spec: node.spec };
+        self.create(format!("labels of node {name}"), command).await
+    }
+
+    /// Begins the restores. Grains that others need come first, and then the small ones.
+    pub(super) async fn recover_grains(
+        &mut self,
+        Source { saved, series, .. }: &Source,
+        RecoverBody { at, rehearse, .. }: &RecoverBody,
+    ) -> Result<(), BackupError> {
+        let disk = self.read(|cluster| cluster.targets.get(&saved.target)?.disk_name().cloned());
+        let mut restores = Vec::new();
+        for SeriesRecord { id, definition, .. } in &saved.grains {
+            let name = &definition.name;
+            if self.read(|cluster| grain_of_series(cluster, *id).is_some()) {
+                continue;
+            }
+            let backups = series.iter().filter(|it| it.id == *id).flat_map(|it| &it.backups);
+            let mut backups = backups.filter(|it| it.disk == disk);
+            let chosen = match at {
+                Some(at) => backups.filter(|it| it.time <= *at).max_by_key(|it| it.time),
+                None => backups.next_back(),
+            };
+            match chosen {
+                Some(backup) => restores.push((definition.clone(), backup)),
+                None => self.view.missing.push(format!(
+                    "grain {name}: the target has no backup of it; `scrapctl backup ls {name}` shows whether it has others"
+                )),
+            }
+        }
+        restores.sort_by_key(|(it, backup)| (Reverse(it.spec.stop.order), backup.size));
+        for (mut text, Backup { id, time, warning, .. }) in restores {
+            if *rehearse {
+                text.spec = isolated(text.spec);
+            }
+            let warning = warning.as_ref().map(|it| format!(", but {it}")).unwrap_or_default();
+            let (name, data) = (text.name.clone(), format!("the backup of {time}{warning}"));
+            let (grain, backup, text) = (GrainId(new_id()), *id, Some(text));
+            let restore =
+                |operation| BackupCommand::Restore { operation, backup, grain, text }.into();
+            self.create_grain(&name, data, restore).await?;
+        }
+        Ok(())
+    }
+}

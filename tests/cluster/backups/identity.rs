@@ -1,0 +1,38 @@
+//! A backup stays with its grain, whatever happens to names and targets.
+
+use scrap_tests::cluster::grain::policy;
+
+use super::{
+    apply_target, assert_fails, back_up, count, ctl, directory, launch, page, start_with_target,
+};
+
+#[tokio::test]
+async fn grains_with_one_name_keep_their_own_backups() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let target = directory(&folder.path().join("repository"));
+    let cluster = start_with_target(&target, "keep-last: 1").await?;
+    launch(&cluster, "draft").await?;
+    back_up(&cluster, "draft", "trial", "").await?;
+    ctl(&cluster, "rename draft web").await?;
+    ctl(&cluster, "rm web --purge --yes").await?;
+    launch(&cluster, "web").await?;
+    back_up(&cluster, "web", "kept", "--keep").await?;
+    back_up(&cluster, "web", "real", "").await?;
+
+    // The catalog is lost with the target, and is read from it again.
+    cluster.api.apply(&policy(0)).await?;
+    ctl(&cluster, "target rm disk").await?;
+    apply_target(&cluster, &target, "keep-last: 1").await?;
+    ctl(&cluster, "target wait disk").await?;
+    let list = ctl(&cluster, "backup ls web --present").await?;
+    assert!(list.contains("kept until deleted"), "{list}");
+    assert_eq!(page(&cluster, "web").await?, "real");
+    assert_eq!(page(&cluster, "web --removed").await?, "trial");
+    let plan = ctl(&cluster, "backup restore web --removed --dry-run").await?;
+    assert!(plan.contains("another, removed grain"), "{plan}");
+
+    assert_fails(&cluster, "backup rm web --yes", "backup rm web --removed").await?;
+    ctl(&cluster, "backup rm web --removed --yes").await?;
+    assert_eq!(count(&cluster, "web").await?, 2);
+    cluster.end().await
+}
