@@ -87,6 +87,12 @@ mod tests {
     }
 
     #[test]
+    fn no_break_space_is_named() {
+        let errors = parse("-", "apiVersion:\u{a0}scrap/v1\nkind: Grain\n").unwrap_err().errors;
+        assert!(errors.iter().any(|it| it.detail.contains("no-break space")), "{errors:?}");
+    }
+
+    #[test]
     fn texts_that_look_like_other_values_are_written_in_quotes() {
         for value in [
             "1.10", "0022", "0x1F", "0o17", "+1", "1e3", ".5", "5.", ".inf", "TRUE", "~", "Null",

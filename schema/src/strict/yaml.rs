@@ -330,6 +330,18 @@ fn is_number(text: &str) -> bool {
     mantissa_ok && digits(exponent.strip_prefix(['-', '+']).unwrap_or(exponent))
 }
 
+/// Finds a no-break space in the indentation or after the key, in a line or the one above it. Texts that are copied
+/// from web pages have them.
+fn no_break_space(text: &str, line: usize) -> Option<TextPosition> {
+    let mut lines = (1..).zip(text.lines()).take(line).skip(line.saturating_sub(2));
+    lines.find_map(|(line, text)| {
+        let (before, _) = text.split_once('\u{a0}')?;
+        let follows_key = before.split_once(':').is_some_and(|(_, rest)| rest.is_empty());
+        let column = u32::try_from(before.chars().count() + 1).ok()?;
+        (follows_key || before.trim().is_empty()).then_some(TextPosition { line, column })
+    })
+}
+
 /// Describes common errors of the YAML parser in plain words. Rare ones keep the text of the parser.
 fn syntax(error: &ScanError, text: &str) -> ParseError {
     let marker = error.marker();
@@ -338,6 +350,10 @@ fn syntax(error: &ScanError, text: &str) -> ParseError {
         line: number(marker.line()),
         column: number(marker.col()).saturating_add(1),
     };
+    if let Some(at) = no_break_space(text, marker.line()) {
+        let detail = "this is a no-break space (U+00A0), which YAML does not count as a space";
+        return ParseError::at(at, detail, Some("replace it with an ordinary space"));
+    }
     let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
     let has_earlier_colon = line.chars().take(marker.col()).any(|character| character == ':');
     match error.kind() {
