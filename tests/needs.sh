@@ -44,6 +44,7 @@ need lab cluster 'a lab' has_lab
 # A machine has only one of these two.
 optional openzfs host 'the OpenZFS kernel module (see make platform-vm)' has_openzfs
 optional zfs-fuse - 'zfs-fuse instead of OpenZFS' test ! -e /dev/zfs
+optional vm - 'a virtual machine whose disks they may remove (see make platform-vm)' test -e /run/vm-settings
 
 need generated-clients clients 'the generated clients of tests/clients/run' is_set SCRAP_CLIENTS
 need identity-provider login 'the identity provider of tests/login/run' is_set SCRAP_LOGIN_PROVIDER
