@@ -26,7 +26,7 @@ pub use error::{Result, TargetError, TargetErrorKind};
 pub use item::{Label, Saved, Source, Stored, Subject};
 pub use pool::{base_key, device_list, find_disks};
 pub use restic::{RepositoryLock, is_lock_owner_gone};
-pub use scratch::{RestoreLock, Scratch, container_ids, path_in_data, replace_files};
+pub use scratch::{RestoreLock, Scratch, container_ids, path_in_data};
 
 /// Number of bytes that a transfer has moved.
 pub type Progress = Arc<AtomicU64>;
@@ -219,11 +219,23 @@ impl Target {
             Kind::Restic(restic) => restic.restore(location, folder, None, lock, progress).await?,
             Kind::Pool(pool) => {
                 let files = pool.mount(location, progress).await?;
-                let copied = replace_files(files.path(), folder).await;
-                copied.and(files.remove().await)?;
+                self.copy_out(location, files, folder).await?;
             }
         }
         scratch::sync(folder).await
+    }
+
+    /// Makes a folder equal to the files that [`Self::check_out`] has provided, and removes those.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be read or written.
+    pub async fn copy_out(&self, location: &str, files: Scratch, folder: &Path) -> Result<()> {
+        let copied = scratch::replace_files(files.path(), folder).await;
+        let copied = match &self.0 {
+            Kind::Restic(_) => copied,
+            Kind::Pool(pool) => pool.examine(location, copied).await,
+        };
+        copied.and(files.remove().await)
     }
 
     /// Provides the files of a backup in a temporary folder. With `only`, the folder may lack all other paths.
@@ -267,6 +279,7 @@ impl Target {
                     (pool.mount(location, &Progress::default()).await?, path.to_owned());
                 let tree = files.file_tree(is_container);
                 let listed = blocking(move || tree?.find(&path)?.list(limit)).await;
+                let listed = pool.examine(location, listed).await;
                 files.remove().await.and(listed)
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use scrap_decide::backup::{awaited_backup, find_backup};
 use scrap_decide::cluster::{BackupSource, Cluster};
-use scrap_host::backup::{Progress, replace_files};
+use scrap_host::backup::Progress;
 use scrap_host::clock;
 use scrap_host::datasets::{DatasetId, DatasetOptions, Datasets as _};
 use scrap_schema::backup::BackupError;
@@ -175,8 +175,8 @@ impl Load<'_> {
                 return Ok(None);
             };
             datasets.ensure_head_mounted(self.grain).await?;
-            let replaced = replace_files(files.path(), &datasets.path(self.grain)).await;
-            replaced.and(files.remove().await).map(Some)
+            let data = datasets.path(self.grain);
+            open.target.copy_out(&self.source.backup.location, files, &data).await.map(Some)
         };
         let replaced = replaced.await.map_err(|error| open.explain(error));
         open.close(replaced).await

@@ -134,8 +134,9 @@ fn choose_reader(
     // Only the node that sent the last stream to a ZFS target has its bookmark.
     let series = view.cluster.series.get(&(name.clone(), series_id(grain)));
     let last = series.and_then(|series| series.reader).filter(|_| target.spec.zfs.is_some());
-    let order =
-        |node: &NodeId| (last != Some(*node), load(view, *node), grain.owner == Some(*node));
+    // Only the node that began an interrupted stream can resume it, so the choice must not vary with the load.
+    let load = |node: NodeId| target.spec.zfs.is_none().then(|| load(view, node));
+    let order = |node: &NodeId| (last != Some(*node), load(*node), grain.owner == Some(*node));
     match ready.into_iter().min_by_key(order) {
         Some(node) if behind.is_empty() || waited >= COPIES_WITHIN => Step::Assign(node),
         None if waited >= READER_WITHIN => {

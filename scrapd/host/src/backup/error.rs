@@ -44,6 +44,8 @@ pub enum TargetErrorKind {
     NotMounted,
     /// Stored data are missing, or differ from their checksum.
     Damaged,
+    /// The pool of a disk has features that the ZFS of this node lacks.
+    NewerPool,
     /// The target would store data without encryption.
     Unencrypted,
     /// A path does not exist in a backup.
@@ -77,6 +79,7 @@ const SYMPTOMS: [(TargetErrorKind, &[&str]); 8] = [
             "connection reset",
             "connection closed",
             "connection lost",
+            "send disconnect",
             "timed out",
             "i/o timeout",
             "not responding",

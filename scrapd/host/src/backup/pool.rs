@@ -94,7 +94,7 @@ fn import_error(disk: &RemovableDisk, cause: Cause) -> TargetError {
     match cause {
         Cause::Suspended(_) => unplugged(),
         Cause::Program { message, .. } if is_newer(&message) => {
-            TargetErrorKind::Other.error(format!(
+            TargetErrorKind::NewerPool.error(format!(
                 "the pool of disk {} has features of a newer ZFS than that of this node: {message}",
                 disk.name
             ))
