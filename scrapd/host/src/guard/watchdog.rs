@@ -132,8 +132,8 @@ fn open(path: &Path) -> io::Result<OwnedFd> {
             Ok(device) => return Ok(device),
             Err(Errno::BUSY) if Instant::now() < end => sleep(BUSY_LOOK),
             Err(Errno::BUSY) => {
-                let message =
-                    "it is in use, for example by systemd (`RuntimeWatchdogSec`) or `watchdogd`";
+                let message = "it is in use, for example by systemd (`RuntimeWatchdogSec`, which Raspberry Pi \
+                               OS sets), by `watchdog-mux` of Proxmox, or by `watchdogd`";
                 return Err(io::Error::new(io::ErrorKind::ResourceBusy, message));
             }
             Err(error) => return Err(error.into()),
