@@ -19,11 +19,15 @@ pub(crate) fn total_memory() -> io::Result<Bytes> {
     Ok(Bytes(u64::from_ne_bytes(sysctl::read_named(c"hw.physmem")?)))
 }
 
-/// Returns the size of the free and the inactive pages. Like the figure of Linux, it excludes the cache of ZFS.
+/// Returns the size of the free and the inactive pages, and of the cache that ZFS releases on demand.
 pub(crate) fn available_memory() -> io::Result<Bytes> {
     let count = |name: &CStr| sysctl::read_named(name).map(|it| u64::from(u32::from_ne_bytes(it)));
     let pages = count(c"vm.stats.vm.v_free_count")? + count(c"vm.stats.vm.v_inactive_count")?;
-    Ok(Bytes(pages.saturating_mul(rustix::param::page_size() as u64)))
+    // These values exist only with the module of ZFS.
+    let arc = |name: &CStr| sysctl::read_named(name).map(u64::from_ne_bytes).ok();
+    let cache = arc(c"kstat.zfs.misc.arcstats.size").zip(arc(c"kstat.zfs.misc.arcstats.c_min"));
+    let cache = cache.map_or(0, |(size, min)| size.saturating_sub(min));
+    Ok(Bytes(pages.saturating_mul(rustix::param::page_size() as u64).saturating_add(cache)))
 }
 
 pub(crate) fn ticks() -> io::Result<Ticks> {

@@ -14,8 +14,22 @@ pub(crate) fn total_memory() -> io::Result<Bytes> {
     read_meminfo("MemTotal:")
 }
 
+/// Includes the cache of ZFS, which the kernel counts as used although ZFS releases it on demand.
 pub(crate) fn available_memory() -> io::Result<Bytes> {
-    read_meminfo("MemAvailable:")
+    // The file exists only with the module of OpenZFS.
+    let arcstats = fs::read_to_string("/proc/spl/kstat/zfs/arcstats").unwrap_or_default();
+    Ok(Bytes(read_meminfo("MemAvailable:")?.0.saturating_add(releasable_cache(&arcstats))))
+}
+
+/// Returns by how many bytes the cache of ZFS can shrink. Each line has a name, a type and a value.
+fn releasable_cache(arcstats: &str) -> u64 {
+    let value = |name: &str| {
+        let mut lines = arcstats.lines().map(str::split_ascii_whitespace);
+        lines.find_map(|mut words| {
+            (words.next()? == name).then(|| words.nth(1)?.parse::<u64>().ok())?
+        })
+    };
+    value("size").zip(value("c_min")).map_or(0, |(size, min)| size.saturating_sub(min))
 }
 
 pub(crate) fn ticks() -> io::Result<Ticks> {
@@ -116,6 +130,16 @@ mod tests {
         assert_eq!(parse_meminfo_field(text, "MemTotal:"), Some(Bytes(16 << 10)));
         assert_eq!(parse_meminfo_field(text, "MemAvailable:"), Some(Bytes(8 << 10)));
         assert_eq!(parse_meminfo_field(text, "Swap:"), None);
+    }
+
+    #[test]
+    fn cache_of_zfs_is_available_above_its_minimum() {
+        let head =
+            "9 1 0x01 147 39984 5 6\nname type data\nsize_x 4 7\nc 4 900\nc_min      4    100\n";
+        for (rest, expected) in [("size  4  800\nhdr_size 4 9\n", 700), ("size 4 60\n", 0), ("", 0)]
+        {
+            assert_eq!(releasable_cache(&format!("{head}{rest}")), expected, "{rest}");
+        }
     }
 
     #[test]
