@@ -2,7 +2,7 @@
 //! its grace period ends. Then they have the interval of its spec. A grain without a check counts as healthy once its
 //! program runs.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -79,8 +79,8 @@ impl CheckTarget {
             let v6 = attachment.and_then(|attachment| attachment.v6).map(IpAddr::V6);
             let mut addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
             if addresses.is_empty() && (!grain.spec.template.is_system() || grain.backups.is_test) {
-                // A grain that is a program of this machine listens on the address of the machine.
-                addresses.push(IpAddr::V4(Ipv4Addr::LOCALHOST));
+                // A grain that is a program of this machine listens on an address of the machine.
+                addresses = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             }
             Some(Self {
                 health: grain.spec.health.clone(),
@@ -162,10 +162,11 @@ impl Watcher {
         self.prober.from_inside = target.is_isolated;
         let has_answered = run.ready.is_some();
         let result = match &target.health {
-            // Other addresses than the first one must not delay the start.
             Some(health) => {
-                let runtime = &local.host.runtime;
-                self.prober.check(runtime, &target.addresses, health, has_answered).await
+                // Further addresses must not delay the start. One loopback address is enough, because clients use
+                // neither of them.
+                let all = has_answered && !target.addresses.iter().all(IpAddr::is_loopback);
+                self.prober.check(&local.host.runtime, &target.addresses, health, all).await
             }
             None if run.uptime >= RunFacts::STAYS_UP => Ok(()),
             // It is not verified yet that the program stays up.

@@ -28,6 +28,21 @@ const NO_ADDRESS: &str = "the grain has no network; use a `listen` check instead
 /// The services of a grain, or why its init has not reported them.
 type Services = Result<Vec<ServiceState>, String>;
 
+/// Where a check is run.
+struct Scope<'a> {
+    addresses: &'a [IpAddr],
+    /// Whether the check continues after an address has answered.
+    all_addresses: bool,
+    limit: Span,
+}
+
+/// Why a check has failed at one address.
+enum Miss {
+    /// No connection was opened. The service may use another address.
+    Unreachable(String),
+    Failed(String),
+}
+
 /// Runs the checks of one run of a grain.
 pub(super) struct Prober {
     grain: GrainId,
@@ -47,8 +62,8 @@ impl Prober {
         self.answered.clear();
     }
 
-    /// Runs all checks one after the other. All of them must succeed. Without `all_addresses`, only the first address
-    /// is tested.
+    /// Runs all checks one after the other. All of them must succeed. Without `all_addresses`, a check ends at the
+    /// first address that answers.
     ///
     /// # Errors
     /// Returns the error of the first check that failed, and the service that the check names.
@@ -66,12 +81,11 @@ impl Prober {
         };
         for probe in health.each() {
             let addresses: &[IpAddr] = match probe {
-                Probe::Tcp(_) | Probe::Http(_) if all_addresses => addresses,
-                Probe::Tcp(_) | Probe::Http(_) => addresses.get(..1).unwrap_or_default(),
+                Probe::Tcp(_) | Probe::Http(_) => addresses,
                 Probe::Exec(_) | Probe::Listen(_) | Probe::Service(_) => &WITHOUT_CONNECTION,
             };
-            let limit = health.timeout;
-            let result = self.check_addresses(runtime, addresses, probe, &services, limit).await;
+            let scope = Scope { addresses, all_addresses, limit: health.timeout };
+            let result = self.check_addresses(runtime, scope, probe, &services).await;
             result.map_err(|why| CheckFailure {
                 why: format!("{}: {why}", describe(probe)),
                 service: probe.restarts().map(str::to_owned),
@@ -81,34 +95,48 @@ impl Prober {
         Ok(())
     }
 
-    /// Runs one check at several addresses. The first one must answer. Every other one must answer if it has done so
-    /// before, because a service can listen on IPv4 only.
+    /// Runs one check at several addresses. One of them must answer, because a service can listen on IPv4 only or on
+    /// IPv6 only. With `all_addresses`, so must each one that has answered before.
     async fn check_addresses(
         &mut self,
         runtime: &AnyRuntime,
-        addresses: &[IpAddr],
+        scope: Scope<'_>,
         probe: Probe<'_>,
         services: &Services,
-        limit: Span,
     ) -> Result<(), String> {
-        if addresses.is_empty() {
-            return Err(NO_ADDRESS.to_owned());
-        }
-        for (place, address) in addresses.iter().enumerate() {
-            let key = (describe(probe), *address);
-            let must_answer = place == 0 || self.answered.contains(&key);
-            let limit = if must_answer { limit } else { limit.min(FIRST_ANSWER) };
-            let check = self.probe_once(runtime, *address, probe, services);
+        let key = |address: IpAddr| (describe(probe), address);
+        let mut addresses = scope.addresses.to_vec();
+        addresses.sort_by_key(|address| !self.answered.contains(&key(*address)));
+        let (mut has_answer, mut unreachable, mut failed) = (false, None, None);
+        for address in addresses {
+            let must_answer = scope.all_addresses && self.answered.contains(&key(address));
+            let limit = if has_answer && !must_answer {
+                scope.limit.min(FIRST_ANSWER)
+            } else {
+                scope.limit
+            };
+            let check = self.probe_once(runtime, address, probe, services);
             let result = tokio::time::timeout(Duration::from_millis(limit.ms()), check).await;
-            match result.unwrap_or_else(|_| Err(format!("no answer within {limit}"))) {
-                Ok(()) => {
-                    self.answered.insert(key);
+            let (first, why) = match result {
+                Ok(Ok(())) => {
+                    self.answered.insert(key(address));
+                    has_answer = true;
+                    if scope.all_addresses { continue } else { break }
                 }
-                Err(why) if must_answer => return Err(add_address(probe, why, *address)),
-                Err(_) => (),
+                Ok(Err(Miss::Unreachable(why))) => (&mut unreachable, why),
+                Ok(Err(Miss::Failed(why))) => (&mut failed, why),
+                Err(_) => (&mut failed, format!("no answer within {limit}")),
+            };
+            let why = add_address(probe, why, address);
+            if must_answer {
+                return Err(why);
             }
+            first.get_or_insert(why);
         }
-        Ok(())
+        if has_answer {
+            return Ok(());
+        }
+        Err(failed.or(unreachable).unwrap_or_else(|| NO_ADDRESS.to_owned()))
     }
 
     async fn probe_once(
@@ -117,17 +145,20 @@ impl Prober {
         address: IpAddr,
         probe: Probe<'_>,
         services: &Services,
-    ) -> Result<(), String> {
-        match probe {
-            Probe::Tcp(tcp) => self.connect(runtime, address, tcp.port).await.map(drop),
+    ) -> Result<(), Miss> {
+        let connect =
+            async |port| self.connect(runtime, address, port).await.map_err(Miss::Unreachable);
+        let result = match probe {
+            Probe::Tcp(tcp) => return connect(tcp.port).await.map(drop),
             Probe::Http(http) => {
-                let stream = self.connect(runtime, address, http.port).await?;
+                let stream = connect(http.port).await?;
                 http_answers(stream, SocketAddr::new(address, http.port), &http.path).await
             }
             Probe::Exec(check) => run_check_command(runtime, self.grain, &check.command).await,
             Probe::Listen(check) => check_listener(runtime, self.grain, check.port, None).await,
             Probe::Service(check) => check_service(services, &check.name),
-        }
+        };
+        result.map_err(Miss::Failed)
     }
 
     async fn connect(
@@ -286,7 +317,7 @@ mod tests {
     use scrap_host::mem::MemRuntime;
     use scrap_host::runtime::Start;
     use scrap_schema::id::Epoch;
-    use scrap_schema::spec::{Check, ServiceCheck, TcpCheck};
+    use scrap_schema::spec::{Check, HttpCheck, ServiceCheck, TcpCheck};
     use scrap_schema::unit::{Bytes, MilliCpu};
     use tokio::net::TcpListener;
 
@@ -346,6 +377,34 @@ mod tests {
         drop(first);
         let failure = prober.check(&runtime, &addresses, &health, true).await.unwrap_err();
         assert!(failure.why.starts_with(&format!("tcp port {port}: ")), "{}", failure.why);
+    }
+
+    #[tokio::test]
+    async fn service_on_ipv6_only_is_checked_there() {
+        let runtime = running().await;
+        let listener = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let http = HttpCheck { port, path: "/".to_owned(), restart: None };
+        let health = Health::of(Check { http: Some(http), ..Check::default() });
+        let addresses = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
+        for all_addresses in [false, true] {
+            let mut prober = Prober::new(GrainId(1));
+            for (status, error) in
+                [(500, Some("status 500")), (200, None), (503, Some("status 503"))]
+            {
+                let serve = async {
+                    let (mut stream, _) = listener.accept().await.unwrap();
+                    assert_ne!(stream.read(&mut [0; 1024]).await.unwrap(), 0);
+                    stream.write_all(format!("HTTP/1.1 {status}").as_bytes()).await.unwrap();
+                };
+                let check = prober.check(&runtime, &addresses, &health, all_addresses);
+                let both = tokio::time::timeout(Duration::from_secs(30), async {
+                    tokio::join!(check, serve)
+                });
+                let why = both.await.unwrap().0.err().map(|failure| failure.why);
+                assert_eq!(why, error.map(|error| format!("http port {port} /: {error}")));
+            }
+        }
     }
 
     #[test]
