@@ -1,5 +1,6 @@
 //! Writes the configuration of a container for LXC. Pure: every line has a key of this file and a value whose
-//! characters were all checked, so no input can add a line. Includes no other files, and runs no programs on the host.
+//! characters were all checked, so no input can add a line. Includes no other files. The only program that it runs on
+//! the host is `tc`, for the filter of the network interface.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,7 +17,7 @@ use crate::runtime::System;
 
 mod limits;
 
-use limits::{add_limits, shared_memory};
+use limits::{add_limits, memory_mounts};
 pub(super) use limits::{limit_files, replace_limits};
 
 /// Capabilities that affect the whole machine, and that no container needs in its user namespace.
@@ -36,9 +37,8 @@ const DEVICES: [&str; 9] = [
     "c 136:* rwm",
 ];
 
-/// Hides the parts of `/proc` and `/sys` that show the host, and provides an empty `/run`.
-const MOUNTS: [&str; 8] = [
-    "tmpfs run tmpfs rw,nosuid,nodev,mode=755,size=10%,optional 0 0",
+/// Hides the parts of `/proc` and `/sys` that show the host.
+const MOUNTS: [&str; 7] = [
     "/dev/null proc/kcore none bind,optional 0 0",
     "/dev/null proc/keys none bind,optional 0 0",
     "/dev/null proc/timer_list none bind,optional 0 0",
@@ -47,6 +47,14 @@ const MOUNTS: [&str; 8] = [
     "tmpfs proc/acpi tmpfs ro,nosuid,nodev,noexec,size=0,optional 0 0",
     "tmpfs sys/firmware tmpfs ro,nosuid,nodev,noexec,size=0,optional 0 0",
 ];
+
+/// Settings for systemd that keep `/tmp` on the disk of the grain. Otherwise systemd can mount a tmpfs there with half of
+/// the memory of the node, and the kernel kills the container when its files reach the memory limit. A mask would keep
+/// systems from booting whose `/etc/fstab` requires the mount.
+pub(super) const TMP_ON_DISK: &str = "[Unit]\nConditionPathExists=!/\n";
+/// Where systemd reads [`TMP_ON_DISK`]. A file of the same name in `/etc/systemd/system/tmp.mount.d` replaces it. Programs
+/// take `/run/systemd/system` as a sign that systemd runs, so this directory must not be created.
+const TMP_ON_DISK_PATH: &str = "run/systemd/system.attached/tmp.mount.d/scrap.conf";
 
 /// Files of lxcfs that replace those of the kernel. They show the limits of the container instead of the resources of
 /// the machine. `/proc/uptime` is not one of them: it would make `ps` report wrong times.
@@ -73,6 +81,8 @@ fn invalid_value(what: impl Into<String>, why: impl Into<String>) -> InvalidValu
 pub(super) struct Description<'a> {
     pub(super) rootfs: &'a Path,
     pub(super) seccomp: &'a Path,
+    /// File with [`TMP_ON_DISK`].
+    pub(super) tmp_on_disk: &'a Path,
     /// Path of the grain's cgroup.
     pub(super) group: &'a str,
     pub(super) env: &'a BTreeMap<String, String>,
@@ -224,7 +234,14 @@ impl Description<'_> {
         for mount in MOUNTS {
             lines.add("lxc.mount.entry", mount);
         }
-        lines.add("lxc.mount.entry", shared_memory(self.memory));
+        for mount in memory_mounts(self.memory) {
+            lines.add("lxc.mount.entry", mount);
+        }
+        let settings = checked_path(self.tmp_on_disk)?;
+        lines.add(
+            "lxc.mount.entry",
+            format_args!("{settings} {TMP_ON_DISK_PATH} none bind,ro,create=file,optional 0 0"),
+        );
         if self.lxcfs {
             for file in LIMIT_FILES {
                 // Optional, because the keeper starts the container again with this configuration even if lxcfs has

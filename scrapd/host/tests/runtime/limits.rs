@@ -15,6 +15,7 @@ mod contained_tests {
     super::contained! {
         limits_change_without_a_restart
         memory_limit_waits_until_the_container_uses_less
+        full_file_systems_in_memory_do_not_kill_the_container
     }
 }
 
@@ -71,5 +72,22 @@ async fn memory_limit_waits_until_the_container_uses_less() {
     assert_eq!(bench.run_inside(&["rm", "/dev/shm/data"]).await.1, Some(0));
     bench.runtime.set_limits(WEB, limits(32, 50)).await.unwrap();
     assert_eq!(memory_limit_mib(&bench), Some(32));
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+}
+
+async fn full_file_systems_in_memory_do_not_kill_the_container() {
+    let bench = LxcBench::new().await;
+    let order = Start { memory: Bytes(128 << 20), ..bench.order(1) };
+    bench.runtime.start(order).await.unwrap();
+    let before = instance(&bench.runtime).await;
+    for file in ["of=/run/data", "of=/dev/shm/data"] {
+        let (_, code) = bench.run_inside(&["dd", "if=/dev/zero", file, "bs=1M", "count=200"]).await;
+        assert_eq!(code, Some(1), "{file} must be full before the memory is");
+    }
+    assert_eq!(instance(&bench.runtime).await, before);
+    // systemd reads this, and does not mount a tmpfs on `/tmp`.
+    let settings = "/run/systemd/system.attached/tmp.mount.d/scrap.conf";
+    assert_eq!(bench.run_inside(&["grep", "ConditionPathExists=!/", settings]).await.1, Some(0));
+    assert_ne!(bench.run_inside(&["ls", "/run/systemd/system"]).await.1, Some(0));
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }

@@ -8,8 +8,8 @@ use super::{InvalidValue, Lines, invalid_value};
 use crate::cgroups::limits::{self, CgroupFile};
 use crate::lxc::machine::{Controller, HostFeatures};
 
-/// Beginning of the mount of `/dev/shm`, whose size depends on the memory limit.
-const SHARED_MEMORY: &str = "tmpfs dev/shm tmpfs";
+/// Size of `/run` in small containers. systemd refuses to reload unless 16 MiB are free there.
+const RUN_MIN: u64 = 20 << 20;
 
 /// Returns the files that set the limits. A limit of zero has none. Without `processors`, the container can run on all.
 ///
@@ -49,26 +49,32 @@ pub(super) fn add_limits(files: &[CgroupFile], lines: &mut Lines) {
     }
 }
 
-/// Returns the mount of `/dev/shm`. As on every Linux system, it can use half of the memory.
-pub(super) fn shared_memory(memory: Bytes) -> String {
-    let size = match memory.0 {
-        0 => String::new(),
-        memory => format!(",size={}", memory / 2),
+/// Returns the mounts of `/run` and `/dev/shm`. Their files count as memory of the grain, so both together stay below its
+/// limit. As on every Linux system, `/dev/shm` can use half of the memory.
+pub(super) fn memory_mounts(memory: Bytes) -> [String; 2] {
+    let (run, shared) = match memory.0 {
+        0 => ("10%".to_owned(), "50%".to_owned()),
+        memory => ((memory / 5).max(RUN_MIN).min(memory / 3).to_string(), (memory / 2).to_string()),
     };
-    format!("{SHARED_MEMORY} rw,nosuid,nodev,mode=1777{size},create=dir 0 0")
+    [
+        format!("tmpfs run tmpfs rw,nosuid,nodev,mode=755,size={run},optional 0 0"),
+        format!("tmpfs dev/shm tmpfs rw,nosuid,nodev,mode=1777,size={shared},create=dir 0 0"),
+    ]
 }
 
 /// Returns a configuration with the limits in `files`, which include `memory` unless it is zero. All other lines stay
 /// unchanged.
 pub(in crate::lxc) fn replace_limits(config: &str, memory: Bytes, files: &[CgroupFile]) -> String {
     let mut lines = Lines::default();
+    let mounts = memory_mounts(memory);
     for line in config.lines() {
         let (key, value) = line.split_once(" = ").unwrap_or((line, ""));
         let name = key.strip_prefix("lxc.cgroup2.").or_else(|| key.strip_prefix("lxc.cgroup."));
         let controller = name.and_then(|name| name.split('.').next());
-        let is_mount = key == "lxc.mount.entry" && value.starts_with(SHARED_MEMORY);
-        if is_mount && memory.0 > 0 {
-            lines.add("lxc.mount.entry", shared_memory(memory));
+        let has_same_place = |mount: &String| mount.split(' ').take(2).eq(value.split(' ').take(2));
+        let mount = mounts.iter().find(|mount| key == "lxc.mount.entry" && has_same_place(mount));
+        if let Some(mount) = mount.filter(|_| memory.0 > 0) {
+            lines.add("lxc.mount.entry", mount);
         } else if !files.iter().any(|file| controller == Some(file.controller())) {
             lines.add_line(line);
         }

@@ -42,6 +42,7 @@ fn text(
     let description = Description {
         rootfs: Path::new(rootfs),
         seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
+        tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
         group: "scrap-0-g",
         env,
         memory: Bytes(64 << 20),
@@ -83,6 +84,7 @@ fn unenforceable_limit_is_rejected() {
     let description = Description {
         rootfs: Path::new("/d/rootfs"),
         seccomp: Path::new("/s"),
+        tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
         group: "scrap-0-g",
         env: &env,
         memory: Bytes(1),
@@ -108,6 +110,7 @@ fn replaced_limits_are_those_of_a_new_configuration() {
         let description = Description {
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
+            tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
             group: "scrap-0-g",
             env: &env,
             memory: limits.memory,
@@ -132,6 +135,7 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
         let description = Description {
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/s"),
+            tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
             group: "scrap-0-g",
             env: &env,
             memory: Bytes(64 << 20),
@@ -146,6 +150,17 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
     let shown = "/var/lib/lxcfs/proc/meminfo proc/meminfo none bind,optional 0 0";
     assert!(values(&mounts(true), "lxc.mount.entry").contains(&shown));
     assert!(!mounts(false).contains("lxcfs"));
+}
+
+#[test]
+fn size_of_run_follows_the_memory_limit() {
+    let text = text(&system("web", "sg1"), "/d/rootfs", &BTreeMap::new(), true).unwrap();
+    for (memory, size) in [(30, 10), (64, 20), (1000, 200)] {
+        let changed = replace_limits(&text, Bytes(memory << 20), &[]);
+        let run =
+            format!("tmpfs run tmpfs rw,nosuid,nodev,mode=755,size={},optional 0 0", size << 20);
+        assert!(values(&changed, "lxc.mount.entry").contains(&run.as_str()), "{changed}");
+    }
 }
 
 #[test]
@@ -244,6 +259,7 @@ const KEYS: &[&str] = &[
     "lxc.net.0.name",
     "lxc.net.0.flags",
     "lxc.net.0.hwaddr",
+    "lxc.net.0.script.up",
     "lxc.net.0.ipv4.address",
     "lxc.net.0.ipv4.gateway",
     "lxc.net.0.ipv6.address",
