@@ -9,6 +9,7 @@ pub mod api;
 pub mod audit;
 pub mod backup;
 pub mod command;
+pub mod egress;
 pub mod event;
 pub mod fence;
 pub mod id;

@@ -17,6 +17,7 @@ use scrap_host::net::{
 use scrap_schema::id::GrainId;
 use scrap_schema::spec;
 use scrap_schema::unit::Span;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -27,6 +28,11 @@ use crate::logging::{BoxError, chain};
 
 /// Interval of the checks when nothing changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between a notification of the kernel and the check. Programs usually make several changes at once.
+const SETTLE: Duration = Duration::from_millis(100);
+/// Notifications cause the next check only after this multiple of the duration of the last one. So a machine whose
+/// network changes all the time is not busy with checks.
+const REST_FACTOR: u32 = 5;
 /// Pauses before the repeated announcements of a grain's address. Some devices ignore the first one.
 const ANNOUNCE_AGAIN_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
@@ -40,29 +46,45 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
         return;
     }
     let mut changes = local.consensus.applied_index();
+    let notifications = local.host.net.changes();
     let mut applied = None;
-    let mut checked_at = tokio::time::Instant::now();
+    let (mut check_at, mut rested_at) = (Instant::now(), Instant::now());
+    let mut is_notified = false;
     let mut lasting_problems = Vec::new();
     while !shutdown.is_cancelled() {
         changes.mark_unchanged();
         let attachments = required_attachments(&local, None);
-        let is_new = applied.as_ref() != Some(&attachments);
-        if is_new || checked_at.elapsed() >= CHECK_INTERVAL {
-            checked_at = tokio::time::Instant::now();
+        let (is_new, began) = (applied.as_ref() != Some(&attachments), Instant::now());
+        if is_new || began >= check_at {
             // A new configuration is not applied yet, so a check would only report it as missing.
             if !is_new {
                 lasting_problems = check_network(&local, &attachments, &lasting_problems).await;
             }
-            let error = apply_network(&local, &attachments).await.err();
-            let problems = lasting_problems.iter().chain(&error).cloned().collect();
-            applied = error.is_none().then_some(attachments);
+            let result = apply_network(&local).await;
+            let problems = lasting_problems.iter().chain(result.as_ref().err()).cloned().collect();
+            applied = result.ok();
             local.agent.with(|state| state.apply_update(Update::Network(problems)));
+            (check_at, is_notified) = (began + CHECK_INTERVAL, false);
+            rested_at = Instant::now() + began.elapsed() * REST_FACTOR;
         }
         tokio::select! {
             () = clock::sleep_aligned(CHECK_INTERVAL / 10) => (),
+            // After an error, the next round follows within a second anyway.
+            () = notifications.next(), if !is_notified && applied.is_some() => {
+                check_at = check_at.min(rested_at.max(Instant::now() + SETTLE));
+                is_notified = true;
+            }
+            () = tokio::time::sleep_until(check_at), if is_notified => (),
             changed = changes.changed() => if changed.is_err() { return },
             () = shutdown.cancelled() => (),
         }
+    }
+}
+
+/// Removes everything that SCRAP has added to the network of this machine. All grains must have stopped.
+pub(crate) async fn restore_host(local: &LocalNode) {
+    if let Err(error) = local.host.net.restore_host().await {
+        warn!(error = chain(&error), "the network settings for grains stay until the next reboot");
     }
 }
 
@@ -73,7 +95,11 @@ async fn check_network(
     attachments: &BTreeMap<GrainId, Attachment>,
     known: &[String],
 ) -> Vec<String> {
-    let problems = local.host.net.find_problems(attachments).await;
+    let mut problems = local.host.net.find_problems(attachments).await;
+    // A grain that has started or stopped during the check causes differences, too.
+    if required_attachments(local, None) != *attachments {
+        problems.retain(|problem| problem.severity() != NetSeverity::Passing);
+    }
     for problem in &problems {
         if !known.contains(&chain(problem)) {
             warn!(%problem, "the network configuration of grains was changed or has a problem");
@@ -92,14 +118,14 @@ async fn report_problems(local: &LocalNode, problems: &[NetProblem]) {
     }
 }
 
-/// Applies the configuration. Returns the error as text if this fails.
-async fn apply_network(
-    local: &LocalNode,
-    attachments: &BTreeMap<GrainId, Attachment>,
-) -> Result<(), String> {
+/// Applies the configuration and returns it. Returns the error as text if this fails.
+async fn apply_network(local: &LocalNode) -> Result<BTreeMap<GrainId, Attachment>, String> {
     let net = &local.host.net;
     net.set_cluster_addresses(cluster_addresses(local)).await;
-    net.apply(attachments).await.map_err(|error| {
+    // Not earlier, because this must not undo the preparations for a grain that has begun to start meanwhile.
+    let attachments = required_attachments(local, None);
+    let result = net.apply(&attachments).await;
+    result.map(|()| attachments).map_err(|error| {
         let why = chain(&error);
         warn!(error = why, "cannot configure the network of grains");
         why

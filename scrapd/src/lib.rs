@@ -309,6 +309,7 @@ impl Tasks {
             // grain here.
             if stopped && at_rest {
                 commit_clean_shutdown(local, last_write).await;
+                grain_network::restore_host(local).await;
             } else {
                 warn!(
                     "no clean shutdown: some grains may still be running; the lease has to expire"

@@ -6,20 +6,19 @@
 //! [`pf`] describes the one for FreeBSD. On Linux, two mechanisms together enforce which packets pass:
 //!
 //! 1. A table of nftables ([`rules`]) marks every packet that is allowed.
-//! 2. Routing rules ([`routing`]) drop every packet from a grain, or to one, that has no mark.
+//! 2. XFRM policies (`host::xfrm`) block every packet from an address of a grain, or to one, that has no mark. A filter
+//!    at each interface (`filter`) ensures that a grain uses only its own addresses.
 //!
 //! So grains lose their connections immediately if the table is deleted (`nft flush ruleset`), without a process that
-//! watches it. A constant filter at each interface (`filter`) drops what the kernel delivers without a routing
-//! decision, mainly IPv4 broadcasts. One exception continues without the table: a TCP connection that this node itself
-//! has opened to a grain, because the kernel assigns its packets before it routes them.
+//! watches it. SCRAP adds no routing rules, so those of a VPN work as on any other machine.
 //!
 //! A grain can have addresses in a second network. They are on the same interface, and the node answers for them on its
 //! own interface to that network. Only the grains of a second network can reach it.
 //!
 //! All rules use the *name* of the grain's interface, which stays the same when the runtime creates the interface again
-//! at a restart. Only the filter and some settings of the interface have to be restored then. Until this is done, the
-//! table protects the node. This module does not decide which connections are allowed. It only adds queries to the name
-//! servers of the node where a rule allows the internet.
+//! at a restart. The runtime installs the filter then, and the daemon restores some settings of the interface. This
+//! module does not decide which connections are allowed. It only adds queries to the name servers of the node where a
+//! rule allows the internet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -31,6 +30,7 @@ mod any;
 mod broadcast;
 mod check;
 mod error;
+mod filter;
 mod frames;
 mod interfaces;
 mod jail;
@@ -49,7 +49,7 @@ mod freebsd;
 #[cfg(target_os = "linux")]
 mod host;
 
-pub use any::AnyNet;
+pub use any::{AnyNet, NetChanges};
 pub use broadcast::{bind_broadcast, send_broadcast};
 pub use error::{NetError, NetProblem, NetSeverity};
 #[cfg(target_os = "freebsd")]
@@ -125,6 +125,16 @@ impl Attachment {
         let link_local = self.addresses6().next().map(|_| link_local_address(self.mac));
         self.addresses6().chain(link_local).collect()
     }
+}
+
+/// Returns the addresses that packets of a grain may have as their source: its own, and the link-local one if it has an
+/// IPv6 address.
+fn source_addresses(addresses: impl Iterator<Item = IpAddr>, mac: [u8; 6]) -> Vec<IpAddr> {
+    let mut all: Vec<IpAddr> = addresses.collect();
+    if all.iter().any(IpAddr::is_ipv6) {
+        all.push(link_local_address(mac).into());
+    }
+    all
 }
 
 /// Returns the link-local IPv6 address that follows from a MAC address.
@@ -222,6 +232,12 @@ fn host_name(grain: GrainId) -> String {
     let id = grain.to_string();
     let end: String = id.chars().skip(id.len().saturating_sub(12)).collect();
     format!("{INTERFACE_PREFIX}{end}")
+}
+
+/// Returns whether an interface belongs to a grain. Other names can begin with the prefix, too, such as `scrap-vpn`.
+fn is_grain_interface(name: &str) -> bool {
+    let is_digit = |byte: u8| byte.is_ascii_digit() || byte.is_ascii_lowercase();
+    name.strip_prefix(INTERFACE_PREFIX).is_some_and(|id| id.len() == 12 && id.bytes().all(is_digit))
 }
 
 /// Settings for the network of grains on this machine.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::GrainId;
 
 use super::{
@@ -17,6 +18,27 @@ pub enum AnyNet {
     Host(PlatformNet),
     /// Grains have no network of their own.
     Off,
+}
+
+/// Notifications about changes that can damage the network of grains. Only Linux has them.
+#[derive(Debug, Default)]
+pub struct NetChanges {
+    #[cfg(target_os = "linux")]
+    pub(super) watcher: Option<super::host::NetlinkWatcher>,
+}
+
+impl NetChanges {
+    /// Waits until there was a change since the last call. This includes the changes of this daemon. Never returns if
+    /// the kernel sends no notifications.
+    pub async fn next(&self) {
+        #[cfg(target_os = "linux")]
+        if let Some(watcher) = &self.watcher
+            && watcher.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
 }
 
 impl AnyNet {
@@ -113,6 +135,25 @@ impl AnyNet {
         match self {
             Self::Host(net) => net.find_problems(attachments).await,
             Self::Off => Vec::new(),
+        }
+    }
+
+    /// Subscribes to changes. Call it inside a runtime of tokio.
+    #[must_use]
+    pub fn changes(&self) -> NetChanges {
+        #[cfg(target_os = "linux")]
+        if let Self::Host(net) = self {
+            return net.changes();
+        }
+        NetChanges::default()
+    }
+
+    /// Returns the packets that the `egress` of each grain has dropped until the last check. Only Linux counts them.
+    pub async fn egress_drops(&self, grains: &[GrainId]) -> BTreeMap<GrainId, EgressDrops> {
+        match (self, grains) {
+            #[cfg(target_os = "linux")]
+            (Self::Host(net), grains) => net.egress_drops(grains).await,
+            _ => BTreeMap::new(),
         }
     }
 

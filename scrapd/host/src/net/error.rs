@@ -233,7 +233,7 @@ pub enum NetProblem {
     /// The nftables table exists, but the daemon has not loaded its current version yet, or has failed to do so.
     #[error("scrapd has not loaded the nftables table `{0}` yet")]
     NotLoaded(String),
-    /// A rule, route, address or proxy entry is missing.
+    /// A policy, route, address or proxy entry is missing.
     #[error("missing: `ip {0}`")]
     Missing(String),
     /// An entry of SCRAP exists that is not needed any more.
@@ -249,7 +249,7 @@ pub enum NetProblem {
         /// Required value.
         should: String,
     },
-    /// An interface has no filter. Without the nftables table, broadcasts of the grain would reach its node.
+    /// An interface has no filter. Without the nftables table, the grain could send packets with a false source.
     #[error("the interface `{0}` has no `tc` filter")]
     NoFilter(String),
     /// The rules in the anchor of pf were flushed or changed.

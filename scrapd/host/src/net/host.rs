@@ -5,21 +5,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::GrainId;
 use tokio::sync::Mutex;
 
 use self::arp_ndp::NeighbourProbe;
+use self::drops::DropCounters;
 use self::kernel::Kernel;
 use self::netlink::NetlinkMonitor;
+pub(super) use self::netlink::NetlinkWatcher;
 use self::plan::{NetworkPlan, grain_interfaces};
+use self::xfrm::Block;
 use super::error::NetError;
 use super::interfaces::Interfaces;
 use super::program::NetProgram;
-use super::routing::{self, RouteEntry, RoutingRequirements};
+use super::routing::{self, PresentRouting, RoutingRequirements};
 use super::second_networks::{announcing_interface, second_addresses};
-use super::{Attachment, ClusterAddresses, Interface, NetSettings, check, interface, name_servers};
+use super::{
+    Attachment, ClusterAddresses, Interface, NetChanges, NetSettings, check, host_name, interface,
+    name_servers,
+};
 
 mod arp_ndp;
+mod drops;
 mod filter;
 mod kernel;
 mod links;
@@ -27,17 +35,17 @@ mod netlink;
 mod other_firewalls;
 mod plan;
 mod problems;
+mod xfrm;
 
 /// Program for nftables.
 const NFT: NetProgram = NetProgram { name: "nft", package: "nftables" };
-/// Program for routes, rules and neighbours.
+/// Program for routes, policies and neighbours.
 const IP: NetProgram = NetProgram { name: "ip", package: "iproute2" };
 /// Program for the filter of an interface.
 const TC: NetProgram = NetProgram { name: "tc", package: "iproute2" };
 
-/// Number of comparisons after which everything is checked again. The monitor does not report changes of proxy entries
-/// and kernel settings.
-const MAX_SKIPPED_CHECKS: u32 = 5;
+/// Number of attempts to apply a plan while interfaces appear and disappear.
+const ATTEMPTS: u32 = 3;
 /// Time after a complete check in which the start of a grain does not wait for another one.
 const CHECK_VALID_FOR: Duration = Duration::from_secs(2);
 
@@ -54,10 +62,11 @@ struct HostNetState {
     cluster_addresses: ClusterAddresses,
     /// The table as it was loaded, and the listing that the kernel returned afterwards.
     loaded: Option<(String, String)>,
-    /// Interfaces with a filter, and their index at the time when it was installed.
-    filtered: BTreeMap<String, usize>,
-    /// The last plan that was applied without an error, and how often it was only compared since then.
-    applied: Option<(NetworkPlan, u32)>,
+    /// Interfaces with a filter: their index at the time when it was installed, and its commands.
+    filtered: BTreeMap<String, (usize, [String; 2])>,
+    drops: DropCounters,
+    /// The last plan that was applied without an error, unless a check has found a difference since.
+    applied: Option<NetworkPlan>,
     /// When that plan was applied.
     applied_at: Option<Instant>,
     monitor: Option<NetlinkMonitor>,
@@ -113,7 +122,7 @@ impl HostNet {
     /// everything again. The call after the start remains necessary.
     pub async fn was_just_applied(&self, attachments: &BTreeMap<GrainId, Attachment>) -> bool {
         let state = self.state.lock().await;
-        let Some(((applied, _), at)) = state.applied.as_ref().zip(state.applied_at) else {
+        let Some((applied, at)) = state.applied.as_ref().zip(state.applied_at) else {
             return false;
         };
         let planned = self.plan(attachments, &state.cluster_addresses);
@@ -183,7 +192,25 @@ impl HostNet {
         tokio::task::spawn_blocking(move || probe.in_use(address)).await.map_err(failed)?
     }
 
-    /// Restores the machine to its original state: removes the tables, rules, routes and other entries, and restores
+    /// Subscribes to the changes that can damage the network. Call it inside a runtime of tokio.
+    #[must_use]
+    pub fn changes(&self) -> NetChanges {
+        let watcher =
+            NetlinkMonitor::new(&self.settings.table).and_then(NetlinkMonitor::into_watcher);
+        let failed = |error: &std::io::Error| tracing::warn!(%error, "cannot subscribe to changes of the network");
+        NetChanges { watcher: watcher.inspect_err(failed).ok() }
+    }
+
+    /// Returns the packets that the `egress` of each grain has dropped until the last [`Self::find_problems`].
+    pub async fn egress_drops(&self, grains: &[GrainId]) -> BTreeMap<GrainId, EgressDrops> {
+        let state = self.state.lock().await;
+        grains
+            .iter()
+            .filter_map(|grain| Some((*grain, state.drops.of(&host_name(*grain))?)))
+            .collect()
+    }
+
+    /// Restores the machine to its original state: removes the tables, routes and other entries, and restores
     /// the settings of the kernel.
     ///
     /// # Errors
@@ -197,63 +224,83 @@ impl HostNet {
         state.loaded = None;
         state.filtered.clear();
         state.applied = None;
+        // First, because the machine must not forward packets when the policies are gone.
+        self.kernel.restore()?;
         let families: &[bool] = if self.kernel.has_v6() { &[true, false] } else { &[true] };
         for v4 in families.iter().copied() {
-            let present = present_entries(v4).await?;
-            run_ip_commands(v4, &routing::change_commands(&routing::original_entries(), &present))
-                .await?;
+            let PresentRouting { entries, mut upgrade, .. } = present_routing(v4).await?;
+            upgrade.extend(routing::change_commands(&BTreeSet::new(), &entries));
+            run_ip_commands(&[family(v4)], &upgrade).await?;
         }
+        apply_blocks(&BTreeSet::new()).await?;
         let table = &self.settings.table;
         let text: String = ["inet", "arp"]
             .map(|family| format!("table {family} {table}\ndelete table {family} {table}\n"))
             .concat();
-        NFT.run(&["-f", "-"], &text).await?;
-        self.kernel.restore()
+        NFT.run(&["-f", "-"], &text).await.map(drop)
     }
 
     /// Applies the required state. Returns all errors: first one for each grain with an invalid configuration.
     async fn apply_all(&self, attachments: &BTreeMap<GrainId, Attachment>) -> Vec<NetError> {
         let mut state = self.state.lock().await;
-        let (plan, mut errors) = match self.plan(attachments, &state.cluster_addresses) {
-            Ok(planned) => planned,
-            Err(error) => return vec![error],
-        };
-        let is_uplink_set = self.kernel.find_problems(&plan.uplink_settings).is_empty()
-            && self.kernel.keeps_learned_routes();
-        if state.is_applied(&plan) && is_uplink_set {
-            return errors;
+        let mut attempt = 1;
+        loop {
+            let (plan, mut errors) = match self.plan(attachments, &state.cluster_addresses) {
+                Ok(planned) => planned,
+                Err(error) => return vec![error],
+            };
+            let is_uplink_set = self.kernel.find_problems(&plan.uplink_settings).is_empty()
+                && self.kernel.keeps_learned_routes();
+            if state.is_applied(&plan, &self.settings.table) && is_uplink_set {
+                return errors;
+            }
+            let apply_errors = self.apply_plan(&mut state, &plan).await;
+            // Commands fail for the interface of a grain that has just ended.
+            let repeats = !apply_errors.is_empty() && attempt < ATTEMPTS && plan.is_outdated();
+            // After a failure the next call checks everything again.
+            state.applied = apply_errors.is_empty().then_some(plan);
+            state.applied_at = Some(Instant::now());
+            if !repeats {
+                errors.extend(apply_errors);
+                return errors;
+            }
+            attempt += 1;
         }
-        let apply_errors = self.apply_plan(&mut state, &plan).await;
-        // After a failure the next call checks everything again.
-        state.applied = apply_errors.is_empty().then_some((plan, 0));
-        state.applied_at = Some(Instant::now());
-        errors.extend(apply_errors);
-        errors
     }
 
     /// Changes everything that differs from the plan. Returns the errors of all steps.
     async fn apply_plan(&self, state: &mut HostNetState, plan: &NetworkPlan) -> Vec<NetError> {
-        // Set up the routing first: it blocks packets, and the table allows them. Both families and all queries run
-        // concurrently.
         let new = &plan.grain_interfaces - &state.known_interfaces(plan);
-        let (routing4, routing6, is_loaded, unfiltered, ()) = tokio::join!(
+        let HostNetState { loaded, filtered, drops, .. } = state;
+        let (blocks, filters, table, upgrade4, upgrade6, ()) = tokio::join!(
+            apply_blocks(&plan.blocks),
+            apply_filters(filtered, plan),
+            self.apply_table(loaded, drops, plan),
             apply_routing(plan.routing.first()),
             apply_routing(plan.routing.get(1)),
-            self.is_loaded(state, &plan.table),
-            filter::find_unfiltered(&plan.grain_interfaces),
             flush_unresolved_neighbours(&new)
         );
-        let mut errors: Vec<NetError> = routing4.err().into_iter().chain(routing6.err()).collect();
-        if !is_loaded {
-            errors.extend(self.load(state, &plan.table).await.err());
+        let (is_loaded, has_blocks) = (table.is_ok(), blocks.is_ok());
+        let mut errors: Vec<NetError> =
+            [blocks, filters, table].into_iter().filter_map(Result::err).collect();
+        for (v4, upgrade) in [(true, upgrade4), (false, upgrade6)] {
+            match upgrade {
+                // The rules of an earlier version isolate its running grains until the table does.
+                Ok(commands) if is_loaded => {
+                    errors.extend(run_ip_commands(&[family(v4)], &commands).await.err())
+                }
+                Ok(_) => (),
+                Err(error) => errors.push(error),
+            }
         }
-        errors.extend(self.kernel.apply(&plan.uplink_settings).err());
+        if errors.is_empty() {
+            errors.extend(self.kernel.restore_source_marks().err());
+        }
+        // Without the policies, these settings would make the machine a router.
+        if has_blocks {
+            errors.extend(self.kernel.apply(&plan.uplink_settings).err());
+        }
         errors.extend(self.kernel.apply(&plan.settings_of(&plan.grain_interfaces)).err());
-        let filters = match unfiltered {
-            Ok(unfiltered) => apply_filters(&mut state.filtered, plan, unfiltered).await,
-            Err(error) => Err(error),
-        };
-        errors.extend(filters.err());
         if !plan.interfaces.all.contains_key(&self.settings.uplink) {
             errors.push(NetError::NoUplink { uplink: self.settings.uplink.clone() });
         }
@@ -269,88 +316,106 @@ impl HostNet {
         NetworkPlan::compute(&self.settings, &self.kernel, attachments, cluster_addresses)
     }
 
-    /// Returns whether the required table was loaded and the kernel still has it unchanged.
-    async fn is_loaded(&self, state: &HostNetState, table: &str) -> bool {
-        match &state.loaded {
-            Some((loaded, listing)) if loaded == table => {
-                self.list_tables().await.is_ok_and(|tables| tables == *listing)
-            }
-            Some(_) | None => false,
+    /// Loads the tables, unless they were loaded before and the kernel still has them unchanged.
+    async fn apply_table(
+        &self,
+        loaded: &mut Option<(String, String)>,
+        drops: &mut DropCounters,
+        plan: &NetworkPlan,
+    ) -> Result<(), NetError> {
+        // Also if the plan is new, because the counters are lost with the table.
+        let listing = self.list_tables(drops).await.ok();
+        let is_current = |(table, as_loaded): &(String, String)| {
+            *table == plan.table && Some(as_loaded) == listing.as_ref()
+        };
+        if loaded.as_ref().is_some_and(is_current) {
+            return Ok(());
         }
-    }
-
-    async fn load(&self, state: &mut HostNetState, table: &str) -> Result<(), NetError> {
-        state.loaded = None;
-        NFT.run(&["-f", "-"], table).await?;
-        state.loaded = Some((table.to_owned(), self.list_tables().await?));
+        *loaded = None;
+        NFT.run(&["-f", "-"], &plan.table).await?;
+        drops.restart(|interface| plan.sources.contains_key(interface));
+        *loaded = Some((plan.table.clone(), self.list_tables(drops).await?));
         Ok(())
     }
 
-    /// Returns both tables as the kernel lists them, without counters.
-    async fn list_tables(&self) -> Result<String, NetError> {
+    /// Returns both tables as the kernel lists them, without their counters, which it adds to `drops`.
+    async fn list_tables(&self, drops: &mut DropCounters) -> Result<String, NetError> {
         // A single query for both tables would return only the second one.
-        let inet = ["-s", "list", "table", "inet", &self.settings.table];
-        let arp = ["-s", "list", "table", "arp", &self.settings.table];
+        let inet = ["-n", "list", "table", "inet", &self.settings.table];
+        let arp = ["-n", "list", "table", "arp", &self.settings.table];
         let (inet, arp) = tokio::join!(NFT.run(&inet, ""), NFT.run(&arp, ""));
-        Ok(inet? + &arp?)
+        Ok(drops.record(&inet?) + &arp?)
     }
 }
 
 impl HostNetState {
     /// Returns the interfaces of grains that were not created since the last [`HostNet::apply`].
     fn known_interfaces(&self, plan: &NetworkPlan) -> BTreeSet<String> {
-        let is_known = |name: &&String| self.filtered.get(*name).copied() == plan.index_of(name);
+        let is_known = |name: &&String| {
+            self.filtered.get(*name).map(|(index, _)| *index) == plan.index_of(name)
+        };
         plan.grain_interfaces.iter().filter(is_known).cloned().collect()
     }
 
     /// Returns whether the same plan was applied before and the kernel has reported no change since. The monitor also
     /// reports the changes of this daemon, so after each of them everything is checked once more.
-    fn is_applied(&mut self, plan: &NetworkPlan) -> bool {
+    fn is_applied(&mut self, plan: &NetworkPlan, table: &str) -> bool {
         let has_changed = match &self.monitor {
             Some(monitor) => monitor.has_changed(),
             None => {
                 // Without a monitor everything is checked every time.
-                self.monitor = NetlinkMonitor::new().ok();
+                self.monitor = NetlinkMonitor::new(table).ok();
                 true
             }
         };
-        match &mut self.applied {
-            Some((applied, skipped_checks))
-                if !has_changed && applied == plan && *skipped_checks < MAX_SKIPPED_CHECKS =>
-            {
-                *skipped_checks += 1;
-                true
-            }
-            Some(_) | None => {
-                self.applied = None;
-                false
-            }
-        }
+        !has_changed && self.applied.as_ref() == Some(plan)
     }
 }
 
-/// Changes the routing entries of one family that differ from the requirements.
-async fn apply_routing(requirements: Option<&RoutingRequirements>) -> Result<(), NetError> {
-    let Some(requirements) = requirements else { return Ok(()) };
-    let present = present_entries(requirements.v4).await?;
+/// Changes the policies of SCRAP that differ from the required ones.
+async fn apply_blocks(required: &BTreeSet<Block>) -> Result<(), NetError> {
+    run_ip_commands(&[], &xfrm::change_commands(required, &present_blocks().await?)).await
+}
+
+/// Returns the policies of SCRAP that the kernel has.
+async fn present_blocks() -> Result<BTreeSet<Block>, NetError> {
+    match IP.run(&xfrm::QUESTION, "").await {
+        Ok(answer) => Ok(xfrm::parse_blocks(&answer)),
+        Err(NetError::Refused { message, .. }) => Err(NetError::Host {
+            problem: format!("cannot list the XFRM policies, which isolate grains: {message}"),
+            hint: "run `modprobe xfrm_user`, or use a kernel with CONFIG_XFRM_USER".to_owned(),
+        }),
+        Err(error) => Err(error),
+    }
+}
+
+/// Changes the routing entries of one family that differ from the requirements. Returns the commands that remove the
+/// rules of an earlier version.
+async fn apply_routing(
+    requirements: Option<&RoutingRequirements>,
+) -> Result<Vec<String>, NetError> {
+    let Some(requirements) = requirements else { return Ok(Vec::new()) };
+    let present = present_routing(requirements.v4).await?;
     let required = routing::required_entries(requirements);
-    run_ip_commands(requirements.v4, &routing::change_commands(&required, &present)).await
+    let commands = routing::change_commands(&required, &present.entries);
+    run_ip_commands(&[family(requirements.v4)], &commands).await?;
+    Ok(present.upgrade)
 }
 
 /// Returns the routing entries of SCRAP that the kernel has.
-async fn present_entries(v4: bool) -> Result<BTreeSet<RouteEntry>, NetError> {
-    let output = IP.run(&[family(v4), "-j", "-batch", "-"], routing::QUESTIONS).await?;
+async fn present_routing(v4: bool) -> Result<PresentRouting, NetError> {
+    let output = IP.run(&[family(v4), "-d", "-j", "-batch", "-"], routing::QUESTIONS).await?;
     routing::parse_entries(&output).map_err(|source| NetError::Answer { program: IP.name, source })
 }
 
 /// Runs `ip` commands in one batch.
-async fn run_ip_commands(v4: bool, commands: &[String]) -> Result<(), NetError> {
+async fn run_ip_commands(options: &[&str], commands: &[String]) -> Result<(), NetError> {
     if commands.is_empty() {
         return Ok(());
     }
     let mut lines = commands.join("\n");
     lines.push('\n');
-    IP.run(&[family(v4), "-batch", "-"], &lines).await.map(drop)
+    IP.run(&[options, &["-batch", "-"]].concat(), &lines).await.map(drop)
 }
 
 /// Removes the unanswered ARP and NDP queries at new interfaces. A packet for a container can arrive before LXC has given
@@ -370,18 +435,22 @@ fn family(v4: bool) -> &'static str {
     if v4 { "-4" } else { "-6" }
 }
 
-/// Installs the filter at the interfaces in `missing`, which have none, and at those that were created again.
+/// Installs the filter at the interfaces that have none or another one, and at those that were created again.
 async fn apply_filters(
-    filtered: &mut BTreeMap<String, usize>,
+    filtered: &mut BTreeMap<String, (usize, [String; 2])>,
     plan: &NetworkPlan,
-    missing: BTreeSet<String>,
 ) -> Result<(), NetError> {
-    let is_new = |name: &&String| filtered.get(*name).copied() != plan.index_of(name);
-    let mut unfiltered = missing.clone();
-    unfiltered.extend(plan.grain_interfaces.iter().filter(is_new).cloned());
-    filter::install(&missing, &unfiltered).await?;
-    let indexes =
-        plan.grain_interfaces.iter().filter_map(|name| Some((name.clone(), plan.index_of(name)?)));
-    *filtered = indexes.collect();
+    let missing = filter::find_unfiltered(&plan.grain_interfaces).await?;
+    let filter_of =
+        |name: &String| Some((name.clone(), (plan.index_of(name)?, plan.filter_of(name))));
+    let required: BTreeMap<_, _> = plan.grain_interfaces.iter().filter_map(filter_of).collect();
+    let mut commands = Vec::new();
+    for (name, filter) in &required {
+        if missing.contains(name) || filtered.get(name) != Some(filter) {
+            commands.extend(filter.1.clone());
+        }
+    }
+    filter::install(&commands).await?;
+    *filtered = required;
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use nix::sys::socket::LinkAddr;
 
-use super::{INTERFACE_PREFIX, Prefix};
+use super::{Prefix, is_grain_interface};
 
 /// The existing interfaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,9 +47,10 @@ impl Interfaces {
     pub(super) fn other_networks(&self, uplinks: &[&str]) -> BTreeSet<Prefix> {
         let lans: BTreeSet<Prefix> =
             uplinks.iter().flat_map(|uplink| self.uplink_networks(uplink)).collect();
-        let others = self.all.iter().filter(|(name, _)| {
-            !uplinks.contains(&name.as_str()) && !name.starts_with(INTERFACE_PREFIX)
-        });
+        let others = self
+            .all
+            .iter()
+            .filter(|(name, _)| !uplinks.contains(&name.as_str()) && !is_grain_interface(name));
         let networks = others.flat_map(|(_, link)| link.addresses.values().copied());
         networks.filter(|network| !lans.iter().any(|lan| network.covers(*lan))).collect()
     }

@@ -1,8 +1,9 @@
 //! Translates the network interface of a grain to the configuration keys of LXC. The runtime writes the file.
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 
-use super::Interface;
+use super::{Interface, filter, source_addresses};
 
 /// Returns the keys below `lxc.net.0.` with their values. LXC requires that `type` is the first one.
 ///
@@ -10,12 +11,13 @@ use super::Interface;
 /// daemon runs.
 ///
 /// - It creates the pair of interfaces with the given name, and turns on forwarding at the host end.
+/// - It runs `script.up`, which installs the filter. The container does not start if this fails.
 /// - It adds routes to the grain's addresses to the table `main`.
 /// - It adds proxy entries, so that the host end answers for both gateways.
 /// - It gives the grain its addresses, a route to each gateway on the link, and a default route.
 ///
 /// LXC does not start a container with an IPv6 address while `net.ipv6.conf.all.forwarding` is off, so `HostNet::apply`
-/// turns this on first. LXC does not answer for the grain on the uplink, and it filters nothing.
+/// turns this on first. LXC does not answer for the grain on the uplink.
 #[must_use]
 pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
     let mut keys = vec![
@@ -45,7 +47,18 @@ pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
     let has_v6 = keys.iter().any(|(key, _)| *key == "ipv6.address");
     let gateway6 = interface.gateway6.filter(|_| has_v6);
     keys.extend(gateway6.map(|gateway| ("ipv6.gateway", gateway.to_string())));
+    keys.push(("script.up", filter_script(interface)));
     keys
+}
+
+/// Returns the command that installs the filter. The shell ignores the arguments that LXC appends.
+fn filter_script(interface: &Interface) -> String {
+    let v4 = interface.v4.map(|(address, _)| IpAddr::V4(address));
+    let v6 = interface.v6.map(|(address, _)| IpAddr::V6(address));
+    let second = interface.second.iter().map(|(address, _)| *address);
+    let sources = source_addresses(v4.into_iter().chain(v6).chain(second), interface.mac);
+    let [queue, filter] = filter::commands(&interface.host, sources.into_iter());
+    format!("/bin/sh -c 'PATH=/usr/sbin:/usr/bin:/sbin:/bin; tc {queue} && exec tc {filter}'")
 }
 
 /// Formats a MAC address as `02:00:00:00:00:05`.
@@ -80,8 +93,8 @@ mod tests {
             name_servers: Vec::new(),
         };
         let text = |interface: &Interface| {
-            let lines =
-                lxc_keys(interface).into_iter().map(|(key, value)| format!("{key}={value}"));
+            let keys = lxc_keys(interface).into_iter().filter(|(key, _)| *key != "script.up");
+            let lines = keys.map(|(key, value)| format!("{key}={value}"));
             lines.collect::<Vec<_>>().join(" ")
         };
         assert_eq!(

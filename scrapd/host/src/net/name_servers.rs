@@ -151,9 +151,8 @@ mod tests {
         let network = HostNetwork {
             uplink: "eth0".to_owned(),
             lans: [prefix("192.168.1.0", 24)].into(),
-            second: BTreeMap::new(),
-            pools: BTreeSet::new(),
             never: [prefix("192.168.1.11", 32)].into(),
+            ..HostNetwork::default()
         };
         let lists: Vec<String> = lists.iter().map(|text| (*text).to_owned()).collect();
         let servers = grain_servers(&lists, &attachment, &network);

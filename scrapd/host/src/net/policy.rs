@@ -10,7 +10,10 @@ use super::check::{self, HostAddresses};
 use super::error::NetError;
 use super::interfaces::Interfaces;
 use super::second_networks::{second_lans, second_network_problem};
-use super::{Attachment, ClusterAddresses, NetSettings, Prefix, name_servers};
+use super::{
+    Attachment, ClusterAddresses, INTERFACE_PREFIX, NetSettings, Prefix, is_grain_interface,
+    name_servers,
+};
 
 /// The facts of a node that its policy depends on.
 #[derive(Debug, Clone, Copy)]
@@ -64,6 +67,8 @@ pub struct HostNetwork {
     pub never: BTreeSet<Prefix>,
     /// Networks in which grains have a second address, by the interface of the node.
     pub second: BTreeMap<String, SecondLan>,
+    /// Interfaces of other programs whose names begin like those of grains.
+    pub similar_interfaces: BTreeSet<String>,
 }
 
 /// A network in which some grains have a second address. The other grains cannot reach it.
@@ -148,7 +153,14 @@ pub(super) fn host_network(
         [uplink].into_iter().chain(second.keys().map(String::as_str)).collect();
     let others = interfaces.other_networks(&uplinks).into_iter();
     never.extend(others.filter(|network| !network.is_link_local()));
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\*$".contains(&byte);
+    let similar = interfaces.all.keys().filter(|name| {
+        name.starts_with(INTERFACE_PREFIX)
+            && !is_grain_interface(name)
+            && name.bytes().all(is_plain)
+    });
     HostNetwork {
+        similar_interfaces: similar.cloned().collect(),
         uplink: uplink.to_owned(),
         lans: interfaces.uplink_networks(uplink),
         second,

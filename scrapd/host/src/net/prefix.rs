@@ -1,7 +1,7 @@
 //! An IP network: its address and the length of its prefix. Contains only arithmetic, no I/O.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// An IP network, such as `192.168.60.0/24`. All bits of the address after the prefix are zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +34,13 @@ impl Prefix {
     pub fn of(address: IpAddr) -> Self {
         let length = if address.is_ipv4() { 32 } else { 128 };
         Self { address, length }
+    }
+
+    /// Returns the network that contains all IPv4 addresses, or all IPv6 addresses.
+    #[must_use]
+    pub fn all(v4: bool) -> Self {
+        let address = if v4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        Self { address, length: 0 }
     }
 
     /// Returns the length of the prefix.

@@ -1,9 +1,9 @@
 //! Generates the text of the nftables tables. It depends only on its input, and its order is stable.
 //!
 //! The table checks a packet of a grain before it is routed: its MAC and IP address must be those of the grain, and it
-//! must belong to an allowed connection or match a rule. Only then it gets [`MARK`], without which [`super::routing`]
-//! drops it. Packets in the direction in which a connection was opened are checked against the rules every time. So the
-//! removal of a rule also ends the connections that it allowed.
+//! must belong to an allowed connection or match a rule. Only then it gets [`MARK`], without which an XFRM policy
+//! blocks it. Packets in the direction in which a connection was opened are checked against the rules every time. So
+//! the removal of a rule also ends the connections that it allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Write as _};
@@ -21,6 +21,11 @@ use super::{
 
 /// Bit in the mark of a packet that allows it to pass.
 pub const MARK: u32 = 0x0200_0000;
+
+/// Beginning of the name of the chain that counts the dropped packets of a grain. The name of its interface follows.
+pub const REFUSING_CHAIN: &str = "refuse_";
+/// Beginning of the names of the sets with the latest destinations of these packets.
+pub const DESTINATION_SETS: &str = "refused";
 
 /// Returns the second networks of one family, each with the interfaces of its grains.
 fn second_networks(network: &HostNetwork, v4: bool) -> impl Iterator<Item = (&Prefix, String)> {
@@ -71,9 +76,14 @@ fn replace_names(text: &str, network: &HostNetwork) -> String {
         true => format!("\"{}\"", network.uplink),
         false => quoted_set(network.uplinks()),
     };
+    let grains = |key: &str| match &network.similar_interfaces {
+        names if names.is_empty() => format!("{key} \"{INTERFACE_PREFIX}*\""),
+        names => format!("{key} \"{INTERFACE_PREFIX}*\" {key} != {}", quoted_set(names.iter())),
+    };
     text.replace("$second_lans", &second_lan_rules(network))
         .replace("$second_neighbours", &second_neighbour_rules(network))
-        .replace("$grains", &format!("\"{INTERFACE_PREFIX}*\""))
+        .replace("iifname $grains", &grains("iifname"))
+        .replace("oifname $grains", &grains("oifname"))
         .replace("$uplink", &uplinks)
         .replace("$gateway4", &GATEWAY4.to_string())
         .replace("$gateway6_as_number", &format!("{:#x}", GATEWAY6.to_bits()))
@@ -87,7 +97,7 @@ fn second_lan_rules(network: &HostNetwork) -> String {
     let rules = |v4: bool| {
         let family = if v4 { "ip" } else { "ip6" };
         second_networks(network, v4).map(move |(lan, grains)| {
-            format!("\n\t\tiifname != {grains} {family} daddr {lan} drop")
+            format!("\n\t\tiifname != {grains} {family} daddr {lan} goto refuse")
         })
     };
     rules(true).chain(rules(false)).collect()
@@ -97,9 +107,7 @@ fn second_lan_rules(network: &HostNetwork) -> String {
 /// these machines.
 fn second_neighbour_rules(network: &HostNetwork) -> String {
     let rules = second_networks(network, true).map(|(lan, grains)| {
-        format!(
-            "\n\t\tiifname {grains} arp operation request arp daddr ip {lan} meta mark set meta mark | $mark accept"
-        )
+        format!("\n\t\tiifname {grains} arp operation request arp daddr ip {lan} accept")
     });
     rules.collect()
 }
@@ -109,7 +117,9 @@ fn second_neighbour_rules(network: &HostNetwork) -> String {
 /// `who` drops packets with a wrong source before any other processing. `decide` runs after other tables have changed
 /// destinations, so that it checks the actual one. Packets with IPv4 options or an IPv6 routing header are dropped,
 /// because they could take another route than that to their destination. The ICMPv6 types that are dropped are valid
-/// only on a single link.
+/// only on a single link. `refuse` counts what `egress` does not allow. It omits multicasts and the late packets of
+/// closed connections, which every system sends. `fib` lists the forbidden types, because the type of an IPv6
+/// destination is not `unicast` if a VPN has a `throw` route for it.
 const INET_CHAINS: &str = r"
 	chain who {
 		type filter hook prerouting priority raw; policy accept;
@@ -140,10 +150,24 @@ const INET_CHAINS: &str = r"
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip daddr @address4 goto pass
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip6 saddr @address6 goto pass
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip6 daddr @address6 goto pass
-		fib daddr type != unicast drop
-		ip daddr @never4 drop
-		ip6 daddr @never6 drop$second_lans
+		fib daddr type { local, broadcast, anycast, multicast } goto refuse
+		ip daddr @never4 goto refuse
+		ip6 daddr @never6 goto refuse$second_lans
 		iifname vmap @leaving
+		goto refuse
+	}
+	chain refuse {
+		ct state invalid drop
+		ip daddr 224.0.0.0/3 drop
+		ip6 daddr ff00::/8 drop
+		iifname vmap @refusing
+		drop
+	}
+	chain record {
+		meta l4proto { 6, 17 } update @refused4 { iifname . ip daddr . meta l4proto . th dport } drop
+		meta l4proto { 6, 17 } update @refused6 { iifname . ip6 daddr . meta l4proto . th dport } drop
+		update @refused4 { iifname . ip daddr . meta l4proto . th dport & 0 } drop
+		update @refused6 { iifname . ip6 daddr . meta l4proto . th dport & 0 } drop
 		drop
 	}
 	chain leave {
@@ -184,13 +208,12 @@ const ARP_CHAINS: &str = r"
 		iifname $grains goto from_grain
 		arp daddr ip $gateway4 drop
 		arp saddr ip @grains drop
-		iifname $uplink arp daddr ip @grains meta mark set meta mark | $mark
 	}
 	chain from_grain {
 		iifname . arp saddr ether . arp saddr ip != @own drop
 		iifname . ether saddr . arp saddr ip != @own drop
 		arp operation reply accept
-		arp operation request arp daddr ip $gateway4 meta mark set meta mark | $mark accept$second_neighbours
+		arp operation request arp daddr ip $gateway4 accept$second_neighbours
 		drop
 	}
 ";
@@ -254,7 +277,21 @@ fn push_inet_sets(
         let (never, inside) = (network.unreachable(v4), network.inside(attachments, v4));
         push_set(text, &format!("set never{name}"), kind, intervals, never.into_iter());
         push_set(text, &format!("set inside{name}"), kind, intervals, inside.into_iter());
+        let destination = format!("ifname . {kind} . inet_proto . inet_service");
+        let recent = "size 16384;flags dynamic,timeout;timeout 30s;";
+        push_set(
+            text,
+            &format!("set {DESTINATION_SETS}{name}"),
+            &destination,
+            recent,
+            [].into_iter(),
+        );
     }
+    let refusing = grains().map(|grain| {
+        let name = interface(grain).host;
+        format!("\"{name}\" : goto {REFUSING_CHAIN}{name}")
+    });
+    push_set(text, "map refusing", "ifname : verdict", "", refusing);
 
     let advertising = grains().filter(|grain| !grain.sources6().is_empty()).map(|grain| {
         let name = interface(grain).host;
@@ -295,6 +332,12 @@ fn sources(grain: &Attachment, addresses: impl Iterator<Item = impl Display>) ->
 
 fn push_grain_chains(text: &mut String, grain: &Attachment) {
     let name = interface(grain).host;
+    push_line(text, 1, format_args!("chain {REFUSING_CHAIN}{name} {{"));
+    push_line(text, 2, format_args!("counter"));
+    // One grain must not fill the sets of destinations.
+    push_line(text, 2, format_args!("limit rate 10/second burst 50 packets goto record"));
+    push_line(text, 2, format_args!("drop"));
+    push_line(text, 1, format_args!("}}"));
     let advertised = grain.sources6();
     if !advertised.is_empty() {
         push_line(text, 1, format_args!("chain advertise_{name} {{"));
@@ -311,7 +354,7 @@ fn push_grain_chains(text: &mut String, grain: &Attachment) {
         push_line(
             text,
             2,
-            format_args!("ct state new limit rate over 200/second burst 400 packets drop"),
+            format_args!("ct state new limit rate over 200/second burst 400 packets goto refuse"),
         );
         for matches in grain.egress.iter().flat_map(|opening| match_expressions(opening, "daddr")) {
             push_line(text, 2, format_args!("{matches}goto leave"));

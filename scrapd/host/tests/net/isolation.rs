@@ -33,7 +33,7 @@ fn forged_entries(lab: &Lab) -> Vec<String> {
         .collect()
 }
 
-fn assert_isolated(lab: &Lab, receivers: &Receivers, when: &str) {
+pub(crate) fn assert_isolated(lab: &Lab, receivers: &Receivers, when: &str) {
     let mut received = probe(lab, receivers);
     // A grain may send a neighbour solicitation for its gateway, like an ARP request.
     received.retain(|(packet, _)| !packet.ends_with(" solicitation gateway/6"));
@@ -123,7 +123,7 @@ fn restarted_container_is_isolated_before_rules_are_applied() {
     assert_isolated(&lab, &receivers, "after new interfaces were created");
     let host = interface(&crate::lab::attachment(41, vec![], vec![])).host;
     let filter = || lab.run("a", &format!("tc qdisc show dev {host} clsact"));
-    assert_eq!(filter(), "", "a new interface must not have the filter yet");
+    assert_eq!(filter(), "", "this test creates interfaces without the filter");
     apply(&nodes);
     assert_ne!(filter(), "");
     assert_eq!(nodes["a"].find_problems().len(), 0);

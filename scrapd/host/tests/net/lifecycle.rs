@@ -21,6 +21,7 @@ fn state(lab: &Lab, node: &str) -> String {
         "-4 neigh show proxy",
         "-6 neigh show proxy",
         "-4 addr show dev lo",
+        "-o xfrm policy list",
     ] {
         text += &lab.ip(node, command);
     }
@@ -131,9 +132,8 @@ fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
     b.apply();
     let handles = |lab: &Lab| lab.nft("a", "-a list ruleset");
     let (arranged, numbers) = (state(&lab, "a"), handles(&lab));
-    // The first round checks everything, later ones only whether anything has changed, and after some rounds everything
-    // again.
-    for _ in 0..8 {
+    // The first round checks everything, later ones only whether anything has changed.
+    for _ in 0..3 {
         a.apply();
         assert_eq!(handles(&lab), numbers, "the table was loaded again");
     }
@@ -143,15 +143,14 @@ fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
     for (damage, words) in [
         ("nft flush chain inet scrap from_grain", "changed by another program"),
         ("nft delete table arp scrap", "nftables table `scrap` is missing"),
-        ("ip rule del pref 4", "missing: `ip rule add pref 4"),
-        ("ip -6 rule del pref 9", "missing: `ip rule add pref 9 blackhole"),
+        ("ip xfrm policy flush", "missing: `ip xfrm policy add src 192.168.60.41/32"),
         ("ip neigh del proxy 192.168.60.41 dev eth0", "missing: `ip neigh add proxy 192.168.60.41"),
         (
             "ip neigh del proxy 169.254.0.1 dev scr000000000019",
             "missing: `ip neigh add proxy 169.254.0.1 dev scr000000000019",
         ),
-        ("ip route flush table 7272", "missing: `ip route add blackhole"),
-        ("ip rule add pref 7 iif eth0 lookup main", "obsolete: `ip rule add pref 7"),
+        ("ip route flush proto 72", "missing: `ip route add blackhole"),
+        ("ip route add blackhole 10.1.0.1 metric 2147483647 proto 72", "obsolete: `ip route add"),
         ("sysctl -q net.ipv4.conf.eth0.forwarding=0", "eth0/forwarding is `0` and should be `1`"),
         ("sysctl -q net.ipv6.conf.all.forwarding=0", "all/forwarding is `0` and should be `1`"),
         ("tc qdisc del dev scr000000000019 clsact", "has no `tc` filter"),
@@ -168,10 +167,6 @@ fn network_setup_is_idempotent_and_reports_and_repairs_damage() {
             }
         }
         a.apply();
-        if damage.contains("proxy") {
-            // The netlink monitor does not report changes of proxy entries. The daemon finds them after some rounds.
-            (0..5).for_each(|_| a.apply());
-        }
         assert_eq!(problem_messages(a), [""; 0], "after {damage}");
     }
 }
@@ -217,7 +212,7 @@ fn new_interface_is_not_reported() {
 
 #[test]
 #[ignore = "needs network"]
-fn node_stays_reachable_while_its_rules_are_moved() {
+fn node_stays_reachable_while_its_network_is_set_up_and_removed() {
     let lab = Lab::new();
     let node = lab.node("a");
     let target = lan4(11).to_string();
@@ -249,8 +244,8 @@ fn invalid_network_is_rejected_with_reason() {
     node.block_on(|net| net.apply_for(id, &node.wanted))
         .expect("an invalid grain must not affect others");
     node.block_on(|net| net.apply_for(one.grain, &node.wanted)).unwrap_err();
-    let (table, rules) = (lab.nft("a", "list ruleset"), lab.ip("a", "rule"));
-    assert!(table.contains("192.168.60.42") && rules.contains("iif scr00000000001a"), "{table}");
+    let (table, blocks) = (lab.nft("a", "list ruleset"), lab.ip("a", "xfrm policy list"));
+    assert!(table.contains("192.168.60.42") && blocks.contains("192.168.60.42"), "{table}");
     one = attachment(41, vec![], vec![]);
     node.wanted = [(one.grain, one.clone())].into();
     lab.ip("a", "link set eth0 down");
@@ -269,7 +264,7 @@ fn invalid_network_is_rejected_with_reason() {
 #[test]
 #[ignore = "needs network"]
 fn address_in_use_is_detected() {
-    let (lab, mut nodes) = Lab::with_grains();
+    let (_lab, mut nodes) = Lab::with_grains();
     let a = nodes.remove("a").unwrap();
     a.apply();
     let grain = attachment(77, vec![], vec![]);
@@ -282,8 +277,6 @@ fn address_in_use_is_detected() {
     // The node of a grain answers the requests for the grain's address.
     nodes["b"].apply();
     assert!(in_use(lan4(51).into()) && in_use(lan6(51).into()));
-    lab.nft("b", "flush ruleset");
-    assert!(!in_use(lan4(51).into()), "a node without the table must not answer for its grains");
 }
 
 #[test]

@@ -5,6 +5,8 @@
 #[cfg(target_os = "linux")]
 mod allow_rules;
 #[cfg(target_os = "linux")]
+mod drops;
+#[cfg(target_os = "linux")]
 mod frames;
 #[cfg(target_os = "freebsd")]
 mod freebsd;
@@ -18,6 +20,8 @@ mod lifecycle;
 mod lxc;
 #[cfg(target_os = "linux")]
 mod moves;
+#[cfg(target_os = "linux")]
+mod other_programs;
 #[cfg(target_os = "linux")]
 mod probe;
 #[cfg(target_os = "linux")]

@@ -7,11 +7,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::net::error::{NetError, NetProblem};
+use crate::net::interfaces::Interfaces;
+use crate::net::is_grain_interface;
 
 /// Directory of the settings.
 const ROOT: &str = "/proc/sys/net";
 /// IPv6 packets are forwarded only if this is on. Changing it changes every interface.
 const FORWARD6: &str = "ipv6/conf/all/forwarding";
+/// Follows [`FORWARD6`], except when SCRAP sets that.
+const DEFAULT_FORWARD6: &str = "ipv6/conf/default/forwarding";
+/// Turns on IPv4 forwarding for all interfaces. SCRAP never changes it.
+const FORWARD4: &str = "ipv4/conf/all/forwarding";
 
 /// The settings, and the file with the original values.
 #[derive(Debug)]
@@ -34,18 +40,26 @@ impl Kernel {
         self.root.join("ipv6/conf/all").is_dir()
     }
 
-    /// Returns whether this machine also forwards IPv4 packets that do not belong to grains.
-    pub(super) fn is_router4(&self) -> bool {
-        self.get("ipv4/conf/all/forwarding").is_some_and(|value| value != "0")
+    /// Returns whether this machine also forwards IPv4 packets that do not belong to grains: another program has turned
+    /// on forwarding, for all interfaces or for one.
+    pub(super) fn is_router4(&self, interfaces: &Interfaces) -> Result<bool, NetError> {
+        let set_by_scrap = self.original_values()?;
+        let others = interfaces.all.keys().filter(|name| !is_grain_interface(name));
+        let mut paths = others.map(|name| format!("ipv4/conf/{name}/forwarding"));
+        Ok(self.is_on(FORWARD4)
+            || paths.any(|path| self.is_on(&path) && !set_by_scrap.contains_key(&path)))
     }
 
     /// Returns whether this machine also forwards IPv6 packets that do not belong to grains. The global switch is on
     /// for grains anyway. But an operator who turns it on also changes the default for new interfaces, which SCRAP
     /// resets.
     pub(super) fn is_router6(&self) -> Result<bool, NetError> {
-        let on = |path| self.get(path).is_some_and(|value| value != "0");
         let set_by_scrap = self.original_values()?.contains_key(FORWARD6);
-        Ok(on("ipv6/conf/default/forwarding") || (on(FORWARD6) && !set_by_scrap))
+        Ok(self.is_on(DEFAULT_FORWARD6) || (self.is_on(FORWARD6) && !set_by_scrap))
+    }
+
+    fn is_on(&self, path: &str) -> bool {
+        self.get(path).is_some_and(|value| value != "0")
     }
 
     fn get(&self, path: &str) -> Option<String> {
@@ -143,13 +157,34 @@ impl Kernel {
             |source| NetError::Kernel { path: path.clone(), value: "1".to_owned(), source };
         let entries = fs::read_dir(&path).map_err(failed)?;
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        let grain_prefix = crate::net::INTERFACE_PREFIX;
-        Ok(names.filter(|name| name != "all" && !name.starts_with(grain_prefix)).collect())
+        Ok(names.filter(|name| name != "all" && !is_grain_interface(name)).collect())
     }
 
-    /// Restores all original values.
+    /// Restores `src_valid_mark`, which only the routing rules of versions up to 0.1.5 needed.
+    pub(super) fn restore_source_marks(&self) -> Result<(), NetError> {
+        let (marks, others): (BTreeMap<_, _>, _) = self
+            .original_values()?
+            .into_iter()
+            .partition(|(path, _)| path.ends_with("/src_valid_mark"));
+        if marks.is_empty() {
+            return Ok(());
+        }
+        let mut existing = marks.iter().filter(|(path, _)| self.get(path).is_some());
+        existing.try_for_each(|(path, value)| self.set(path, value))?;
+        self.store_original_values(&others)
+    }
+
+    /// Restores the original values, except for those that another program has changed or needs by now.
     pub(super) fn restore(&self) -> Result<(), NetError> {
         let mut values = self.original_values()?;
+        let (router4, router6) = (self.is_on(FORWARD4), self.is_on(DEFAULT_FORWARD6));
+        values.retain(|path, _| match path.rsplit('/').next() {
+            Some("forwarding") if path.starts_with("ipv4/") => !router4,
+            Some("forwarding") => !router6,
+            Some("accept_ra") => !router6 && self.get(path).as_deref() == Some("2"),
+            Some("proxy_delay") => !self.is_on(path),
+            _ => true,
+        });
         if values.contains_key(FORWARD6) {
             // The global switch also changes interfaces that other programs have created since.
             for path in self.interfaces6()?.iter().map(|name| forwarding(name)) {
@@ -189,8 +224,7 @@ impl Kernel {
     ) -> Result<(), NetError> {
         let mut before = self.original_values()?;
         let saved_count = before.len();
-        let grains = format!("/{}", crate::net::INTERFACE_PREFIX);
-        for path in paths.filter(|path| !path.contains(&grains)) {
+        for path in paths.filter(|path| !path.split('/').any(is_grain_interface)) {
             if !before.contains_key(path)
                 && let Some(value) = self.get(path)
             {
@@ -202,7 +236,11 @@ impl Kernel {
         }
         // An interface that is created again has the default settings.
         before.retain(|path, _| self.root.join(path).exists());
-        let text = serde_json::to_vec_pretty(&before).map_err(io::Error::from);
+        self.store_original_values(&before)
+    }
+
+    fn store_original_values(&self, values: &BTreeMap<String, String>) -> Result<(), NetError> {
+        let text = serde_json::to_vec_pretty(values).map_err(io::Error::from);
         let new = self.backup.with_extension("new");
         text.and_then(|text| fs::write(&new, text))
             .and_then(|()| fs::rename(&new, &self.backup))
@@ -245,9 +283,6 @@ pub(super) fn uplink_settings(uplinks: &[&str], v6: bool) -> Vec<Setting> {
     for uplink in uplinks {
         all.extend([
             (format!("ipv4/conf/{uplink}/forwarding"), "1"),
-            // The reverse path check looks up the route as for a packet of the grain, which would be dropped without
-            // its mark.
-            (format!("ipv4/conf/{uplink}/src_valid_mark"), "1"),
             // Otherwise answers for other addresses are delayed by up to 0.8 seconds.
             (format!("ipv4/neigh/{uplink}/proxy_delay"), "0"),
         ]);
@@ -268,7 +303,6 @@ pub(super) fn uplink_settings(uplinks: &[&str], v6: bool) -> Vec<Setting> {
 pub(super) fn grain_settings(interface: &str, v6: bool, has_second: bool) -> Vec<Setting> {
     let mut all = vec![
         (format!("ipv4/conf/{interface}/rp_filter"), "1"),
-        (format!("ipv4/conf/{interface}/src_valid_mark"), "1"),
         (format!("ipv4/conf/{interface}/accept_redirects"), "0"),
         (format!("ipv4/conf/{interface}/secure_redirects"), "0"),
         (format!("ipv4/conf/{interface}/send_redirects"), "0"),

@@ -6,13 +6,15 @@ use std::net::IpAddr;
 use scrap_schema::id::GrainId;
 
 use super::kernel::{self, Kernel, Setting};
+use super::xfrm::{self, Block};
 use crate::net::error::NetError;
 use crate::net::interfaces::Interfaces;
 use crate::net::policy::{NodeNetwork, Policy};
 use crate::net::routing::RoutingRequirements;
 use crate::net::second_networks::interface_to;
 use crate::net::{
-    Attachment, ClusterAddresses, INTERFACE_PREFIX, NetSettings, interface, name_servers, rules,
+    Attachment, ClusterAddresses, NetSettings, filter, interface, is_grain_interface, name_servers,
+    rules, source_addresses,
 };
 
 /// The required state, and the interfaces that it was computed from.
@@ -21,6 +23,10 @@ pub(super) struct NetworkPlan {
     pub(super) interfaces: Interfaces,
     /// Text of the nftables tables.
     pub(super) table: String,
+    /// The policies that block packets without the mark of the table.
+    pub(super) blocks: BTreeSet<Block>,
+    /// Source addresses of each grain with a valid configuration, by its interface.
+    pub(super) sources: BTreeMap<String, Vec<IpAddr>>,
     /// For IPv4, and for IPv6 if the machine supports it.
     pub(super) routing: Vec<RoutingRequirements>,
     /// Kernel settings for the uplink and the interfaces to second networks.
@@ -50,22 +56,23 @@ impl NetworkPlan {
             has_v6,
         };
         let (Policy { grains: valid, network }, errors) = Policy::compute(node, attachments);
-        let uplink = settings.uplink.as_str();
         let grain_interfaces = grain_interfaces(&interfaces);
-        // Also the interfaces that do not exist yet, and those of grains with an invalid configuration.
-        let mut all_interfaces = grain_interfaces.clone();
-        all_interfaces.extend(attachments.values().map(|attachment| interface(attachment).host));
-        let requirements = |v4: bool, router: bool| RoutingRequirements {
-            interfaces: all_interfaces.clone(),
+        let sources_of = |grain: &Attachment| {
+            (interface(grain).host, source_addresses(grain.addresses(), grain.mac))
+        };
+        let sources: BTreeMap<_, _> = valid.values().map(sources_of).collect();
+        let mut blocks: BTreeSet<Block> =
+            sources.values().flatten().copied().flat_map(xfrm::grain_blocks).collect();
+        let requirements = |v4: bool| RoutingRequirements {
             existing_interfaces: grain_interfaces.clone(),
             addresses: addresses_of_family(settings, &interfaces, &valid, v4),
-            uplink: uplink.to_owned(),
-            router,
             v4,
         };
-        let mut routing = vec![requirements(true, kernel.is_router4())];
+        let mut routing = vec![requirements(true)];
+        blocks.extend((!kernel.is_router4(&interfaces)?).then(|| xfrm::forwarding_block(true)));
         if has_v6 {
-            routing.push(requirements(false, kernel.is_router6()?));
+            routing.push(requirements(false));
+            blocks.extend((!kernel.is_router6()?).then(|| xfrm::forwarding_block(false)));
         }
         let has_second = |name: &str| network.second.values().any(|lan| lan.grains.contains(name));
         let settings_of = |name: &String| kernel::grain_settings(name, has_v6, has_second(name));
@@ -74,6 +81,8 @@ impl NetworkPlan {
         let uplinks: Vec<&str> = network.uplinks().collect();
         let plan = Self {
             table: rules::transaction(&settings.table, &network, &valid),
+            blocks,
+            sources,
             routing,
             uplink_settings: kernel::uplink_settings(&uplinks, has_v6),
             grain_settings,
@@ -83,9 +92,19 @@ impl NetworkPlan {
         Ok((plan, errors))
     }
 
+    /// Returns whether the interfaces have changed since the plan was computed.
+    pub(super) fn is_outdated(&self) -> bool {
+        Interfaces::read().is_ok_and(|interfaces| interfaces != self.interfaces)
+    }
+
     /// Returns the kernel settings for some of the grains' interfaces.
     pub(super) fn settings_of(&self, names: &BTreeSet<String>) -> Vec<Setting> {
         names.iter().filter_map(|name| self.grain_settings.get(name)).flatten().cloned().collect()
+    }
+
+    /// Returns the commands that install the filter of an interface. That of an unknown grain lets no IP packet pass.
+    pub(super) fn filter_of(&self, interface: &str) -> [String; 2] {
+        filter::commands(interface, self.sources.get(interface).into_iter().flatten().copied())
     }
 
     /// Returns the index that the kernel has given an interface. It changes when the interface is created again.
@@ -97,7 +116,7 @@ impl NetworkPlan {
 /// Returns the names of the grains' interfaces.
 pub(super) fn grain_interfaces(interfaces: &Interfaces) -> BTreeSet<String> {
     let names = interfaces.all.keys();
-    names.filter(|name| name.starts_with(INTERFACE_PREFIX)).cloned().collect()
+    names.filter(|name| is_grain_interface(name)).cloned().collect()
 }
 
 /// Returns the IPv4 or the IPv6 addresses of grains, each with the interface on which this node answers for it. This is

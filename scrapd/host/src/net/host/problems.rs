@@ -4,40 +4,54 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::GrainId;
 
-use super::{HostNet, HostNetState, NFT, filter, other_firewalls, present_entries};
-use crate::net::error::{NetError, NetProblem};
+use super::xfrm::Block;
+use super::{HostNet, HostNetState, NFT, filter, other_firewalls, present_blocks, present_routing};
+use crate::net::error::{NetError, NetProblem, NetSeverity};
 use crate::net::interfaces::Interfaces;
 use crate::net::routing::{self, RouteEntry, RoutingRequirements};
 use crate::net::{Attachment, NetSettings, Prefix};
 
 impl HostNet {
     /// Returns all differences from the required state, and changes nothing. Ignores interfaces that were created after
-    /// the last [`Self::apply`], because their grains are just starting.
+    /// the last [`Self::apply`], because their grains are just starting. The next `apply` repairs the differences.
     pub async fn find_problems(
         &self,
         attachments: &BTreeMap<GrainId, Attachment>,
     ) -> Vec<NetProblem> {
-        let state = self.state.lock().await;
+        let mut state = self.state.lock().await;
         let (plan, errors) = match self.plan(attachments, &state.cluster_addresses) {
             Ok(planned) => planned,
             Err(error) => return vec![NetProblem::Unclear(error)],
         };
         let mut problems: Vec<NetProblem> = errors.into_iter().map(NetProblem::Refused).collect();
         problems.extend(self.uplink_problem(&plan.interfaces));
-        problems.extend(self.table_problem(&state, &plan.table).await);
+        problems.extend(self.table_problem(&mut state, &plan.table).await);
         let pools = state.cluster_addresses.pools.iter().copied();
         let addresses = attachments.values().flat_map(Attachment::addresses).map(Prefix::of);
         let grains: BTreeSet<Prefix> = pools.chain(addresses).collect();
         problems.extend(self.other_firewalls(&grains).await);
-        let known_interfaces = state.known_interfaces(&plan);
-        for requirements in &plan.routing {
-            problems.extend(routing_problems(requirements, &known_interfaces).await);
-        }
+        problems.extend(block_problems(&plan.blocks).await);
         problems.extend(self.kernel.find_problems(&plan.uplink_settings));
-        problems.extend(self.kernel.find_problems(&plan.settings_of(&known_interfaces)));
+        let known_interfaces = state.known_interfaces(&plan);
+        let mut of_interfaces = self.kernel.find_problems(&plan.settings_of(&known_interfaces));
+        for requirements in &plan.routing {
+            of_interfaces.extend(routing_problems(requirements, &known_interfaces).await);
+        }
         match filter::find_unfiltered(&known_interfaces).await {
-            Ok(unfiltered) => problems.extend(unfiltered.into_iter().map(NetProblem::NoFilter)),
-            Err(error) => problems.push(NetProblem::Unclear(error)),
+            Ok(unfiltered) => {
+                of_interfaces.extend(unfiltered.into_iter().map(NetProblem::NoFilter))
+            }
+            Err(error) => of_interfaces.push(NetProblem::Unclear(error)),
+        }
+        let is_lasting = |problem: &NetProblem| problem.severity() == NetSeverity::Lasting;
+        // The entries and the filter of a grain that has just ended are not missing.
+        if !of_interfaces.is_empty() && plan.is_outdated() {
+            of_interfaces.retain(is_lasting);
+        }
+        problems.extend(of_interfaces);
+        // The kernel does not report all changes, such as those of proxy entries.
+        if !problems.iter().all(is_lasting) {
+            state.applied = None;
         }
         problems
     }
@@ -76,9 +90,9 @@ impl HostNet {
     }
 
     /// Returns how the nftables tables differ from the required text.
-    async fn table_problem(&self, state: &HostNetState, required: &str) -> Option<NetProblem> {
+    async fn table_problem(&self, state: &mut HostNetState, required: &str) -> Option<NetProblem> {
         let name = self.settings.table.clone();
-        match (self.list_tables().await, &state.loaded) {
+        match (self.list_tables(&mut state.drops).await, &state.loaded) {
             (Err(NetError::Refused { .. }), _) => Some(NetProblem::NoTable(name)),
             (Ok(_), None) => Some(NetProblem::NotLoaded(name)),
             (Err(error), _) => Some(NetProblem::Unclear(error)),
@@ -93,13 +107,35 @@ impl HostNet {
     }
 }
 
+/// Returns the policies that are missing, and those that should not exist.
+async fn block_problems(required: &BTreeSet<Block>) -> Vec<NetProblem> {
+    let present = match present_blocks().await {
+        Ok(present) => present,
+        Err(error) => return vec![NetProblem::Unclear(error)],
+    };
+    let missing = required.difference(&present).map(Block::to_string).map(NetProblem::Missing);
+    missing
+        .chain(present.difference(required).map(Block::to_string).map(NetProblem::Unwanted))
+        .collect()
+}
+
+fn local_rule_problem(v4: bool) -> NetProblem {
+    let list = if v4 { "ip rule" } else { "ip -6 rule" };
+    NetProblem::Host(NetError::Host {
+        problem: format!(
+            "`{list}` shows a rule before the one for the table `local`, so this node can be unreachable"
+        ),
+        hint: "restart the VPN or the other program that has added this rule".to_owned(),
+    })
+}
+
 /// Returns the routing entries of one family that are missing, and those that should not exist.
 async fn routing_problems(
     requirements: &RoutingRequirements,
     known_interfaces: &BTreeSet<String>,
 ) -> Vec<NetProblem> {
-    let present = match present_entries(requirements.v4).await {
-        Ok(present) => present,
+    let (present, is_local_outranked) = match present_routing(requirements.v4).await {
+        Ok(present) => (present.entries, present.is_local_outranked),
         Err(error) => return vec![NetProblem::Unclear(error)],
     };
     // The entries for new interfaces are not missing: the next `apply` creates them.
@@ -112,5 +148,6 @@ async fn routing_problems(
     let allowed = routing::required_entries(requirements);
     let (_, unwanted) = routing::differences(&allowed, &present);
     let unwanted = unwanted.into_iter().map(RouteEntry::to_string).map(NetProblem::Unwanted);
-    missing.chain(unwanted).collect()
+    let local = is_local_outranked.then(|| local_rule_problem(requirements.v4));
+    missing.chain(unwanted).chain(local).collect()
 }

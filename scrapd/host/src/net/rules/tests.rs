@@ -37,7 +37,7 @@ fn test_host_network() -> HostNetwork {
         pools: [prefix("2a01:61::", 64)].into(),
         never: [prefix("192.168.60.10", 32), prefix("172.17.0.0", 16), prefix("2a01:60::10", 128)]
             .into(),
-        second: BTreeMap::new(),
+        ..HostNetwork::default()
     }
 }
 
@@ -86,16 +86,10 @@ fn only_grains_of_a_second_network_reach_it() {
         // The sets `grains4`, `inside4` and `grains`.
         ("\t\t\t10.0.20.40,", 3),
         ("\t\t\t10.0.20.0/24,", 1),
-        ("\t\tiifname != { \"scr000000000018\" } ip daddr 10.0.20.0/24 drop", 1),
-        ("\t\tiifname != { \"scr000000000018\" } ip6 daddr fd20::/64 drop", 1),
+        ("\t\tiifname != { \"scr000000000018\" } ip daddr 10.0.20.0/24 goto refuse", 1),
+        ("\t\tiifname != { \"scr000000000018\" } ip6 daddr fd20::/64 goto refuse", 1),
         (
-            "\t\tiifname { \"scr000000000018\" } arp operation request arp daddr ip 10.0.20.0/24 \
-             meta mark set meta mark | 0x2000000 accept",
-            1,
-        ),
-        (
-            "\t\tiifname { \"eth0\", \"eth0.20\" } arp daddr ip @grains meta mark set meta mark | \
-             0x2000000",
+            "\t\tiifname { \"scr000000000018\" } arp operation request arp daddr ip 10.0.20.0/24 accept",
             1,
         ),
     ] {
