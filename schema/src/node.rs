@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::egress::EgressDrops;
 use crate::id::{BootId, Epoch, GrainId, Name, NodeId};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::PROCESS;
@@ -411,6 +412,12 @@ pub struct GrainReport {
     /// While a backup is being restored: how much of it has arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<Bytes>,
+    /// Whether the last attempts to start the grain have failed. `problem` has the reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub start_fails: bool,
+    /// For a running grain with a network: the packets that its `egress` has dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub egress_drops: Option<EgressDrops>,
 }
 
 /// A dataset, as its node reports it.

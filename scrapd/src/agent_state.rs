@@ -14,6 +14,7 @@ use scrap_host::clock;
 use scrap_host::datasets::{Dataset, DatasetRole};
 use scrap_host::machine::Meter;
 use scrap_host::runtime::Usage;
+use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{GrainReport, NodeUsage, PoolFacts};
 use scrap_schema::snapshot::{Guid, Snapshot};
@@ -56,6 +57,8 @@ pub struct AgentState {
     pub restored: BTreeMap<GrainId, Bytes>,
     /// Problems with the network of this node's grains.
     pub(crate) network: Vec<String>,
+    /// The packets that the `egress` of each grain has dropped.
+    pub(crate) egress_drops: BTreeMap<GrainId, EgressDrops>,
     /// For each grain, until when measurements have found no writes after a snapshot.
     pub(crate) clean_since: BTreeMap<GrainId, CleanSince>,
     /// Until when the copies on this node are complete, as confirmed by their owners.
@@ -201,7 +204,9 @@ impl AgentState {
                     self.facts.templates.remove(&template);
                 }
             },
-            Update::Network(problems) => self.network = problems,
+            Update::Network(problems, drops) => {
+                (self.network, self.egress_drops) = (problems, drops)
+            }
             Update::Pool(pool) => self.facts.pool = Some(pool),
             Update::StorageFailed(false) => {
                 (self.storage_failed_since, self.is_storage_lost) = (None, false);

@@ -63,7 +63,9 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             let result = apply_network(&local).await;
             let problems = lasting_problems.iter().chain(result.as_ref().err()).cloned().collect();
             applied = result.ok();
-            local.agent.with(|state| state.apply_update(Update::Network(problems)));
+            let grains: Vec<GrainId> = attachments.into_keys().collect();
+            let drops = local.host.net.egress_drops(&grains).await;
+            local.agent.with(|state| state.apply_update(Update::Network(problems, drops)));
             (check_at, is_notified) = (began + CHECK_INTERVAL, false);
             rested_at = Instant::now() + began.elapsed() * REST_FACTOR;
         }

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use reqwest::Method;
-use scrap_schema::api::{GrainState, OperationView};
+use scrap_schema::api::{GrainState, GrainView, OperationView};
 use scrap_schema::operation::OperationState;
 use scrap_schema::problem::Code;
 use scrap_tests::cluster::api::ApiRequest;
@@ -39,6 +39,20 @@ async fn operation_fails_when_the_grain_cannot_run() -> anyhow::Result<()> {
         assert!(summary.message.contains(reason) && summary.hint.is_some(), "{name}: {summary:#?}");
         assert_eq!(summary.code, (name == "huge").then_some(Code::NoPlacement), "{name}");
         assert_ne!(cluster.api.grain(name).await?.status.state, GrainState::Running, "{name}");
+    }
+    cluster.end().await
+}
+
+#[tokio::test]
+async fn grain_is_unhealthy_if_its_program_cannot_be_executed() -> anyhow::Result<()> {
+    let cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
+    for (name, program) in [("missing", "/no/such/program"), ("text", "/etc/passwd")] {
+        apply(&cluster, &idle_grain(name, "standard").replace("sleep, infinity", program)).await?;
+        let is_unhealthy = |grain: &GrainView| grain.status.state == GrainState::Unhealthy;
+        cluster.wait_for_grain(name, "is unhealthy", is_unhealthy).await?;
+        let conditions = cluster.api.grain(name).await?.status.conditions;
+        let failed = conditions.iter().find(|condition| condition.reason == "StartFailed");
+        assert!(failed.is_some_and(|it| it.message.contains(program)), "{conditions:#?}");
     }
     cluster.end().await
 }

@@ -282,7 +282,17 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
     let (used, dirty) = (Bytes(1 << 20), Bytes(0));
     let data = DataReport { owner, epoch, head, used, live: None, dirty, current_to: None };
     let (data, migration) = (Some(data), MigrationFacts::default());
-    GrainReport { data, run: None, restored: None, copies, problem: None, killed: false, migration }
+    GrainReport {
+        data,
+        run: None,
+        restored: None,
+        copies,
+        problem: None,
+        killed: false,
+        start_fails: false,
+        egress_drops: None,
+        migration,
+    }
 }
 
 fn copy() -> CopyReport {

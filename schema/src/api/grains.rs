@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     BackupStatus, HealthRestartView, MaintenanceView, MetadataView, OrphanView, WaitingView,
 };
+use crate::egress::EgressDrops;
 use crate::id::{Epoch, Name, OperationId};
 use crate::node::NodeRestart;
 use crate::operation::Loss;
@@ -100,6 +101,9 @@ pub struct GrainStatus {
     pub lag_ms: Option<u64>,
     /// Resource usage.
     pub usage: Option<GrainUsage>,
+    /// Packets that its `egress` has dropped. Absent unless it runs with a network on a node that counts them.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub egress_drops: Option<EgressDrops>,
     /// Why the leader has postponed an action for this grain.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub waiting: Option<WaitingView>,

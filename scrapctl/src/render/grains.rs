@@ -293,6 +293,14 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         let addresses = join(status.second_address, status.second_address6);
         field("2nd address", &format!("{addresses} ({})", network.name));
     }
+    if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
+        let destinations: Vec<String> =
+            drops.destinations.iter().map(ToString::to_string).collect();
+        let last = if destinations.is_empty() { "" } else { ", last to " };
+        let (packets, destinations) = (drops.packets, clean(&destinations.join(", ")));
+        let noun = if packets == 1 { "packet" } else { "packets" };
+        field("egress", &format!("dropped {packets} {noun}{last}{destinations}"));
+    }
     field("policy", spec.policy.as_str());
     if !spec.command.is_empty() {
         let words: Vec<String> = spec.command.iter().map(|word| clean(word)).collect();

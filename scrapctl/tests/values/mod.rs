@@ -121,6 +121,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         last_health_restart: None,
         last_node_restart: None,
         limits_error: None,
+        egress_drops: None,
         maintenance: None,
         started: Some(ago(7_260)),
         trashed_until: None,

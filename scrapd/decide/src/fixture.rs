@@ -329,6 +329,8 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
         copies: BTreeMap::new(),
         problem: None,
         killed: false,
+        start_fails: false,
+        egress_drops: None,
         migration: Default::default(),
     }
 }

@@ -422,6 +422,8 @@ mod tests {
                 copies,
                 problem,
                 killed: false,
+                start_fails: false,
+                egress_drops: None,
                 migration,
             }
         };
@@ -471,6 +473,8 @@ mod tests {
                 copies,
                 problem: None,
                 killed: false,
+                start_fails: false,
+                egress_drops: None,
                 migration,
             }
         };

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{
-    ActionLock, DataFacts, DatasetRole, copy_of, has_failed_after_move, hold_tag,
+    ActionFailure, ActionLock, DataFacts, DatasetRole, HostFacts, copy_of, has_failed_after_move,
+    hold_tag,
 };
 use scrap_host::clock;
 use scrap_schema::id::{GrainId, NodeId};
@@ -67,7 +68,16 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         killed: state.facts.runs.get(&id).is_some_and(|run| !run.alive && run.killed),
         migration: migration_facts(me, cluster, state, id),
         restored: state.restored.get(&id).copied(),
+        start_fails: owned_grain.is_some() && start_fails(&state.facts, id),
+        egress_drops: state.egress_drops.get(&id).cloned(),
     }
+}
+
+/// Returns whether the start of a grain has failed several times, or for a reason that does not pass by itself.
+fn start_fails(facts: &HostFacts, grain: GrainId) -> bool {
+    let failure = facts.failed.get(&ActionLock::Run(grain));
+    failure.is_some_and(|failure| failure.attempts >= ActionFailure::GIVE_UP_AFTER)
+        && !facts.runs.get(&grain).is_some_and(|run| run.alive)
 }
 
 fn migration_facts(

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use scrap_decide::plan_node::{Dirty, OrphanFacts, StopReason};
 use scrap_host::datasets::Dataset;
 use scrap_host::runtime::{Listing, StopOutcome, Usage};
+use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{Epoch, GrainId, NodeId, TemplateId};
 use scrap_schema::node::{PoolFacts, RenewalAnswer};
 use scrap_schema::snapshot::Guid;
@@ -57,8 +58,8 @@ pub enum Update {
     ServiceRestarted(GrainId, String, Result<(), String>),
     /// A template with its sealed snapshot. `None`: it is not on this node any more.
     Template(TemplateId, Option<Guid>),
-    /// Problems with the network of this node's grains.
-    Network(Vec<String>),
+    /// Problems with the network of this node's grains, and the packets that `egress` has dropped.
+    Network(Vec<String>, BTreeMap<GrainId, EgressDrops>),
     /// The state of the storage.
     Pool(PoolFacts),
     /// Whether the storage has failed, according to an answer of its tools.

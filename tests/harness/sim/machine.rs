@@ -398,7 +398,17 @@ impl SimMachine {
             Some((*node, copy_report(dataset, (*node, known), (dirty, clean_since), write, base)))
         });
         let (copies, migration) = (to_map(copies), MigrationFacts::default());
-        GrainReport { restored: None, data, run, copies, problem: None, killed: false, migration }
+        GrainReport {
+            restored: None,
+            data,
+            run,
+            copies,
+            problem: None,
+            killed: false,
+            start_fails: false,
+            egress_drops: None,
+            migration,
+        }
     }
 }
 

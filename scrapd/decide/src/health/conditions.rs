@@ -6,7 +6,7 @@ use scrap_schema::spec::FailoverMode;
 use scrap_schema::unit::Span;
 
 use super::copies;
-use super::grain::fails_to_start;
+use super::grain::{fails_to_start, start_error};
 use super::input::ViewInput;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
@@ -84,6 +84,9 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
         {
             (Some(false), "ProgramEnded", unhealthy_reason(input, grain))
         }
+        GrainState::Unhealthy if start_error(input, grain).is_some() => {
+            (Some(false), "StartFailed", unhealthy_reason(input, grain))
+        }
         GrainState::Unhealthy => (Some(false), "Unhealthy", unhealthy_reason(input, grain)),
         GrainState::Stopping => (Some(false), "Stopping", format!("{owner} is stopping it")),
         GrainState::Stopped if grain.is_wanted() => {
@@ -119,6 +122,9 @@ fn trash_reason(grain: &Grain) -> String {
 /// Describes why a grain is unhealthy.
 pub(super) fn unhealthy_reason(input: &ViewInput<'_>, grain: &Grain) -> String {
     let Some(run) = input.run_report(grain) else {
+        if let Some(error) = start_error(input, grain) {
+            return format!("its start fails: {error}");
+        }
         if let Some(health_error) = &grain.health_error {
             return format!("it was unhealthy ({}) and is being restarted", health_error.why);
         }

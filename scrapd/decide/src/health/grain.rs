@@ -50,10 +50,17 @@ pub fn grain_state(input: &ViewInput<'_>, grain: &Grain) -> GrainState {
     }
 }
 
-/// Returns whether a grain that has not responded yet ends again and again, or was restarted because of its health
-/// check.
+/// Returns whether a grain that has not responded yet cannot be started, ends again and again, or was restarted because
+/// of its health check.
 pub(super) fn fails_to_start(input: &ViewInput<'_>, grain: &Grain) -> bool {
-    grain.health_error.is_some() || input.run_report(grain).is_some_and(|run| run.unstable)
+    grain.health_error.is_some()
+        || input.run_report(grain).is_some_and(|run| run.unstable)
+        || start_error(input, grain).is_some()
+}
+
+/// Returns why the owner cannot start a grain, if its attempts keep failing.
+pub(super) fn start_error<'a>(input: &'a ViewInput<'_>, grain: &Grain) -> Option<&'a str> {
+    input.owner_report(grain).filter(|report| report.start_fails)?.problem.as_deref()
 }
 
 /// Returns whether the program of a grain that has responded does not run, or ends again and again. Only a restart shows

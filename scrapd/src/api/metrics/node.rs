@@ -18,6 +18,8 @@ struct RunningGrain {
     memory_limit: Bytes,
     disk: Bytes,
     disk_limit: Bytes,
+    /// `None`: the grain has no network, or this node does not count them.
+    dropped_packets: Option<u64>,
 }
 
 /// Adds the metrics of this node. `name` is its present name.
@@ -128,6 +130,7 @@ fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
                     memory_limit: resources.memory,
                     disk: state.facts.data.get(id).map(|data| data.live).unwrap_or_default(),
                     disk_limit: resources.disk,
+                    dropped_packets: state.egress_drops.get(id).map(|drops| drops.packets),
                 })
             };
             let alive = state.facts.runs.iter().filter(|(_, run)| run.alive);
@@ -156,4 +159,9 @@ fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
     add("scrap_grain_disk_quota_bytes", Gauge, "Limit for the disk space", |grain| {
         grain.disk_limit.0.to_string()
     });
+    let dropped = grains.iter().filter_map(|grain| {
+        Some(sample([("grain", grain.name.as_str()), ("node", node)], grain.dropped_packets?))
+    });
+    let help = "Packets that the egress rules have dropped";
+    metrics.add("scrap_grain_egress_dropped_packets_total", Counter, help, dropped);
 }

@@ -71,6 +71,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         copies: copies(input, grain),
         lag_ms: input.best_lag(grain).map(Span::ms),
         usage: usage(input, grain),
+        egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),

@@ -76,6 +76,8 @@ pub(super) fn running() -> GrainReport {
         copies: [(NodeId(2), copy(800)), (NodeId(3), copy(500))].into(),
         problem: None,
         killed: false,
+        start_fails: false,
+        egress_drops: None,
         migration: Default::default(),
     }
 }
