@@ -80,7 +80,16 @@ pub struct NewNode {
 pub enum Command {
     // --- cluster and nodes
     /// Creates the cluster. Always the first command: it contains the name, the lease timeouts and the first node.
-    FormCluster { cluster: ClusterId, name: Name, timing: Timing, node: NewNode },
+    FormCluster {
+        cluster: ClusterId,
+        name: Name,
+        timing: Timing,
+        node: NewNode,
+        /// The lowest user id for grains. `None` in versions up to 0.1.5. No older daemon can join this cluster, so all
+        /// nodes read this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        first_id: Option<u32>,
+    },
     /// Adds a node to the cluster.
     AddNode {
         node: NewNode,

@@ -5,9 +5,10 @@
 CONFIG=/etc/scrap/scrapd.toml
 PROGRAMS='scrapd scrap-keeper scrap-guard scrapctl scrap-demo scrap-guestbook'
 ROLE_GROUPS='scrap scrap-operator scrap-admin'
-# The cluster assigns ids to containers from this number upwards.
-FIRST_ID=1000000
-ID_COUNT=1000000000
+# The ids of containers. useradd needs the lower ones. scrapd adds OLD_IDS if its cluster is older than version 0.1.6.
+FIRST_ID=601000000
+ID_COUNT=400000000
+OLD_IDS='root:1000000:1000000000 root:1000000:600000000'
 PATH=$PATH:/usr/sbin:/sbin
 
 fail() {
@@ -72,6 +73,10 @@ add_subordinate_ids() {
         "to run containers, give $owner ids below $FIRST_ID, and add the line root:$FIRST_ID:$ID_COUNT" ;;
     esac
   done
+  if has_program incus || has_program lxd; then
+    warn 'containers of Incus and LXD can have the same user ids as grains' \
+      "see \"User ids of the node\" in $PREFIX/share/doc/scrap/docs/containers.md"
+  fi
 }
 
 # Prints the programs and the unit of another installation that take precedence over this one.
@@ -315,9 +320,11 @@ keep_accounts() {
     if getent group "$group" >/dev/null; then keep "the group $group" "groupdel $group"; fi
   done
   for file in /etc/subuid /etc/subgid; do
-    if grep -qsx "root:$FIRST_ID:$ID_COUNT" "$file"; then
-      keep "the ids of containers in $file, which other programs can use" "sed -i '/^root:$FIRST_ID:$ID_COUNT\$/d' $file"
-    fi
+    for line in "root:$FIRST_ID:$ID_COUNT" $OLD_IDS; do
+      if grep -qsx "$line" "$file"; then
+        keep "the ids of containers in $file, which other programs can use" "sed -i '/^$line\$/d' $file"
+      fi
+    done
   done
 }
 

@@ -28,6 +28,10 @@ pub use recover::{RecoverOptions, recover};
 pub use refusal::CommandRefusal;
 pub(crate) use refusal::refusal;
 
+/// The lowest user id for the grains of a new cluster. `useradd` needs the ids up to 600,100,000. The package assigns
+/// those from 601,000,000 to root, and Incus takes the first ones of them.
+const FIRST_ID: u32 = 610_000_000;
+
 /// Creates a new cluster with this machine as its first node. The daemon must not run.
 ///
 /// # Errors
@@ -73,6 +77,7 @@ async fn form(
         name: identity.cluster.clone(),
         timing: config.timing,
         node: new_node(config)?,
+        first_id: Some(FIRST_ID),
     };
     let proposal = Proposal::own(clock::wall(), command);
     let committed = consensus.propose(proposal).await.context("cannot create the cluster")?;

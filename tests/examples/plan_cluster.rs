@@ -104,6 +104,7 @@ fn world() -> (Cluster, Observed) {
     let mut cluster = Cluster::default();
     cluster.identity = Some(Identity {
         recovery_key: None,
+        first_id: None,
         origin: None,
         id: ClusterId(1),
         name: name("big"),

@@ -195,17 +195,17 @@ debian_purges() {
   on ben 'apt-get purge -y scrap'
   run_printed_commands ben
   on ben 'rmdir /var/lib/scrap 2>/dev/null || true; find /etc /var /usr /run -xdev -name "*scrap*"
-    cat /etc/group /etc/subuid /etc/subgid | grep -e scrap -e root:1 || true'
+    cat /etc/group /etc/subuid /etc/subgid | grep -e scrap -e root:601 || true'
   equal "$output" ''
 }
 
 test_accounts() {
-  local before expected own=root:1000000:1000000000
+  local before expected own=root:601000000:400000000
   new_machine ada
   step 'root gets the ids of containers only if it lacks them and they are free'
   while read -r before expected; do
     on ada "printf '${before#-}' | tee /etc/subuid >/etc/subgid; dpkg -i /packages/newer.deb"
-    [[ $before != ana:999* ]] || printed 'user ana has ids that containers need'
+    [[ $before != ana:600* ]] || printed 'user ana has ids that containers need'
     on ada 'cmp /etc/subuid /etc/subgid && xargs </etc/subuid'
     equal "$output" "$expected"
   done <<TABLE
@@ -214,7 +214,9 @@ $own\n $own
 0:500000:2000000000\n 0:500000:2000000000
 root:1000000:65536\n root:1000000:65536 $own
 ana:100000:65536 ana:100000:65536 $own
-ana:999999:65536\n ana:999999:65536
+root:1000000:1000000000\n root:1000000:1000000000
+ana:999999:65536\n ana:999999:65536 $own
+ana:600999999:65536\n ana:600999999:65536
 TABLE
 
   step 'a purge keeps a file system that is mounted in a directory that it deletes'

@@ -13,6 +13,7 @@ pub(crate) fn of_nodes() -> Vec<Command> {
     let NewNode { addresses, facts, .. } = new_node();
     vec![
         Command::FormCluster {
+            first_id: None,
             cluster: ClusterId(77),
             name: name("home"),
             timing: Timing::default(),

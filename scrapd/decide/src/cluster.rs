@@ -120,6 +120,9 @@ pub struct Identity {
     pub name: Name,
     /// The lease timeouts.
     pub timing: Timing,
+    /// The lowest user id for grains. `None`: [`IDS_FIRST`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<u32>,
     /// The id of the next node.
     pub next_node: u64,
     /// When the cluster was formed.

@@ -59,6 +59,7 @@ impl TestCluster {
         let addresses = node.addresses.clone();
         let command = match number {
             1 => Command::FormCluster {
+                first_id: None,
                 cluster: ClusterId(1),
                 name: "home".parse().unwrap(),
                 timing: Timing::default(),

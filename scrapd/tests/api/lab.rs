@@ -138,7 +138,8 @@ impl Lab {
         consensus.leadership().wait_for(|present| present.is_leader).await.unwrap();
         let (name, timing) = ("attic".parse().unwrap(), Timing::default());
         let node = new_node(node);
-        self.propose(Command::FormCluster { cluster: CLUSTER, name, timing, node }).await;
+        self.propose(Command::FormCluster { first_id: None, cluster: CLUSTER, name, timing, node })
+            .await;
     }
 
     /// Commits a command, which must not be rejected.

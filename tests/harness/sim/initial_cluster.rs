@@ -276,6 +276,7 @@ impl InitialCluster {
         let node = sim.new_node(0);
         let cluster = ClusterId(1);
         sim.request(Command::FormCluster {
+            first_id: None,
             cluster,
             name: "home".parse()?,
             timing: self.timing,

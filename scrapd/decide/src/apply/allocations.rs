@@ -159,12 +159,12 @@ fn ids(cluster: &Cluster, id: GrainId, held: Option<&Grain>, count: u32) -> Resu
     lowest_free_ids(cluster, id, count)
 }
 
-/// Returns the first id of the lowest free range. Every range begins a multiple of [`IDS_DEFAULT`] after [`IDS_FIRST`].
-/// So a range of this size is the same in version 0.1.0, which supports no others.
+/// Returns the first id of the lowest free range. Every range begins a multiple of [`IDS_DEFAULT`] after the first id
+/// of the cluster. So a range of this size is the same in version 0.1.0, which supports no others.
 fn lowest_free_ids(cluster: &Cluster, id: GrainId, count: u32) -> Result<u32, Refusal> {
     let others = cluster.grains.values().filter(|grain| grain.id != id);
     let taken = others.filter_map(|grain| Some((grain.ids?, grain.spec.ids())));
-    let mut base = IDS_FIRST;
+    let mut base = cluster.identity.as_ref().and_then(|it| it.first_id).unwrap_or(IDS_FIRST);
     for (first, held) in taken.collect::<BTreeMap<_, _>>() {
         if base.saturating_add(count) <= first {
             break;

@@ -26,8 +26,8 @@ mod remove;
 )]
 pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     match command {
-        Command::FormCluster { cluster, name, timing, node } => {
-            form(change, *cluster, name, *timing, node)
+        Command::FormCluster { cluster, name, timing, node, first_id } => {
+            form(change, *cluster, name, *timing, node, *first_id)
         }
         Command::AddNode { node, token } => join(change, node, token.as_ref()),
         Command::RegisterNode { node, boot, addresses, facts, seal, again, seen } => {

@@ -53,7 +53,7 @@ pub struct Maintenance {
     pub by: String,
 }
 
-/// The first id that a grain can have. Lower ids belong to users and other programs.
+/// The first id that a grain can have in a cluster that version 0.1.5 or earlier has formed.
 pub const IDS_FIRST: u32 = 1_000_000;
 
 /// A grain.

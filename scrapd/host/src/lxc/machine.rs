@@ -1,4 +1,4 @@
-//! Detects what the machine offers for containers: programs, cgroup controllers, lxcfs, and users for grains.
+//! Detects what the machine offers for containers: programs, cgroup controllers and lxcfs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,7 +6,10 @@ use std::io;
 use std::path::Path;
 
 use crate::cgroups::Hierarchy;
-use crate::runtime::{IdRange, RuntimeCause};
+
+mod subordinate_ids;
+
+pub(super) use subordinate_ids::check_ids;
 
 /// Folder in which lxcfs is mounted.
 pub(super) const LXCFS: &str = "/var/lib/lxcfs";
@@ -125,38 +128,6 @@ fn raise_limit(path: &Path, min: u64) -> io::Result<()> {
     if present < min { fs::write(path, min.to_string()) } else { Ok(()) }
 }
 
-/// Returns true if a line of `/etc/subuid` assigns these ids to root.
-fn assigns_ids(text: &str, ids: IdRange) -> bool {
-    text.lines().any(|line| {
-        let mut words = line.trim().split(':');
-        let (owner, first, count) = (words.next(), words.next(), words.next());
-        let number = |word: Option<&str>| word.and_then(|word| word.parse::<u64>().ok());
-        let (Some(first), Some(count)) = (number(first), number(count)) else { return false };
-        let end = u64::from(ids.base).saturating_add(u64::from(ids.count));
-        matches!(owner, Some("root" | "0"))
-            && first <= u64::from(ids.base)
-            && end <= first.saturating_add(count)
-    })
-}
-
-/// Checks that these ids may be used for a grain. `/etc/subuid` and `/etc/subgid` must assign them to root, so that no
-/// other program uses them.
-pub(super) fn check_ids(ids: IdRange) -> Result<(), RuntimeCause> {
-    for (book, kind) in [("/etc/subuid", "user ids"), ("/etc/subgid", "group ids")] {
-        let text = fs::read_to_string(Path::new(book)).unwrap_or_default();
-        if !assigns_ids(&text, ids) {
-            let (base, count) = (ids.base, ids.count);
-            return Err(RuntimeCause::NotReady {
-                what: format!("{book} does not assign the {count} {kind} from {base} to root"),
-                hint: format!(
-                    "add the line `root:{base}:{count}` to it, or a larger range for all grains"
-                ),
-            });
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,22 +171,6 @@ mod tests {
             ("", false),
         ] {
             assert_eq!(lists_lxcfs(mounts), found, "{mounts}");
-        }
-    }
-
-    #[test]
-    fn ids_are_given_by_one_whole_line_of_root() {
-        let ids = IdRange { base: 1_000_000, count: 65_536 };
-        for (text, given) in [
-            ("root:1000000:65536\n", true),
-            ("a:1:2\n0:900000:1000000\n", true),
-            ("root:1000000:65535\n", false),
-            ("root:1000001:65536\n", false),
-            ("somebody:1000000:65536\n", false),
-            ("root:x:y\nroot\n\n", false),
-            ("root:1000000:18446744073709551615\n", true),
-        ] {
-            assert_eq!(assigns_ids(text, ids), given, "{text}");
         }
     }
 }

@@ -286,6 +286,7 @@ pub(super) fn new_node(number: u64, peer: SocketAddr) -> NewNode {
 
 pub(super) fn form(peer: SocketAddr) -> Proposal {
     proposal(Command::FormCluster {
+        first_id: None,
         cluster: CLUSTER,
         name: "lab".parse().unwrap(),
         timing: Timing::default(),

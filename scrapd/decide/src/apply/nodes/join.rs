@@ -20,6 +20,7 @@ pub(super) fn form(
     name: &Name,
     timing: Timing,
     first: &NewNode,
+    first_id: Option<u32>,
 ) -> Result<Outcome, Refusal> {
     if change.cluster.identity.is_some() {
         return Err(Refusal::out_of_date("the cluster is formed already"));
@@ -35,6 +36,7 @@ pub(super) fn form(
         generation: 0,
         leases: 0,
         recovery_key: None,
+        first_id,
         origin: None,
     });
     change.touch(Key::Identity);

@@ -447,3 +447,16 @@ fn template_has_a_unique_name_and_a_kind() {
     });
     assert_eq!(words, "a description must be one line of at most 1024 bytes");
 }
+
+#[test]
+fn ids_begin_at_the_first_id_of_the_cluster() {
+    for (first_id, expected) in [(None, IDS_FIRST), (Some(610_000_000), 610_000_000)] {
+        let mut world = world(json!({"v4": "10.0.0.0/24"}));
+        world.cluster.identity.as_mut().unwrap().first_id = first_id;
+        for id in [1, 2] {
+            world.apply_ok(create_with_ids(id, None));
+        }
+        let ids = [1, 2].map(|id| world.grain_state(GrainId(id)).ids);
+        assert_eq!(ids, [Some(expected), Some(expected + 65_536)]);
+    }
+}

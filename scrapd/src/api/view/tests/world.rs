@@ -121,6 +121,7 @@ impl Fixture {
         let mut input = Self { cluster, observed, waiting: Vec::new(), raft, now: at(1000) };
         let (name, timing) = ("attic".parse().unwrap(), Timing::default());
         input.run(Command::FormCluster {
+            first_id: None,
             cluster: ClusterId(1),
             name,
             timing,
