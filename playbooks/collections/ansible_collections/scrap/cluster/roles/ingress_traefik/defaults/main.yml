@@ -8,4 +8,5 @@ ingress_traefik_acme_email: ""
 # On FreeBSD, the user of Traefik cannot open ports below 1024.
 ingress_traefik_http_port: "{{ 8080 if ansible_facts.os_family | default('') == 'FreeBSD' else 80 }}"
 ingress_traefik_https_port: "{{ 8443 if ansible_facts.os_family | default('') == 'FreeBSD' else 443 }}"
+ingress_traefik_read_timeout: 12h
 ingress_traefik_config: {}

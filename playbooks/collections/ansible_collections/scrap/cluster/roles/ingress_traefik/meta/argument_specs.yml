@@ -18,9 +18,13 @@ argument_specs:
             type: str
             required: true
           port:
-            description: The port on which the grain serves HTTP.
+            description: The port on which the grain serves requests. By default 80, or 443 with the scheme `https`.
             type: int
-            default: 80
+          scheme:
+            description: The protocol between Traefik and the grain. The certificate of the grain is not verified.
+            type: str
+            choices: [http, https]
+            default: http
           health_path:
             description: For a grain of the template `process`, a path that answers with a status from 200 to 399.
             type: str
@@ -47,6 +51,10 @@ argument_specs:
       ingress_traefik_https_port:
         description: The port for HTTPS. By default 443, on FreeBSD 8443. Redirections always name port 443.
         type: int
+      ingress_traefik_read_timeout:
+        description: The maximum time that a client can take to send a request, such as `90s` or `2h`.
+        type: str
+        default: 12h
       ingress_traefik_config:
         description: Further keys of the static configuration of Traefik.
         type: dict

@@ -1,10 +1,15 @@
 ---
+# By default, Traefik ends an upload after a minute.
+ingress_traefik_transport:
+  respondingTimeouts: {readTimeout: "{{ ingress_traefik_read_timeout }}"}
+
 ingress_traefik_http_config:
   global: {checkNewVersion: false, sendAnonymousUsage: false}
   log: {level: INFO}
   entryPoints:
     web:
       address: ":{{ ingress_traefik_http_port }}"
+      transport: "{{ ingress_traefik_transport }}"
   providers:
     file:
       directory: "{{ ingress_traefik_config_dir }}/routes"
@@ -18,6 +23,7 @@ ingress_traefik_https_config:
           entryPoint: {to: ":443", scheme: https}
     websecure:
       address: ":{{ ingress_traefik_https_port }}"
+      transport: "{{ ingress_traefik_transport }}"
       http:
         tls: {certResolver: acme}
   certificatesResolvers:
