@@ -7,10 +7,10 @@
 
 - name: Check the version of Dovecot
   ansible.builtin.assert:
-    that: mail_dovecot_version.stdout is match('2\.3\.')
+    that: mail_dovecot_version.stdout is match('2\.[34]\.')
     fail_msg: >-
-      cannot configure Dovecot {{ mail_dovecot_version.stdout | trim }}: the role writes the settings of version 2.3.
-      hint: create the grain from a template of Debian 12
+      cannot configure Dovecot {{ mail_dovecot_version.stdout | trim }}: the role writes the settings of versions 2.3 and
+      2.4. hint: create the grain from a template of Debian 13
     quiet: true
 
 - name: Install the certificate

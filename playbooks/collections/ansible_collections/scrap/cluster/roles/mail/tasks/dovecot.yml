@@ -50,7 +50,7 @@
 
 - name: Write the settings of Dovecot
   ansible.builtin.template:
-    src: dovecot.conf.j2
+    src: dovecot-{{ mail_dovecot_version.stdout[:3] }}.conf.j2
     dest: "{{ mail_etc }}/dovecot/dovecot.conf"
     mode: "0644"
 
