@@ -14,6 +14,8 @@ scrap_machines:
   # vars:
   #   join_networks:
   #     grains: {v4: 192.168.1.200-192.168.1.239}
+  #   join_templates:
+  #     debian: {recipe: debian, suite: trixie}
 
 # The nodes that a UPS supplies.
 scrap_ups:

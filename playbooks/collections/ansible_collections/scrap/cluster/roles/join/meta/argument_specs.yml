@@ -27,7 +27,8 @@ argument_specs:
       join_templates:
         description: >-
           The templates to import if they are missing. Each name has either `file`, an archive on the controller, or
-          `recipe` and optionally a list `packages`.
+          `recipe`. The recipe `debian` takes a list `packages`, and a `suite`: `trixie` for Debian 13, or by default
+          `bookworm` for Debian 12.
         type: dict
         default:
           debian: {recipe: debian}

@@ -37,6 +37,7 @@
           ansible.builtin.command:
             argv: >-
               {{ [join_recipes ~ '/' ~ join_template.value.recipe, '--out', join_archive]
+              + (['--suite', join_template.value.suite] if 'suite' in join_template.value else [])
               + (['--packages', join_template.value.packages | join(',')] if join_template.value.packages | default([])
               else []) }}
           changed_when: true

@@ -1,2 +1,2 @@
 ---
-join_recipe_packages: [mmdebstrap, zstd, ca-certificates]
+join_recipe_packages: [mmdebstrap, zstd, ca-certificates, debian-archive-keyring]
