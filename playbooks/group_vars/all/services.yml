@@ -5,6 +5,9 @@
 # The services that site.yml and grains.yml set up, such as [caldav, mail]. caldav.yml and the others ignore this list.
 scrap_services: []
 
+# Recommended: the grains install Debian's security updates every day.
+# scrap_unattended_upgrades: true
+
 # caldav_users:
 #   - name: ana
 #   - name: ben

@@ -14,3 +14,12 @@ argument_specs:
         type: list
         elements: str
         default: []
+      bootstrap_security_mirror:
+        description: Source of security updates for a Debian that has none. If it is empty, the role adds no sources.
+        type: str
+        default: http://deb.debian.org/debian-security
+      bootstrap_unattended_upgrades:
+        description:
+          - Whether the grain installs Debian's updates every day, and then restarts its services.
+          - By default C(scrap_unattended_upgrades), or V(false).
+        type: bool

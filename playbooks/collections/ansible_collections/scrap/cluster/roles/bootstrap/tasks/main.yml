@@ -4,3 +4,6 @@
 
 - name: Install the packages
   ansible.builtin.import_tasks: install.yml
+
+- name: Manage unattended upgrades
+  ansible.builtin.import_tasks: upgrades.yml

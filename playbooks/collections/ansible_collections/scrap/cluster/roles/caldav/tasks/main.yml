@@ -34,3 +34,8 @@
     - name: Configure the calendar server
       ansible.builtin.include_tasks: configure.yml
       when: bootstrap_complete
+
+    - name: Manage unattended upgrades
+      ansible.builtin.import_role:
+        name: scrap.cluster.bootstrap
+        tasks_from: upgrades

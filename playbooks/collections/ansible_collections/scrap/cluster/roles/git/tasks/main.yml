@@ -41,3 +41,8 @@
     - name: Configure the git server
       ansible.builtin.include_tasks: configure.yml
       when: bootstrap_complete
+
+    - name: Manage unattended upgrades
+      ansible.builtin.import_role:
+        name: scrap.cluster.bootstrap
+        tasks_from: upgrades

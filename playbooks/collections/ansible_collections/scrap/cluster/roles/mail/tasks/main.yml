@@ -69,3 +69,8 @@
     - name: Configure the mail server
       ansible.builtin.include_tasks: configure.yml
       when: bootstrap_complete
+
+    - name: Manage unattended upgrades
+      ansible.builtin.import_role:
+        name: scrap.cluster.bootstrap
+        tasks_from: upgrades
