@@ -23,6 +23,20 @@
     - name: Read the names and paths of this system
       ansible.builtin.include_vars: "{{ role_path }}/vars/{{ bootstrap_system.family }}.yml"
 
+    - name: Check the sources of packages
+      ansible.builtin.import_role:
+        name: scrap.cluster.bootstrap
+        tasks_from: sources
+
+    # Debian 13 contains Taskwarrior 2, but no server for it.
+    - name: Add the source of taskd
+      ansible.builtin.raw: >-
+        /bin/sh -c {{ lookup('ansible.builtin.file', 'add-taskd-source') | quote }} add-taskd-source {{ service_mode }}
+      register: tasks_source
+      check_mode: false
+      changed_when: "'changed:' in tasks_source.stdout"
+      when: bootstrap_system.family == 'Debian'
+
     - name: Install the packages
       ansible.builtin.import_role:
         name: scrap.cluster.service
@@ -34,3 +48,8 @@
     - name: Configure the task server
       ansible.builtin.include_tasks: configure.yml
       when: bootstrap_complete
+
+    - name: Manage unattended upgrades
+      ansible.builtin.import_role:
+        name: scrap.cluster.bootstrap
+        tasks_from: upgrades
