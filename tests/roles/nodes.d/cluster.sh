@@ -32,6 +32,7 @@ test_site() {
   [ "$DATASETS" = zfs ] || play+=(-e '{"scrap_services": ["caldav"]}')
   changes site "${play[@]}"
   changes_nothing site-again "${play[@]}"
+  expect 'the system of the grain' "$(scrapctl exec hello -- sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$SUITE"
   expect 'the web site' "$(controller curl -sS -m 20 "http://$(address_of hello)/")" 'Hello from hello'
   [ "$DATASETS" = zfs ] ||
     expect 'the status of a new calendar' "$(controller curl -sSk -m 20 -o /dev/null -w '%{http_code}' -u ana:s3cret \

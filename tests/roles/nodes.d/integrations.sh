@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Tests of the roles ingress_traefik, monitoring and ups.
 
-# through_proxy HOST: requests a page from Traefik on cleo.
-through_proxy() { controller curl -sS -m 5 -H "Host: $1" "http://$LAN4.3/"; }
+# through_proxy HOST OPTION...: requests a page from Traefik on cleo.
+through_proxy() { controller curl -sS -m 5 -H "Host: $1" "http://$LAN4.3/" "${@:2}"; }
 
 node_of() { scrapctl -o json ls | jq -r --arg name "$1" '.[] | select(.metadata.name == $name).status.node'; }
 
@@ -21,12 +21,17 @@ scrap_proxies:
     ingress_traefik_routes:
       - {host: hello.example.org, grain: hello}
       - {host: plain.example.org, grain: plain, port: 8000}
+      - {host: tls.example.org, grain: plain, port: 8001, scheme: https}
 YAML
   refuses 'the grain plain does not exist' traefik-without-grain "${play[@]}"
-  scrapctl launch process plain --memory 128MiB -- sh -c 'echo plain >index.html; exec python3 -m http.server 8000'
+  scrapctl launch process plain --memory 128MiB -- sh -c 'echo plain >index.html
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=self-signed -keyout key.pem -out certificate.pem
+    openssl s_server -quiet -www -accept 8001 -key key.pem -cert certificate.pem &
+    exec python3 -m http.server 8000'
   converges traefik "${play[@]}"
   eventually 'the page of the container' 'Hello from hello' through_proxy hello.example.org
   eventually 'the page of the program' plain through_proxy plain.example.org
+  eventually 'the status of a grain with TLS' 200 through_proxy tls.example.org -o /dev/null -w '%{http_code}'
   move hello
   eventually 'the page of the container after a move' 'Hello from hello' through_proxy hello.example.org
 
@@ -70,8 +75,12 @@ test_monitoring() {
   rm "$WORK/inventory/prometheus.yml"
 }
 
-# ups_reports STATUS: sets the state of the simulated UPS.
-ups_reports() { on ada "printf 'ups.status: $1\nbattery.runtime: 1800\n' >/srv/ups.new; mv /srv/ups.new /srv/ups.dev"; }
+# ups_reports STATUS [SECONDS]: sets the state of the simulated UPS.
+ups_reports() {
+  on ada "printf 'ups.status: $1\nbattery.runtime: ${2:-1800}\n' >/srv/ups.new; mv /srv/ups.new /srv/ups.dev"
+}
+
+has_event() { if [[ $(scrapctl events) == *"$1"* ]]; then echo yes; else echo no; fi; }
 
 nodes_on_battery() { scrapctl node ls | awk '/on-battery/ { print $1 }' | sort | xargs; }
 
@@ -103,6 +112,8 @@ YAML
 
   ups_reports OB
   eventually 'the list of nodes on battery' 'ada ben cleo dora' nodes_on_battery
+  ups_reports OB 1200
+  eventually 'whether the new runtime is reported' yes has_event 'node ben is on battery, with 20'
   ups_reports OL
   eventually 'the list of nodes on battery' '' nodes_on_battery
 

@@ -96,7 +96,7 @@ inventory() { cat >"$WORK/inventory/$1.yml"; }
 
 # Serves the mirror as deb.debian.org on the internet of the lab, which has no route to the real one.
 start_mirror() {
-  ln -s "$1/debian" "$LAB_HOME/$NAME/internet/debian"
+  ln -s "$1/debian" "$1/debian-security" "$LAB_HOME/$NAME/internet"
   lab exec internet -- dnsmasq --conf-file=/dev/null --no-resolv --no-hosts --pid-file= \
     --address="/deb.debian.org/$WAN4.8" --local=/#/ --log-facility=/run/dnsmasq.log
 }
@@ -121,7 +121,7 @@ boot() {
 
 test_machines() {
   local system machine
-  system=$("$ROOT/tests/roles/system")
+  system=$("$ROOT/tests/roles/system" "$SUITE")
   lab down 2>/dev/null
   rm -rf "$WORK"
   mkdir -p "$WORK"/{home,inventory,logs}
@@ -150,8 +150,9 @@ scrap_machines:
 YAML
   # On zfs-fuse, root in a grain cannot change the owners of files, which apt and the calendar need.
   if [ "$DATASETS" = zfs ]; then
-    inventory site <<<'all: {vars: {join_templates: {debian: {recipe: debian, packages: [python3]}}}}'
+    inventory site <<<"all: {vars: {join_templates: {debian: {recipe: debian, suite: $SUITE, packages: [python3]}}}}"
   else
-    inventory site <<<'all: {vars: {caldav_users: [{name: ana, password: s3cret}]}}'
+    inventory site <<<"all: {vars: {join_templates: {debian: {recipe: debian, suite: $SUITE}},
+      caldav_users: [{name: ana, password: s3cret}]}}"
   fi
 }

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Tests of the role blog. steps.sh describes the functions.
 
-blog_pause_at() { echo python3.11-minimal half-configured; }
+blog_pause_at() { echo python3-minimal half-configured; }
 
 blog_use() {
   fetch_certificate blog

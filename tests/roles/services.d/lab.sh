@@ -40,37 +40,43 @@ fill_cache() {
   mkdir -p "$new"/{state/lists/partial,repository/partial,clients}
   tar -xOf "$template" ./var/lib/dpkg/status >"$new/state/status"
   tar -xOf "$template" ./etc/apt/sources.list >"$new/sources.list"
+  # Only Debian 12 has taskd.
+  [ "$SUITE" = bookworm ] || echo 'deb http://deb.debian.org/debian bookworm main' >>"$new/sources.list"
   local apt=(timeout 900 apt-get -qq -o "Dir::State=$new/state" -o "Dir::State::status=$new/state/status"
     -o "Dir::Cache=$new/state" -o "Dir::Cache::archives=$new/repository" -o "Dir::Etc::sourcelist=$new/sources.list"
     -o Dir::Etc::sourceparts=- -o APT::Sandbox::User=root)
   "${apt[@]}" update --error-on=any
   "${apt[@]}" install --download-only --no-install-recommends "${@:3}"
   (cd "$new/repository" && dpkg-scanpackages . >Packages)
-  (cd "$new/clients" && "${apt[@]}" download "${TOOLS[@]}" && for file in *.deb; do dpkg-deb -x "$file" ../tools; done)
+  # The clients run with the libraries of this machine.
+  (cd "$new/clients" && apt-get -qq -o APT::Sandbox::User=root download "${TOOLS[@]}" &&
+    for file in *.deb; do dpkg-deb -x "$file" ../tools; done)
   rm -rf "$new/state" "$new/clients"
   mv "$new" "$2"
 }
 
 # Creates the working directory with the template, the tools and the keys of the clients.
 prepare_files() {
-  local template options=() packages
-  ANSIBLE=$("$ROOT/tests/playbooks/run" venv)/bin
+  local template options=(--suite "$SUITE") packages
+  ANSIBLE=${ANSIBLE:-$("$ROOT/tests/playbooks/run" venv)/bin}
+  command -v gpg >/dev/null || die 'gpg is not installed' 'apt-get install gpg gpg-agent'
   command -v dpkg-scanpackages >/dev/null || die 'dpkg-scanpackages is not installed' 'apt-get install dpkg-dev'
   [ ! -e "$LAB_HOME/$NAME" ] || die "the lab '$NAME' exists" "remove it: tests/lab/lab --name $NAME down"
   rm -rf "$WORK"
-  mkdir -p "$WORK"/{home,site/posts,files/etc/{apt,dpkg/dpkg.cfg.d},files/usr/sbin}
-  [ "$INIT" = runit ] || options=(--packages systemd)
+  mkdir -p "$WORK"/{home,site/posts,files/etc/{apt/trusted.gpg.d,dpkg/dpkg.cfg.d},files/usr/sbin}
+  [ "$INIT" = runit ] || options+=(--packages systemd)
   template=$("$ROOT/tests/lab/recipes/debian" "${options[@]}")
   read -rd '' -a packages < <(
     role_packages "${ALL_ROLES[@]/#/$ROOT/playbooks/collections/ansible_collections/scrap/cluster/roles/}"
     printf '\0'
   )
   local cache
-  cache=$CACHE/$(echo "${template##*/} ${packages[*]} ${TOOLS[*]}" | sha256sum | cut -c 1-16)
+  packages+=(unattended-upgrades)
+  cache=$CACHE/$(echo "${packages[*]} ${TOOLS[*]}" | cat - "$template" | sha256sum | cut -c 1-16)
   [ -d "$cache" ] || fill_cache "$template" "$cache" python3 "${packages[@]}"
   ln -s "$cache/tools" "$cache/repository" "$WORK"
 
-  echo "deb [trusted=yes] http://$INTERNET:8080/ ./" >"$WORK/files/etc/apt/sources.list"
+  create_archive "$WORK/files/etc/apt/trusted.gpg.d/lab.gpg"
   echo "nameserver $INTERNET" >"$WORK/files/etc/resolv.conf"
   echo 'status-logger=/usr/sbin/pause-dpkg' >"$WORK/files/etc/dpkg/dpkg.cfg.d/pause"
   install "$PARTS/pause-dpkg" "$WORK/files/usr/sbin"
@@ -100,7 +106,7 @@ serve() {
 start_lab() {
   # On zfs-fuse, root in a container cannot change owners, which most of the packages do.
   lab up --datasets dir --runtime lxc --timing swift
-  serve repository busybox httpd -f -p "$INTERNET:8080" -h repository/
+  ln -s "$WORK"/archive/* "$LAB_HOME/$NAME/internet"
   serve dns tools/usr/sbin/dnsmasq --keep-in-foreground --conf-file="$PARTS/dnsmasq.conf"
   LIMIT=600 ctl template import debian template.tar
   rm "$WORK/template.tar"

@@ -14,6 +14,8 @@ set_up_device() {
 task_on() { client env "HOME=$WORK/$1" tools/usr/bin/task rc.confirmation=off "${@:2}"; }
 
 tasks_use() {
+  [ "$SUITE" = bookworm ] || refused 'other packages of Debian 12' 'no installation candidate' \
+    inside tasks apt-get install --simulate only-bookworm
   set_up_device laptop ana
   set_up_device phone ana
   set_up_device desktop ben
