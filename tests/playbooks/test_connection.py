@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -167,3 +171,92 @@ def test_own_commands_of_ansible_finish_while_the_grain_stops(
     connection = connect(scrapctl(moving(tmp_path)), scrap_repeat="true")
     assert connection.exec_command("kill -TERM $$", sudoable=False)[0] == 0
     assert connection.exec_command("kill -TERM $$")[0] != 0
+
+
+def play(fake: Scrapctl, folder: Path, tasks: list[dict[str, Any]], *options: str) -> None:
+    """Run tasks in the grain web with the real Ansible, and check that they succeed."""
+    variables = {
+        "ansible_connection": "scrap.cluster.grain",
+        "ansible_python_interpreter": sys.executable,
+        "ansible_remote_tmp": str(folder / "tmp"),
+        "ansible_async_dir": str(folder / "jobs"),
+        "scrapctl_path": str(fake.path),
+    }
+    book = folder / "play.yml"
+    book.write_text(
+        json.dumps([{"hosts": "web", "gather_facts": False, "vars": variables, "tasks": tasks}])
+    )
+    command = [sys.executable, "-m", "ansible", "playbook", "-i", "web,", *options, str(book)]
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_async_task_runs_in_the_background(
+    scrapctl: Callable[[str], Scrapctl], tmp_path: Path
+) -> None:
+    """The first task can end only during the second one."""
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    tasks: list[dict[str, Any]] = [
+        {"command": f"cat {pipe}", "async": 200, "poll": 0, "register": "left"},
+        {"shell": f"echo $WORD >{pipe}", "async": 200, "poll": 1, "environment": {"WORD": "hello"}},
+        {
+            "async_status": {"jid": "{{ left.ansible_job_id }}"},
+            "register": "job",
+            "until": "job.finished",
+            "delay": 1,
+            "retries": 100,
+        },
+        {"assert": {"that": "job.stdout == 'hello'"}},
+    ]
+    play(scrapctl(EXEC), tmp_path, tasks)
+
+
+def test_timeout_ends_a_task(scrapctl: Callable[[str], Scrapctl], tmp_path: Path) -> None:
+    """The program would outlast the limit of the test."""
+    tasks: list[dict[str, Any]] = [
+        {"raw": "exec sleep 300", "timeout": 1, "ignore_errors": True, "register": "slow"},
+        {"assert": {"that": "slow is failed"}},
+    ]
+    play(scrapctl(EXEC), tmp_path, tasks)
+
+
+def test_only_the_keyword_selects_the_user(
+    scrapctl: Callable[[str], Scrapctl], tmp_path: Path
+) -> None:
+    """The user on the command line is that of the nodes."""
+    fake = scrapctl(EXEC)
+    play(fake, tmp_path, [{"raw": "true"}, {"raw": "true", "remote_user": "ana"}], "--user", "pi")
+    calls = [call.split(" -- ")[0] for call in fake.calls() if " exec " in call]
+    assert [call.split("300s ")[1] for call in calls] == ["web", "--user ana web"]
+
+
+#: Asks for a password like sudo.
+SUDO = r"""#!/bin/sh
+while [ "$1" != -u ]; do [ "$1" != -p ] || prompt=$2; shift; done
+shift 2
+until printf %s "$prompt" >&2; read -r word || exit; [ "$word" = secret ]; do echo Sorry >&2; done
+exec "$@"
+"""
+
+
+def test_become_gets_its_password_before_the_module(
+    scrapctl: Callable[[str], Scrapctl], tmp_path: Path
+) -> None:
+    """A wrong password fails the task, and is not repeated."""
+    sudo = tmp_path / "sudo"
+    sudo.write_text(SUDO)
+    sudo.chmod(0o755)
+
+    def task(password: str) -> dict[str, Any]:
+        variables = {"ansible_become_password": password, "ansible_become_exe": str(sudo)}
+        return {"ping": {}, "become": True, "remote_user": "ana", "vars": variables}
+
+    tasks: list[dict[str, Any]] = [
+        task("secret"),
+        {**task("wrong"), "ignore_errors": True, "register": "refused"},
+        {"assert": {"that": "'missing or incorrect' in refused.msg"}},
+    ]
+    play(scrapctl(EXEC), tmp_path, tasks)

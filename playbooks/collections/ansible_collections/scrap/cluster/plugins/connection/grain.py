@@ -22,12 +22,20 @@ options:
       - name: scrap_grain
   remote_user:
     description:
-      - User inside the grain. C(ansible_user) has no effect, because it usually belongs to the nodes.
-      - C(become) works if this user needs no password for it, such as root.
+      - User inside the grain.
+      - C(ansible_user), C(--user) and C(ansible.cfg) have no effect on it, because they usually belong to the nodes.
     type: str
     default: root
     vars:
       - name: scrap_user
+    keyword:
+      - name: remote_user
+  pipelining:
+    description: Whether modules are passed as input. Without a file for each, a move can interrupt fewer commands.
+    type: bool
+    default: true
+    vars:
+      - name: scrap_pipelining
   wait:
     description: The maximum time in seconds to wait for a grain that is moving or starting.
     type: int
@@ -48,10 +56,13 @@ extends_documentation_fragment:
 """
 
 import json
+import os
+import select
 import subprocess
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
+from ansible import context
 from ansible.errors import AnsibleConnectionFailure, AnsibleError, AnsibleFileNotFound
 from ansible.plugins.connection import ConnectionBase
 from ansible.utils.display import Display
@@ -65,7 +76,7 @@ display = Display()
 #: Exit status of `scrapctl exec` if it failed itself. Programs can return it, too, but not with such a message.
 FAILED = 125
 FAILURE = b"error: "
-#: Runs a command in the grain. Programs in containers are started without HOME, which Ansible needs.
+#: Runs a command in the grain. Nodes before version 0.1.6 start programs without HOME, which Ansible needs.
 SHELL = '[ "$HOME" ] || eval "export HOME=~$(id -un)"; eval "$1"'
 #: Block size of copies.
 BLOCK = "bs=65536"
@@ -85,12 +96,22 @@ class Connection(ConnectionBase):
 
     transport = "scrap.cluster.grain"
     has_pipelining = True
-    # Without a file for each module, there are fewer commands that a move can interrupt.
-    always_pipeline_modules = True
     has_tty = False
     _connected: bool
     #: Source and destination of the last file that was copied into the grain.
     _upload: tuple[str, str] | None = None
+
+    def set_options(
+        self,
+        task_keys: dict[str, Any] | None = None,
+        var_options: dict[str, Any] | None = None,
+        direct: dict[str, Any] | None = None,
+    ) -> None:
+        """Read the options. Without the keyword `remote_user`, a task has the user for the nodes."""
+        keys = dict(task_keys or {})
+        if keys.get("remote_user") == context.CLIARGS.get("remote_user"):
+            keys.pop("remote_user", None)
+        super().set_options(task_keys=keys, var_options=var_options, direct=direct)
 
     def _connect(self) -> Connection:
         """Check the options. Each command opens a connection of its own."""
@@ -112,7 +133,7 @@ class Connection(ConnectionBase):
         def run(repeated: bool) -> Result:
             if repeated and (restored := self._restore_upload())[0] != 0:
                 return restored
-            return self._exec("/bin/sh", "-c", shell, "sh", cmd, data=in_data)
+            return self._exec("/bin/sh", "-c", shell, "sh", cmd, data=in_data, becomes=sudoable)
 
         return self._repeat_after_move(run)
 
@@ -214,6 +235,7 @@ class Connection(ConnectionBase):
         data: bytes | None = None,
         stdin: IO[bytes] | None = None,
         stdout: IO[bytes] | None = None,
+        becomes: bool = False,
     ) -> Result:
         """Run a program in the grain, and return its exit status and its output."""
         words = ["exec", "--no-tty", "--wait", f"{self.get_option('wait')}s"]
@@ -221,7 +243,7 @@ class Connection(ConnectionBase):
         if user != "root":
             words += ["--user", user]
         words += [self.get_option("grain"), "--", *program]
-        result = self._scrapctl(*words, data=data, stdin=stdin, stdout=stdout)
+        result = self._scrapctl(*words, data=data, stdin=stdin, stdout=stdout, becomes=becomes)
         status, _, errors = result
         if status == FAILED and FAILURE in errors:
             # `scrapctl` has waited for the grain if this was safe, so Ansible must not repeat the command.
@@ -234,22 +256,55 @@ class Connection(ConnectionBase):
         data: bytes | None = None,
         stdin: IO[bytes] | None = None,
         stdout: IO[bytes] | None = None,
+        becomes: bool = False,
     ) -> Result:
-        path, server, context = (
+        path, server, cluster = (
             self.get_option(name) for name in ("scrapctl_path", "server", "context")
         )
         pipe = subprocess.PIPE
         try:
             with subprocess.Popen(
-                [*command_line(path, server, context), *arguments],
+                [*command_line(path, server, cluster), *arguments],
                 stdin=stdin or pipe,
                 stdout=stdout or pipe,
                 stderr=pipe,
             ) as process:
-                output, errors = process.communicate(data)
+                try:
+                    early = self._answer_prompt(process) if becomes else (b"", b"")
+                    output, errors = process.communicate(data)
+                finally:
+                    # The `timeout` of a task raises an exception, and `Popen` would wait for the program.
+                    process.kill()
         except OSError as error:
             raise AnsibleError(f"cannot run scrapctl: {error}") from error
-        return process.returncode, output or b"", errors
+        return process.returncode, early[0] + (output or b""), early[1] + errors
+
+    def _answer_prompt(self, process: subprocess.Popen[bytes]) -> tuple[bytes, bytes]:
+        """Send the password of `become` if the program asks for it. Return the output until it has succeeded."""
+        become = self.become
+        if not (
+            become
+            and become.expect_prompt()
+            and process.stdin
+            and process.stdout
+            and process.stderr
+        ):
+            return b"", b""
+        read = {process.stdout.fileno(): b"", process.stderr.fileno(): b""}
+        pipes, password = list(read), become.get_option("become_pass")
+        while pipes and not any(map(become.check_success, read.values())):
+            pipe = select.select(pipes, [], [])[0][0]
+            if not (piece := os.read(pipe, 65536)):
+                pipes.remove(pipe)
+            read[pipe] += piece
+            if become.check_password_prompt(read[pipe]):
+                if not password:
+                    raise AnsibleError(f"the password for {become.name} is missing or incorrect")
+                process.stdin.write(f"{password}\n".encode())
+                process.stdin.flush()
+                read[pipe], password = b"", None
+        output, errors = read.values()
+        return output, errors
 
 
 def text(errors: bytes) -> str:
