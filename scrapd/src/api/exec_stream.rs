@@ -27,8 +27,8 @@ const LINE_MAX: usize = 64 << 10;
 const LINE_TIME: Duration = Duration::from_secs(30);
 /// Maximum payload of an output frame, in bytes.
 pub(super) const PAYLOAD: usize = 32 << 10;
-/// The output ends when the program has ended and no more output arrives for this long. Other processes may keep its
-/// pipes open.
+/// The output of a terminal ends when the program has ended and no more output arrives for this long. Other processes
+/// may keep the terminal open.
 const DRAIN: Duration = Duration::from_millis(500);
 pub(super) const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
@@ -129,14 +129,14 @@ impl StreamedProgram {
         self.frames.push_back(frame_of(kind, payload.unwrap_or_default()));
     }
 
-    /// Waits until the program exits or the response has to end, and returns `false`. After the exit, waits for
-    /// [`DRAIN`] and returns `true`: no more output is expected. It can be cancelled and called again without losing
-    /// data.
-    pub(super) async fn wait_for_exit(&mut self) -> bool {
+    /// Waits until the program exits or the response has to end, and returns `false`. After the exit of a
+    /// program with a terminal, waits for [`DRAIN`] and returns `true`: no more output is expected. It can be cancelled
+    /// and called again without losing data.
+    pub(super) async fn wait_for_exit(&mut self, has_terminal: bool) -> bool {
         let exited = self.has_exited();
         tokio::select! {
             exit = self.child.wait(), if !exited => self.exit = Some(exit),
-            () = tokio::time::sleep(DRAIN), if exited => return true,
+            () = tokio::time::sleep(DRAIN), if exited && has_terminal => return true,
             () = self.closing.cancelled() => {
                 let why = self.closing.end_reason();
                 self.end(None, Some(why));
@@ -166,7 +166,8 @@ impl StreamedProgram {
     }
 }
 
-/// A program with pipes.
+/// A program with pipes. As with ssh, the response ends when all processes have closed them, because a program in the
+/// background would be killed by its next output.
 struct PipedProgram {
     program: StreamedProgram,
     out: Option<ChildStdout>,
@@ -203,8 +204,9 @@ impl PipedProgram {
                     Ok(_) | Err(_) => self.err = None,
                 },
                 () = wait_until_written(&mut self.feed), if self.feed.is_some() => self.feed = None,
-                drained = self.program.wait_for_exit() => if drained {
-                    (self.out, self.err) = (None, None);
+                _ = self.program.wait_for_exit(false) => if self.program.has_exited() {
+                    // A program in the background would wait for the end of its input.
+                    self.feed = None;
                 },
             }
         }

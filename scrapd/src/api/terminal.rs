@@ -156,7 +156,7 @@ impl TerminalSession {
                     Ok(_) | Err(_) => self.terminal = None,
                 },
                 input = next_input(&mut self.typed), if types => self.handle_input(input).await,
-                drained = self.program.wait_for_exit() => if drained {
+                drained = self.program.wait_for_exit(true) => if drained {
                     self.terminal = None;
                 },
             }

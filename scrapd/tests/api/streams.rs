@@ -287,6 +287,15 @@ async fn exec_runs_program_inside_grain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn exec_waits_for_the_output_of_a_program_in_the_background() {
+    let lab = Lab::one().await;
+    run(&lab.nodes[0], lab.grain("web").await).await;
+    let (out, _, end) =
+        exec(&lab, r#"{"command":["sh","-c","(sleep 2; echo late) & exit 3"]}"#).await;
+    assert_eq!((out.as_str(), &end["status"]), ("late\n", &serde_json::json!(3)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn exec_ends_when_client_disconnects() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await;
