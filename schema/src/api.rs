@@ -43,7 +43,7 @@ pub use bodies::{
     PromoteBody, RenameBody, RestoreBody, ServiceActivity, ServiceView, ServicesView, SnapshotBody,
 };
 
-pub use file_mode::{file_mode, file_type};
+pub use file_mode::{PACKED_FILE, file_mode, file_type};
 pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
 };
@@ -58,8 +58,8 @@ pub use quorum::{MemberView, QuorumView};
 pub use snapshots::{FileKind, FileView, FolderView, SnapshotPurpose, SnapshotView, SnapshotsView};
 
 pub use systems::{
-    AddressView, ChangeKind, ConsoleBody, NetworkStatus, NetworkView, OrphanChange, OrphanDiff,
-    OrphanMount, TemplateStatus, TemplateView, Window, terminal,
+    AddressView, ChangeKind, ConsoleBody, MissingFiles, NetworkStatus, NetworkView, OrphanChange,
+    OrphanCopyBody, OrphanDiff, OrphanMount, TemplateStatus, TemplateView, Window, terminal,
 };
 
 pub use tokens::{AuditView, InvitationView, SecretView, TokenBody, TokenMade, TokenView};

@@ -227,7 +227,7 @@ pub(crate) enum ScrapctlCommand {
     Forward(ForwardArgs),
     /// Copy a file or folder into a grain
     Push(PushArgs),
-    /// Copy a file or folder out of a grain or one of its snapshots
+    /// Copy a file or folder out of a grain, a snapshot or an orphan
     Pull(PullArgs),
     /// Show which nodes could run a grain, best first
     Place(PlaceArgs),
@@ -240,7 +240,7 @@ pub(crate) enum ScrapctlCommand {
     Snapshot(SnapshotArgs),
     /// List the snapshots of a grain, also the automatic ones
     Snapshots(SnapshotsArgs),
-    /// List the files in a snapshot
+    /// List the files in a snapshot or an orphan
     Files(SnapshotFilesArgs),
     /// Reset a grain's data to a snapshot; the current data are kept as a snapshot
     Restore(RestoreArgs),

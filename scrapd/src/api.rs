@@ -46,6 +46,7 @@ mod node_logs;
 mod nodes;
 mod openapi;
 mod operations;
+mod orphan_files;
 mod orphans;
 mod owner_proxy;
 mod policies;
@@ -167,6 +168,10 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(HANDLE, routes!(snapshot_files::download))
         .add(HANDLE, routes!(grain_files::upload))
         .add(OPERATOR, routes!(orphans::diff))
+        .add(OPERATOR, routes!(orphan_files::files))
+        .add(OPERATOR, routes!(orphan_files::download))
+        .add(OPERATOR, routes!(orphan_files::changes))
+        .add(OPERATOR, routes!(orphan_files::copy))
         .add(OPERATOR, routes!(orphans::view, orphans::unmount))
         .add(ADMIN, routes!(node_logs::node_logs))
         .add(ADMIN, routes!(templates::import))

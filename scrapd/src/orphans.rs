@@ -1,13 +1,20 @@
-//! Reads the content of orphans for users: the differences, and a view of the files. Never changes an orphan.
+//! Reads the content of orphans for users: the differences, a view, and single files. Never changes an orphan.
 
+use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use scrap_host::datasets::{self, Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::file_tree::{self, FileTree, exact_view};
 use scrap_schema::api::{ChangeKind, OrphanChange};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 
-use crate::local_node::Host;
+use crate::datasets::id_range;
+use crate::local_node::LocalNode;
+use crate::logging::chain;
+use crate::snapshots::{ReadError, VIEW_STAYS, read_blocking};
 
 /// Why the content of an orphan cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +28,9 @@ pub enum OrphanError {
     /// The orphan is not on this node.
     #[error("the orphan is not on this node")]
     NotHere,
+    /// Its files are being read.
+    #[error("files of the orphan are being read")]
+    InUse,
     /// Any other error.
     #[error("cannot read the orphan")]
     Failed {
@@ -45,13 +55,14 @@ impl From<DatasetError> for OrphanError {
 /// # Errors
 /// Returns an error if the differences cannot be determined.
 pub async fn diff(
-    host: &Host,
+    local: &LocalNode,
     (grain, epoch): (GrainId, Epoch),
     base: Guid,
     limit: usize,
 ) -> Result<(Vec<OrphanChange>, bool), OrphanError> {
     let id = DatasetId::Orphan(grain, epoch);
-    let diff = host.datasets.diff(id, base, limit).await?;
+    let _views = local.agent.orphan_views(grain, epoch).read_owned().await;
+    let diff = local.host.datasets.diff(id, base, limit).await?;
     Ok((diff.changes.into_iter().map(change).collect(), diff.more))
 }
 
@@ -96,10 +107,13 @@ fn escape(shown: &mut String, byte: u8) {
 /// # Errors
 /// Returns an error if the view cannot be created.
 pub async fn mount_view(
-    host: &Host,
+    local: &LocalNode,
     (grain, epoch): (GrainId, Epoch),
 ) -> Result<PathBuf, OrphanError> {
-    Ok(host.datasets.view(DatasetId::Orphan(grain, epoch), None).await?)
+    let views = local.agent.orphan_views(grain, epoch).read_owned().await;
+    let path = local.host.datasets.view(DatasetId::Orphan(grain, epoch), None).await?;
+    views.store(true, Ordering::Relaxed);
+    Ok(path)
 }
 
 /// Removes the views of an orphan, if there are any.
@@ -107,10 +121,69 @@ pub async fn mount_view(
 /// # Errors
 /// Returns an error if a view is in use.
 pub async fn unmount_views(
-    host: &Host,
+    local: &LocalNode,
     (grain, epoch): (GrainId, Epoch),
 ) -> Result<(), OrphanError> {
-    Ok(host.datasets.unmount_views(DatasetId::Orphan(grain, epoch)).await?)
+    let views = local.agent.orphan_views(grain, epoch);
+    let alone = views.try_write().map_err(|_| OrphanError::InUse)?;
+    local.host.datasets.unmount_views(DatasetId::Orphan(grain, epoch)).await?;
+    alone.store(false, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Runs blocking work on the files of the last snapshot of an orphan, and on those of `base`.
+///
+/// # Errors
+/// Returns an error if a snapshot cannot be opened, or the error of the work.
+pub async fn with_files<T: Send + 'static>(
+    local: Arc<LocalNode>,
+    (grain, epoch): (GrainId, Epoch),
+    (head, base): (Guid, Option<Guid>),
+    work: impl FnOnce(&FileTree, Option<&FileTree>) -> io::Result<T> + Send + 'static,
+) -> Result<T, ReadError> {
+    let read = async move |local: &LocalNode| {
+        let _views = local.agent.orphan_views(grain, epoch).read_owned().await;
+        let view = |guid| exact_view(&local.host.datasets, DatasetId::Orphan(grain, epoch), guid);
+        let head = view(head).await?;
+        let base = match base {
+            Some(base) => Some(view(base).await?),
+            None => None,
+        };
+        let is_container = local.consensus.read(|cluster| {
+            cluster.grains.contains_key(&grain).then(|| id_range(cluster, grain).is_some())
+        });
+        read_blocking(move || {
+            let is_container = is_container.unwrap_or_else(|| file_tree::is_container(&head));
+            let base = base.map(|base| FileTree::open(&base, is_container)).transpose()?;
+            work(&FileTree::open(&head, is_container)?, base.as_ref())
+        })
+        .await
+    };
+    // In its own task, so that the views are also removed if the client disconnects.
+    let reading = tokio::spawn(async move {
+        let result = read(&local).await;
+        tokio::spawn(remove_views_later(local, grain, epoch));
+        result
+    });
+    reading.await.unwrap_or_else(|error| Err(ReadError::File(io::Error::other(error))))
+}
+
+/// Removes the views of an orphan after a while, unless a user has mounted it.
+async fn remove_views_later(local: Arc<LocalNode>, grain: GrainId, epoch: Epoch) {
+    let views = local.agent.orphan_views(grain, epoch);
+    let is_mounted = loop {
+        tokio::time::sleep(VIEW_STAYS).await;
+        // This does not wait for the lock, because new readers would then wait for the end of a long download.
+        if let Ok(alone) = views.try_write() {
+            break alone;
+        }
+    };
+    if !is_mounted.load(Ordering::Relaxed)
+        && let Err(error) = local.host.datasets.unmount_views(DatasetId::Orphan(grain, epoch)).await
+    {
+        let (grain, error) = (local.grain_name(grain), local.with_names(&chain(&error)));
+        tracing::warn!(grain, error, "cannot remove the view of an orphan");
+    }
 }
 
 #[cfg(test)]

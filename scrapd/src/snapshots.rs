@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use scrap_decide::plan_node::{ActionLock, DatasetRole};
 use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
-use scrap_host::file_tree::FileTree;
+use scrap_host::file_tree::{FileTree, exact_view};
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Bytes as Size;
@@ -30,7 +30,7 @@ const RESERVED_FOR: Duration = Duration::from_secs(60);
 /// Limit for the wait until a removal of snapshots ends, and the pause between two checks.
 const REMOVAL_LIMIT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(20));
 /// How long the views of a grain's snapshots stay, because users often read several files.
-const VIEW_STAYS: Duration = Duration::from_secs(30);
+pub(crate) const VIEW_STAYS: Duration = Duration::from_secs(30);
 /// Maximum number of bytes that are sent at once.
 const PIECE: usize = 64 << 10;
 /// Maximum number of pieces in the queue of a download.
@@ -171,9 +171,16 @@ async fn read<T: Send + 'static>(
     guid: Guid,
     work: impl FnOnce(&FileTree) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ReadError> {
-    let ids = local.consensus.read(|cluster| id_range(cluster, grain));
-    let view = local.host.datasets.view(DatasetId::Grain(grain), Some(guid)).await?;
-    let done = tokio::task::spawn_blocking(move || work(&FileTree::open(&view, ids)?)).await;
+    let is_container = local.consensus.read(|cluster| id_range(cluster, grain)).is_some();
+    let view = exact_view(&local.host.datasets, DatasetId::Grain(grain), guid).await?;
+    read_blocking(move || work(&FileTree::open(&view, is_container)?)).await
+}
+
+/// Runs work on files on a thread that may block.
+pub(crate) async fn read_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, ReadError> {
+    let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(ReadError::File)
 }
 
@@ -193,35 +200,40 @@ async fn remove_views(local: Arc<LocalNode>, grain: GrainId, views: Arc<Views>) 
     }
 }
 
-/// Reads a file of a snapshot, or a folder as a tar archive. The last piece is empty. If it is missing, the content is
-/// incomplete.
+/// Reads a file of a snapshot, or a folder as a tar archive. With `packed`, a file is packed, too.
 pub fn download(
     local: Arc<LocalNode>,
-    grain: GrainId,
-    guid: Guid,
+    (grain, guid): (GrainId, Guid),
     path: String,
+    packed: bool,
 ) -> mpsc::Receiver<io::Result<Bytes>> {
-    let (pieces, queue) = mpsc::channel(QUEUE);
+    let (agent, lock) = (local.agent.clone(), ActionLock::Dataset(grain));
+    let is_needed = move || agent.with(|state| state.facts.busy.contains(&lock));
+    stream(is_needed, move |mut out| {
+        with_files(local, grain, guid, move |tree| tree.find(&path)?.write(packed, &mut out))
+    })
+}
+
+/// Returns what `work` writes. The last piece is empty. If it is missing, the content is incomplete. The writer fails
+/// when `is_needed` returns that an action needs the data, because a view with open files would delay this action.
+pub(crate) fn stream<F: Future<Output = Result<(), ReadError>> + Send + 'static>(
+    is_needed: impl Fn() -> bool + Send + 'static,
+    work: impl FnOnce(Download) -> F,
+) -> mpsc::Receiver<io::Result<Bytes>> {
+    let ((pieces, queue), runtime) = (mpsc::channel(QUEUE), tokio::runtime::Handle::current());
+    let work = work(Download { pieces: pieces.clone(), is_needed: Box::new(is_needed), runtime });
     tokio::spawn(async move {
-        let (agent, runtime) = (local.agent.clone(), tokio::runtime::Handle::current());
-        let mut out = Download { pieces: pieces.clone(), agent, grain, runtime };
-        let read = move |tree: &FileTree| tree.find(&path)?.write_to(&mut out);
-        let end = match with_files(local, grain, guid, read).await {
-            Ok(()) => Ok(Bytes::new()),
-            Err(error) => Err(io::Error::other(error)),
-        };
+        let end = work.await.map(|()| Bytes::new()).map_err(io::Error::other);
         // This fails only if the client has disconnected.
         drop(pieces.send(end).await);
     });
     queue
 }
 
-/// Writer to the queue of a download. Fails if an action needs the dataset of the grain, because a view with open files
-/// would delay this action.
-struct Download {
+/// Writer to the queue of a download.
+pub(crate) struct Download {
     pieces: mpsc::Sender<io::Result<Bytes>>,
-    agent: Handle,
-    grain: GrainId,
+    is_needed: Box<dyn Fn() -> bool + Send>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -231,8 +243,7 @@ impl io::Write for Download {
         if piece.is_empty() {
             return Ok(0);
         }
-        let lock = ActionLock::Dataset(self.grain);
-        while !self.agent.with(|state| state.facts.busy.contains(&lock)) {
+        while !(self.is_needed)() {
             let free = async { timeout(END_CHECK, self.pieces.reserve()).await };
             match self.runtime.block_on(free) {
                 Ok(Ok(place)) => {

@@ -8,6 +8,7 @@ mod battery;
 mod connection_flood;
 mod demo;
 mod fail_over;
+mod files;
 mod harness;
 mod idle;
 mod leader;

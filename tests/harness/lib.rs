@@ -4,6 +4,8 @@
 pub mod chaos;
 pub mod cluster;
 #[cfg(target_os = "linux")]
+pub mod files;
+#[cfg(target_os = "linux")]
 pub mod platform;
 pub mod random;
 pub mod sim;

@@ -8,6 +8,7 @@ mod backups;
 mod by_hand;
 mod chaos;
 mod faults;
+mod files;
 mod full;
 mod groups;
 mod health;

@@ -69,6 +69,12 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
+        package: "scrap-archive",
+        workspace: &["scrap-schema"],
+        external: &["base64", "libc", "rustix", "tar", "thiserror"],
+        forbidden: &[],
+    },
+    DependencyRule {
         package: "scrap-decide",
         workspace: &["scrap-schema"],
         external: &["serde", "thiserror"],
@@ -76,8 +82,9 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrap-host",
-        workspace: &["scrap-schema"],
+        workspace: &["scrap-schema", "scrap-archive"],
         external: &[
+            "base64",
             "blake3",
             "flate2",
             "futures-util",
@@ -128,7 +135,7 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrapctl",
-        workspace: &["scrap-schema", "scrap-wire"],
+        workspace: &["scrap-schema", "scrap-wire", "scrap-archive"],
         external: &[],
         forbidden: &["axum", "openraft", "sqlx"],
     },

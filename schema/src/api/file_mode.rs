@@ -1,7 +1,10 @@
-//! The permission bits of a copied file, as a parameter of its content type. Nodes of all versions forward this header.
+//! The content types of copied files, with their permission bits as a parameter. Nodes of all versions forward this
+//! header.
 
 /// Content type of a file.
 const FILE: &str = "application/octet-stream";
+/// Content type of a tar archive with one file and its attributes. Nodes send it only to clients that accept it.
+pub const PACKED_FILE: &str = "application/vnd.scrap.file+tar";
 /// Name of the parameter.
 const MODE: &str = "mode";
 /// The bits that are copied: not set-user-ID, set-group-ID and sticky.

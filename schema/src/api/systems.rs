@@ -179,3 +179,33 @@ pub struct OrphanMount {
     /// Read-only folder on this node.
     pub path: String,
 }
+
+/// Body of `POST /v1/orphans/{id}/copy`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct OrphanCopyBody {
+    /// The file or folder, as the grain sees it. By default all files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// Names of files and folders to leave out. `*` stands for any characters.
+    pub exclude: Vec<String>,
+    /// Also copy the files of the common state, which the grain has deleted or renamed since.
+    pub all: bool,
+    /// Only list the files.
+    pub dry_run: bool,
+}
+
+/// The result of a copy that replaces nothing. Bytes of paths that are not text are written as `\xNN`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MissingFiles {
+    /// The paths that the grain has lacked. Those of folders end with `/`.
+    pub copied: Vec<String>,
+    /// The paths that are not copied, because the grain has another version.
+    pub different: Vec<String>,
+    /// Whether there are more paths than these lists contain.
+    pub more: bool,
+    /// States which attributes the file system of the grain could not store.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub warning: Option<String>,
+}

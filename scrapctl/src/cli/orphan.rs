@@ -18,6 +18,8 @@ pub(crate) enum OrphanCommand {
     Info(OrphanArgs),
     /// List the files that changed since the last state that an orphan and its grain have in common
     Diff(OrphanDiffArgs),
+    /// Copy the files that only an orphan has into its grain, with their owners; never overwrites
+    Copy(OrphanCopyArgs),
     /// Mount an orphan read-only in a directory on its node
     Mount(OrphanArgs),
     /// Unmount an orphan
@@ -28,6 +30,31 @@ pub(crate) enum OrphanCommand {
     Promote(OrphanDecisionArgs),
     /// Delete an orphan permanently
     Discard(OrphanDecisionArgs),
+}
+
+/// Arguments of `orphan copy`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Copies the files that were written in the orphan after the last common state, if the grain has \
+                  nothing in their place. Files that the grain has deleted or renamed since then stay away, and a mail \
+                  that its Maildir has with other flags counts as present. A container must run.\n\n\
+                  Single files can damage a database. Name a path, and try --dry-run first.\n\n\
+                  Example: scrapctl orphan copy ID /var/vmail --exclude 'dovecot*' --dry-run"
+)]
+pub(crate) struct OrphanCopyArgs {
+    #[command(flatten)]
+    pub(crate) orphan: OrphanArgs,
+    /// File or folder, as the grain sees it; by default all files
+    pub(crate) path: Option<String>,
+    /// Leave out files and folders with this name, in which `*` stands for any characters; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) exclude: Vec<String>,
+    /// Also copy the files of the common state, which the grain has deleted or renamed since
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Only list the files
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// Arguments of `orphan fork`.

@@ -116,8 +116,9 @@ pub(crate) struct ForwardedPort {
 #[command(
     after_help = "If the target is an existing folder, the copy gets its old name there. `DIR/.` copies only the \
                   content of DIR.\n\n\
-                  In a container, the copy belongs to root, and the programs `dd` and `tar` must exist. With the \
-                  template `process`, `/` is the data directory of the grain."
+                  A folder keeps its modes, times, ACLs, extended attributes, hard links, holes and pipes. A single file \
+                  keeps its mode. In a container, the copy belongs to root. With the template `process`, `/` is the \
+                  data directory of the grain."
 )]
 pub(crate) struct PushArgs {
     /// Local file or folder; `-` is stdin
@@ -125,19 +126,27 @@ pub(crate) struct PushArgs {
     /// Target, as `NAME:/path`
     #[arg(value_name = "GRAIN:PATH", value_parser = parse_grain_file)]
     pub(crate) to: GrainFile,
+    /// Keep the numeric owners and the setuid bits of a folder and its files
+    #[arg(long)]
+    pub(crate) keep_owners: bool,
+    /// FILE is a tar archive, as `pull` writes it to stdout: unpack it into the folder PATH, with its owners
+    #[arg(long, conflicts_with = "keep_owners")]
+    pub(crate) unpack: bool,
 }
 
 /// Arguments of `pull`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "If the target is an existing folder, the copy gets its old name there. An existing file is replaced. \
-                  On stdout, a folder is a tar archive, which keeps owners: scrapctl pull NAME@14:00:/path - | \
-                  scrapctl exec NAME -- tar -x -C /parent\n\n\
-                  In a container, the programs `dd` and `tar` must exist. With the template `process`, `/` is the \
-                  data directory of the grain. From a snapshot, the grain does not have to run."
+                  The copy keeps modes, times, ACLs, extended attributes, hard links, holes and pipes, and for root also \
+                  the owners. Programs lose setuid bits and capabilities.\n\n\
+                  On stdout, a folder is a tar archive, which keeps all of these: scrapctl pull NAME@14:00:/path - | \
+                  scrapctl push --unpack - NAME:/parent\n\n\
+                  With the template `process`, `/` is the data directory of the grain. From a snapshot or an orphan, \
+                  the grain does not have to run."
 )]
 pub(crate) struct PullArgs {
-    /// Source, as `NAME:/path`, or `NAME@SNAPSHOT:/path` for a file or folder of a snapshot
+    /// Source, as `NAME:/path`, `NAME@SNAPSHOT:/path` for a snapshot, or `ID:/path` for an orphan
     #[arg(value_name = "GRAIN[@SNAPSHOT]:PATH", value_parser = parse_pull_source,
           add = ArgValueCandidates::new(complete::paths))]
     pub(crate) from: PullSource,
@@ -151,21 +160,24 @@ pub(crate) struct PullArgs {
 /// Arguments of `files`.
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotFilesArgs {
-    /// Folder, as `NAME@SNAPSHOT:/path`; the snapshot is a name, an id or a time such as `14:00`
-    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_snapshot_file,
+    /// Folder, as `NAME@SNAPSHOT:/path`, or `ID:/path` for an orphan; the snapshot is a name, an id or a time such as
+    /// `14:00`
+    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_stored_file,
           add = ArgValueCandidates::new(complete::paths))]
-    pub(crate) folder: SnapshotFile,
+    pub(crate) folder: PullSource,
     #[command(flatten)]
     pub(crate) list: ListArgs,
 }
 
-/// The source of `pull`.
+/// The source of `pull` or `files`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PullSource {
     /// A file or folder of the running grain.
     Grain(GrainFile),
     /// A file or folder of a snapshot.
     Snapshot(SnapshotFile),
+    /// A file or folder of the orphan with this id.
+    Orphan { id: String, path: String },
 }
 
 /// A file or folder in a snapshot of a grain.
@@ -221,10 +233,22 @@ fn parse_snapshot_file(text: &str) -> Result<SnapshotFile, String> {
     Ok(SnapshotFile { snapshot: snapshot.to_owned(), file })
 }
 
+/// Parses a path in a snapshot or an orphan. The id of an orphan has a dot before its `@`, which no name contains.
+fn parse_stored_file(text: &str) -> Result<PullSource, String> {
+    let (id, path) = text.split_once(':').unwrap_or((text, "/"));
+    match id.split_once('@') {
+        Some((key, _)) if key.contains('.') && path.starts_with('/') => {
+            Ok(PullSource::Orphan { id: id.to_owned(), path: path.to_owned() })
+        }
+        Some((key, _)) if key.contains('.') => Err("the path must begin with `/`".to_owned()),
+        _ => parse_snapshot_file(text).map(PullSource::Snapshot),
+    }
+}
+
 fn parse_pull_source(text: &str) -> Result<PullSource, String> {
     let names_snapshot = text.split(':').next().is_some_and(|grain| grain.contains('@'));
     match names_snapshot {
-        true => parse_snapshot_file(text).map(PullSource::Snapshot),
+        true => parse_stored_file(text),
         false => parse_grain_file(text).map(PullSource::Grain),
     }
 }
@@ -266,6 +290,10 @@ mod tests {
             ("web@before:/etc/a:b", in_snapshot("before", "/etc/a:b")),
             ("web@14:00:/etc", in_snapshot("14:00", "/etc")),
             ("web@2026-11-20 14:00:30:/", in_snapshot("2026-11-20 14:00:30", "/")),
+            (
+                "0a.2@ada:/a:b",
+                Ok(PullSource::Orphan { id: "0a.2@ada".into(), path: "/a:b".into() }),
+            ),
             ("web@14:00", in_snapshot("14:00", "/")),
         ] {
             assert_eq!(parse_pull_source(text), expected, "{text}");

@@ -2,13 +2,13 @@
 //! is sent.
 
 use std::ffi::OsString;
-use std::io::{Read as _, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use futures_util::stream::unfold;
+use scrap_archive::{IdMap, Packer, Packing};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
@@ -79,6 +79,8 @@ pub(crate) enum Packed {
     /// Only the content of the directory. All files belong to root, because the users of this machine are unknown in a
     /// grain.
     Content,
+    /// The directory and its content, with their owners.
+    Exact,
 }
 
 /// Returns a source that packs a directory as a tar archive while it is sent.
@@ -250,14 +252,24 @@ impl Write for Pipe {
 }
 
 fn pack(folder: &Path, packed: Packed, pipe: Pipe) -> std::io::Result<()> {
-    let mut archive = tar::Builder::new(std::io::BufWriter::with_capacity(PIECE, pipe));
-    archive.follow_symlinks(false);
-    archive.mode(tar::HeaderMode::Complete);
-    match packed {
-        Packed::System => add(&mut archive, folder, Path::new("."))?,
-        Packed::Content => add_content(&mut archive, folder, Path::new(""))?,
+    let ids: Option<IdMap<'_>> = match packed {
+        Packed::System => {
+            let mut archive = tar::Builder::new(std::io::BufWriter::with_capacity(PIECE, pipe));
+            archive.follow_symlinks(false);
+            archive.mode(tar::HeaderMode::Complete);
+            add(&mut archive, folder, Path::new("."))?;
+            return archive.into_inner()?.flush();
+        }
+        Packed::Content => None,
+        Packed::Exact => Some(&Some),
+    };
+    let (mut archive, folder) =
+        (Packer::new(pipe, ids, Packing::Live), std::fs::File::open(folder)?);
+    if packed == Packed::Exact {
+        archive.add_file(&folder, Path::new("."))?;
     }
-    archive.into_inner()?.flush()
+    archive.add_content(&folder, Path::new(""))?;
+    archive.finish()
 }
 
 /// Returns the names in a directory, sorted, so that equal directories give equal archives.
@@ -266,40 +278,6 @@ fn names(folder: &Path) -> std::io::Result<Vec<OsString>> {
     let mut names: Vec<OsString> = names.collect::<Result<_, _>>()?;
     names.sort();
     Ok(names)
-}
-
-/// Adds the files in a directory, but not the directory itself. Skips sockets, pipes and devices.
-fn add_content<W: Write>(
-    archive: &mut tar::Builder<W>,
-    folder: &Path,
-    inside: &Path,
-) -> std::io::Result<()> {
-    for name in names(folder)? {
-        let (path, inside) = (folder.join(&name), inside.join(&name));
-        let named = |error: std::io::Error| {
-            std::io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-        };
-        let about = std::fs::symlink_metadata(&path).map_err(named)?;
-        let mut header = tar::Header::new_gnu();
-        header.set_metadata(&about);
-        header.set_uid(0);
-        header.set_gid(0);
-        // A setuid file would get the rights of root.
-        header.set_mode(about.mode() & 0o777);
-        if about.is_dir() {
-            archive.append_data(&mut header, &inside, std::io::empty())?;
-            add_content(archive, &path, &inside)?;
-        } else if about.is_symlink() {
-            let target = std::fs::read_link(&path).map_err(named)?;
-            archive.append_link(&mut header, &inside, target)?;
-        } else if about.is_file() {
-            // The archive contains the size, so the file must not become shorter or longer.
-            let file = std::fs::File::open(&path).map_err(named)?;
-            let content = file.chain(std::io::repeat(0)).take(about.len());
-            archive.append_data(&mut header, &inside, content)?;
-        }
-    }
-    Ok(())
 }
 
 /// Adds a directory with its content. Skips sockets, which do not work without the process that created them.

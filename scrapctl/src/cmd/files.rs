@@ -1,19 +1,18 @@
-//! Implements `push` and `pull`: copy files and folders into a grain, out of it, or out of a snapshot.
+//! Implements `push` and `pull`: copy files and folders into a grain, out of it, or out of a snapshot or an orphan.
 
 use std::fs::Permissions;
 use std::io::Write as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_schema::api::{file_mode, file_type};
-use scrap_schema::id::Name;
+use scrap_schema::api::{PACKED_FILE, file_mode, file_type};
 
 use super::Ctx;
 use super::names::Noun;
 use super::snapshots;
-use crate::cli::{GrainFile, PullArgs, PullSource, PushArgs};
+use crate::cli::{GrainFile, PullArgs, PullSource, PushArgs, SnapshotFile};
 use crate::client::call::ApiCall;
 use crate::client::upload::{self, Packed};
 use crate::failure::CommandFailure;
@@ -24,34 +23,50 @@ mod unpack;
 /// Time limit for a copy into a grain, unless `--timeout` is shorter.
 const PUSH_LIMIT: Duration = Duration::from_secs(6 * 3600);
 
+/// Gives a request that copies files into a grain the time that it needs.
+pub(super) fn long(call: ApiCall) -> ApiCall {
+    call.send_at_most_once().with_total_limit(PUSH_LIMIT).with_node_limit(PUSH_LIMIT)
+}
+
+/// Adds the content of a local file or folder to an upload.
+fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall, CommandFailure> {
+    let from = &args.file;
+    let unreadable =
+        |source| CommandFailure::File { what: "cannot read", path: from.clone(), source };
+    // This also checks that the file can be read before any request is sent.
+    let file = (from != Path::new("-")).then(|| std::fs::File::open(from));
+    let file = file.transpose().map_err(unreadable)?;
+    let about = file.as_ref().map(std::fs::File::metadata).transpose().map_err(unreadable)?;
+    let is_folder = about.as_ref().is_some_and(std::fs::Metadata::is_dir);
+    if args.keep_owners && !is_folder || args.unpack && is_folder {
+        return Err(CommandFailure::Local {
+            message: "`--keep-owners` needs a folder, and `--unpack` needs a tar archive"
+                .to_owned(),
+            hint: Some("leave the option out".to_owned()),
+        });
+    }
+    let call = call.query_if("basename", name_of(from).filter(|_| file.is_some() && !args.unpack));
+    let call = call.query_if("unpack", (is_folder || args.unpack).then_some(true));
+    let content = match (&file, is_folder) {
+        (None, _) => upload::stdin_once(),
+        (Some(_), false) => upload::file(Vec::new(), from.clone(), Arc::default()),
+        (Some(_), true) => {
+            let packed = if args.keep_owners { Packed::Exact } else { Packed::Content };
+            upload::folder(from.clone(), packed, Arc::default())
+        }
+    };
+    // The mode of a pipe or an archive does not describe its content. That of `Packed::Exact` is in the archive.
+    let has_mode = about.is_some_and(|about| about.is_file() || is_folder);
+    let described = file.filter(|_| has_mode && !args.unpack && !args.keep_owners);
+    let mode = described.as_ref().map(scrap_archive::safe_mode).transpose().map_err(unreadable)?;
+    Ok(call.streamed_as(file_type(mode), content))
+}
+
 /// Copies a local file or folder into a grain.
 pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<(), CommandFailure> {
     let (GrainFile { grain, path }, from) = (&args.to, &args.file);
-    let call = ApiCall::post(&["grains", grain.as_str(), "upload"])
-        .query("path", path)
-        .send_at_most_once()
-        .with_total_limit(PUSH_LIMIT)
-        .with_node_limit(PUSH_LIMIT);
-    let call = match from == Path::new("-") {
-        true => call.streamed(upload::stdin_once()),
-        false => {
-            let unreadable =
-                |source| CommandFailure::File { what: "cannot read", path: from.clone(), source };
-            let call = call.query_if("basename", name_of(from));
-            let about = std::fs::metadata(from).map_err(unreadable)?;
-            if about.is_dir() {
-                let content = upload::folder(from.clone(), Packed::Content, Arc::default());
-                call.query("unpack", true).streamed(content)
-            } else {
-                // Check that the file can be read before any request is sent.
-                drop(std::fs::File::open(from).map_err(unreadable)?);
-                let content = upload::file(Vec::new(), from.clone(), Arc::default());
-                // Those of a pipe do not describe its content.
-                let mode = about.is_file().then(|| about.mode());
-                call.streamed_as(file_type(mode), content)
-            }
-        }
-    };
+    let call = long(ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path));
+    let call = with_content(call, &args)?;
     let sent = ctx.client.send(&call).await;
     ctx.with_name_hint(sent, &[(Noun::Grain, grain)]).await?;
     let from = clean(&from.display().to_string());
@@ -67,37 +82,73 @@ fn name_of(path: &Path) -> Option<String> {
     (!["", ".", ".."].contains(&last)).then(|| last.to_owned())
 }
 
-/// Copies a file or folder out of a grain or one of its snapshots.
+/// Returns the request to an endpoint for a path in a grain, a snapshot or an orphan.
+pub(super) async fn source_call(
+    ctx: &Ctx,
+    source: &PullSource,
+    endpoint: &str,
+) -> Result<ApiCall, CommandFailure> {
+    let (owner, path) = place_of(source);
+    let call = match source {
+        PullSource::Grain(_) => ApiCall::get(&["grains", owner, endpoint]),
+        PullSource::Snapshot(from) => {
+            let snapshot = snapshots::select(ctx, &from.file.grain, &from.snapshot).await?;
+            ApiCall::get(&["grains", owner, endpoint]).query("snapshot", snapshot)
+        }
+        PullSource::Orphan { .. } => ApiCall::get(&["orphans", owner, endpoint]),
+    };
+    Ok(call.query("path", path).with_node_limit(snapshots::SLOW).with_total_limit(snapshots::SLOW))
+}
+
+/// Returns the name of the grain or the id of the orphan, and the path.
+fn place_of(source: &PullSource) -> (&str, &str) {
+    match source {
+        PullSource::Grain(file) | PullSource::Snapshot(SnapshotFile { file, .. }) => {
+            (file.grain.as_str(), &file.path)
+        }
+        PullSource::Orphan { id, path } => (id, path),
+    }
+}
+
+/// Adds similar names to the error for a grain that does not exist.
+pub(super) async fn with_source_hint<T>(
+    ctx: &Ctx,
+    read: Result<T, CommandFailure>,
+    source: &PullSource,
+) -> Result<T, CommandFailure> {
+    match source {
+        PullSource::Grain(file) | PullSource::Snapshot(SnapshotFile { file, .. }) => {
+            ctx.with_name_hint(read, &[(Noun::Grain, &file.grain)]).await
+        }
+        PullSource::Orphan { .. } => read,
+    }
+}
+
+/// Returns the content types of a download. A file that is not for stdout is requested with its attributes.
+pub(super) fn accepted_types(target: &Path) -> String {
+    let types = "application/octet-stream, application/x-tar";
+    if target == Path::new("-") { types.to_owned() } else { format!("{PACKED_FILE}, {types}") }
+}
+
+/// Copies a file or folder out of a grain, a snapshot or an orphan.
 pub(crate) async fn pull(ctx: &Ctx, args: PullArgs) -> Result<(), CommandFailure> {
-    let (GrainFile { grain, path }, snapshot) = match &args.from {
-        PullSource::Grain(from) => (from, None),
-        PullSource::Snapshot(from) => (&from.file, Some(&from.snapshot)),
-    };
-    let snapshot = match snapshot {
-        Some(snapshot) => Some(snapshots::select(ctx, grain, snapshot).await?),
-        None => None,
-    };
-    let call = ApiCall::get(&["grains", grain.as_str(), "download"])
-        .header("accept", "application/octet-stream, application/x-tar")
-        .query_if("snapshot", snapshot)
-        .query("path", path)
-        .with_node_limit(snapshots::SLOW)
-        .with_total_limit(snapshots::SLOW);
-    let opened = ctx.client.open(&call).await;
-    let answer = ctx.with_name_hint(opened, &[(Noun::Grain, grain)]).await?;
-    save_download(ctx, answer, (grain, path), args.file, args.no_overwrite).await
+    let call = source_call(ctx, &args.from, "download").await?;
+    let opened = ctx.client.open(&call.header("accept", accepted_types(&args.file))).await;
+    let answer = with_source_hint(ctx, opened, &args.from).await?;
+    save_download(ctx, answer, place_of(&args.from), args.file, args.no_overwrite).await
 }
 
 /// Writes a downloaded file or folder to `file`, into this folder if it is one, or to stdout if it is `-`.
 pub(super) async fn save_download(
     ctx: &Ctx,
     answer: reqwest::Response,
-    (grain, path): (&Name, &str),
+    (grain, path): (&str, &str),
     file: PathBuf,
     no_overwrite: bool,
 ) -> Result<(), CommandFailure> {
     let kind = answer.headers().get("content-type").and_then(|kind| kind.to_str().ok());
     let is_folder = kind == Some("application/x-tar");
+    let is_archive = is_folder || kind == Some(PACKED_FILE);
     let mode = kind.and_then(|kind| file_mode(kind).ok().flatten());
     let is_stdout = file == Path::new("-");
     let name = name_of(Path::new(path)).unwrap_or_else(|| grain.to_string());
@@ -109,10 +160,10 @@ pub(super) async fn save_download(
             hint: Some("name another target, or remove this one first".to_owned()),
         });
     }
-    let copied = match (is_stdout, is_folder) {
+    let copied = match (is_stdout, is_archive) {
         (true, _) => copy_to(ctx, answer, PulledFile::Stdout).await,
         (false, false) => copy_to(ctx, answer, PulledFile::create(target.clone(), mode)?).await,
-        (false, true) => unpack::unpack(answer, &target).await,
+        (false, true) => unpack::unpack(ctx, answer, &target, is_folder).await,
     };
     copied.map_err(|why| match why {
         PullError::Cut(why) => {

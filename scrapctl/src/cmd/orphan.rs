@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use scrap_schema::api::{
-    DiscardBody, DryRun, ForkBody, OrphanDiff, OrphanMount, OrphanView, PromoteBody,
+    DiscardBody, DryRun, ForkBody, MissingFiles, OrphanCopyBody, OrphanDiff, OrphanMount,
+    OrphanView, PromoteBody,
 };
 use scrap_schema::problem::Code;
 
-use super::{Ctx, grain, operation, show};
-use crate::cli::{ListArgs, OrphanCommand, OrphanDecisionArgs, OrphanForkArgs, WaitArgs};
+use super::{Ctx, files, grain, operation, show};
+use crate::cli::{
+    ListArgs, OrphanCommand, OrphanCopyArgs, OrphanDecisionArgs, OrphanForkArgs, WaitArgs,
+};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::orphans;
@@ -22,6 +25,7 @@ pub(crate) async fn run(ctx: &Ctx, command: OrphanCommand) -> Result<(), Command
         OrphanCommand::Ls(list) => ls(ctx, &list).await,
         OrphanCommand::Info(args) => info(ctx, &args.id).await,
         OrphanCommand::Diff(args) => diff(ctx, &args.orphan.id, args.limit).await,
+        OrphanCommand::Copy(args) => copy(ctx, args).await,
         OrphanCommand::Mount(args) => mount(ctx, &args.id).await,
         OrphanCommand::Unmount(args) => unmount(ctx, &args.id).await,
         OrphanCommand::Fork(args) => fork(ctx, args).await,
@@ -126,6 +130,20 @@ async fn diff(ctx: &Ctx, id: &str, limit: Option<u64>) -> Result<(), CommandFail
         ApiCall::get(&["orphans", id, "diff"]).query_if("limit", limit).with_node_limit(SLOW);
     let diff: OrphanDiff = with_id_hint(ctx.client.send_for_json(&call).await)?;
     show::text(ctx, &diff, |theme| orphans::diff(&diff, theme))
+}
+
+async fn copy(ctx: &Ctx, args: OrphanCopyArgs) -> Result<(), CommandFailure> {
+    let OrphanCopyArgs { orphan, path, exclude, all, dry_run } = args;
+    let grain = name(&get_orphan(ctx, &orphan.id).await?);
+    let body = OrphanCopyBody { path, exclude, all, dry_run };
+    let call = files::long(ApiCall::post(&["orphans", &orphan.id, "copy"]).json(&body));
+    let result: MissingFiles = ctx.client.send_for_json(&call).await?;
+    show::text(ctx, &result, |theme| orphans::copied(&result, theme))?;
+    ctx.print.note(&orphans::copy_summary(&result, &grain, dry_run));
+    if let Some(warning) = &result.warning {
+        ctx.print.err(&format!("warning: {}", crate::render::text::clean(warning)));
+    }
+    Ok(())
 }
 
 async fn mount(ctx: &Ctx, id: &str) -> Result<(), CommandFailure> {

@@ -8,7 +8,7 @@ use scrap_schema::snapshot::Snapshot;
 
 use super::names::Noun;
 use super::{Ctx, show};
-use crate::cli::{SnapshotFile, SnapshotFilesArgs, SnapshotsArgs};
+use crate::cli::{SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::snapshots as render;
@@ -79,17 +79,11 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
     Ok(found.guid.to_string())
 }
 
-/// Lists a folder in a snapshot.
+/// Lists a folder in a snapshot or an orphan.
 pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<(), CommandFailure> {
-    let SnapshotFile { snapshot, file } = &args.folder;
-    let snapshot = select(ctx, &file.grain, snapshot).await?;
-    let call = ApiCall::get(&["grains", file.grain.as_str(), "files"])
-        .query("snapshot", snapshot)
-        .query("path", &file.path)
-        .with_node_limit(SLOW)
-        .with_total_limit(SLOW);
-    let read = ctx.client.send_for_json(&call).await;
-    let view: FolderView = ctx.with_name_hint(read, &[(Noun::Grain, &file.grain)]).await?;
+    let read = super::files::source_call(ctx, &args.folder, "files").await?;
+    let read = ctx.client.send_for_json(&read).await;
+    let view: FolderView = super::files::with_source_hint(ctx, read, &args.folder).await?;
     let clock = ctx.clock();
     let grid = |theme| render::files(&view.files, &clock, theme);
     show::list(ctx, &view.files, grid, &args.list, "the folder is empty")?;

@@ -1,6 +1,6 @@
 //! Formats orphans as a table and with all details.
 
-use scrap_schema::api::{ChangeKind, OrphanDiff, OrphanMount, OrphanView};
+use scrap_schema::api::{ChangeKind, MissingFiles, OrphanDiff, OrphanMount, OrphanView};
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
@@ -104,6 +104,35 @@ pub(crate) fn diff(diff: &OrphanDiff, theme: Theme) -> String {
     }
     if diff.more {
         text.push_str("there are more changes; show them with --limit\n");
+    }
+    text
+}
+
+/// Returns one line for each file that `orphan copy` has copied, and for each that the grain has in another version.
+pub(crate) fn copied(files: &MissingFiles, theme: Theme) -> String {
+    let lines = |paths: &[String], tone, sign| -> String {
+        paths.iter().map(|path| format!("{}  {}\n", theme.paint(tone, sign), clean(path))).collect()
+    };
+    lines(&files.copied, Tone::Good, "+") + &lines(&files.different, Tone::Warn, "!")
+}
+
+/// Returns the totals of `orphan copy`.
+pub(crate) fn copy_summary(files: &MissingFiles, grain: &str, dry_run: bool) -> String {
+    let count = |count: usize, noun: &str| match (count, files.more) {
+        (_, true) => format!("at least {count} {noun}s"),
+        (1, false) => format!("1 {noun}"),
+        (_, false) => format!("{count} {noun}s"),
+    };
+    let folders = files.copied.iter().filter(|path| path.ends_with('/')).count();
+    let mut text = format!(
+        "{} {} and {} into grain {grain}",
+        if dry_run { "would copy" } else { "copied" },
+        count(files.copied.len() - folders, "file"),
+        count(folders, "folder")
+    );
+    if !files.different.is_empty() {
+        let different = count(files.different.len(), "file");
+        text.push_str(&format!("; it keeps its own version of {different}, marked with `!`"));
     }
     text
 }

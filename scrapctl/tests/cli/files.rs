@@ -132,6 +132,7 @@ fn pushed_files_and_folders_are_sent_with_their_names() {
     let home = tempfile::tempdir().unwrap();
     let site = home.path().join("site");
     fs::create_dir(&site).unwrap();
+    fs::set_permissions(&site, fs::Permissions::from_mode(0o750)).unwrap();
     fs::write(site.join("index.html"), "a page").unwrap();
     fs::set_permissions(site.join("index.html"), fs::Permissions::from_mode(0o640)).unwrap();
     let content = format!("{}/.", site.display());
@@ -145,9 +146,9 @@ fn pushed_files_and_folders_are_sent_with_their_names() {
         assert_eq!(ran.status, 0, "{ran:?}");
         assert_eq!(node.lines(), [format!("POST /v1/grains/web/upload?path=%2Fsrv{query}")]);
         let body = node.seen()[0].body.clone();
-        let is_archive = body.starts_with("index.html\0");
+        let is_archive = body.contains("index.html\0");
         assert!(body.contains("a page") && is_archive == query.contains("unpack"), "{body}");
-        let mode = if is_archive { "" } else { "; mode=640" };
+        let mode = if is_archive { "; mode=750" } else { "; mode=640" };
         let kind = format!("application/octet-stream{mode}");
         assert_eq!(node.seen()[0].headers["content-type"], kind);
     }

@@ -215,13 +215,6 @@ impl Datasets for AnyDatasets {
 }
 
 impl Runtime for AnyRuntime {
-    fn copy_command(&self, copy: &FileCopy) -> Vec<String> {
-        whichever!(
-            AnyRuntime [Process #[cfg(target_os = "linux")] Lxc Jail Mem]
-            self, backend => backend.copy_command(copy)
-        )
-    }
-
     pass_on! { AnyRuntime: [Process #[cfg(target_os = "linux")] Lxc Jail Mem];
         fn list(&self) -> Result<Listing, RuntimeCause>;
         fn start(&self, order: Start) -> runtime::Result<()>;
@@ -240,6 +233,7 @@ impl Runtime for AnyRuntime {
         ) -> Result<(), RuntimeCause>;
         fn record_attributes(&self, template: &Path, users: u32) -> Result<(), RuntimeCause>;
         fn exec(&self, exec: Exec) -> runtime::Result<ExecChild>;
+        fn copy(&self, grain: GrainId, copy: &FileCopy) -> runtime::Result<ExecChild>;
         fn copy_at_rest(
             &self, grain: GrainId, data: &Path, copy: &FileCopy
         ) -> runtime::Result<ExecChild>;

@@ -2,6 +2,7 @@
 //! Never deletes anything that SCRAP has not written.
 
 mod error;
+mod files;
 mod item;
 mod pool;
 mod restic;
@@ -18,15 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use self::pool::PoolTarget;
 use self::restic::Restic;
-use self::scratch::blocking;
 use crate::any::AnyDatasets;
-use crate::file_tree::FolderEntry;
 
 pub use error::{Result, TargetError, TargetErrorKind};
 pub use item::{Label, Saved, Source, Stored, Subject};
 pub use pool::{base_key, device_list, find_disks};
 pub use restic::{RepositoryLock, is_lock_owner_gone};
-pub use scratch::{RestoreLock, Scratch, container_ids, path_in_data};
+pub use scratch::{RestoreLock, Scratch};
 
 /// Number of bytes that a transfer has moved.
 pub type Progress = Arc<AtomicU64>;
@@ -255,32 +254,6 @@ impl Target {
                 let folder = Scratch::create(datasets).await?;
                 restic.restore(location, folder.path(), only, None, progress).await?;
                 Ok(folder)
-            }
-        }
-    }
-
-    /// Lists a folder in a backup by name, at most `limit` entries. Also returns whether there are more.
-    ///
-    /// # Errors
-    /// Returns an error if the backup cannot be read, or has no such folder.
-    pub async fn list_folder(
-        &self,
-        location: &str,
-        path: &str,
-        is_container: bool,
-        limit: usize,
-    ) -> Result<(Vec<FolderEntry>, bool)> {
-        match &self.0 {
-            Kind::Restic(restic) => {
-                restic.list_folder(location, &path_in_data(path, is_container), limit).await
-            }
-            Kind::Pool(pool) => {
-                let (files, path) =
-                    (pool.mount(location, &Progress::default()).await?, path.to_owned());
-                let tree = files.file_tree(is_container);
-                let listed = blocking(move || tree?.find(&path)?.list(limit)).await;
-                let listed = pool.examine(location, listed).await;
-                files.remove().await.and(listed)
             }
         }
     }

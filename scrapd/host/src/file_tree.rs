@@ -4,40 +4,48 @@
 //! The grain chose the names and links, so they are not trusted. A path is resolved as inside the grain, so that no
 //! link leads out of its files.
 
+mod changes;
+mod resolver;
+
 use std::ffi::{OsStr, OsString};
-use std::fs::{File, Metadata};
-use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::fs::{self, File, Metadata};
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Dir, Mode, OFlags, open, openat, readlinkat};
+use rustix::fs::{CWD, Mode, OFlags, readlinkat};
+use scrap_archive::{Packer, Packing, look, names, open_folder, safe_mode};
 use scrap_schema::api::FileKind;
+use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
-use tar::{EntryType, Header};
+use serde::Deserialize;
 
+use crate::any::AnyDatasets;
+use crate::datasets::{self, DatasetId, Datasets as _};
 use crate::os::Mounts;
 use crate::os::files::{open_beneath, open_in_root};
-use crate::runtime::IdRange;
+use crate::runtime::{IDS_FILE, IdRange};
+
+pub use changes::Selection;
+pub(crate) use resolver::{Resolver, spellings};
 
 /// The folder with the files of a container, within the data of its grain.
 pub(crate) const CONTAINER_FILES: &str = "rootfs";
-/// The id that a container sees for all ids that it does not have, such as root of this machine.
-const NOBODY: u32 = 65_534;
 /// Flags for a file whose type is unknown. The open neither waits for a pipe nor takes over a terminal.
 const READ: OFlags =
     OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
-/// Size of the buffer for an archive.
-const BUFFER: usize = 64 << 10;
+/// Flags that identify an entry, also a link, and do not open it.
+const ENTRY: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The files of a grain.
 #[derive(Debug)]
 pub struct FileTree {
-    root: OwnedFd,
-    ids: Option<IdRange>,
-    mounts: Mounts,
+    root: File,
+    ids: FileIds,
+    packing: Packing,
 }
 
 /// A file or a folder.
@@ -45,10 +53,40 @@ pub struct FileTree {
 pub struct FoundFile {
     file: File,
     about: Metadata,
+    mode: u32,
     /// Name in an archive.
     name: OsString,
-    ids: Option<IdRange>,
-    mounts: Mounts,
+    ids: FileIds,
+    packing: Packing,
+}
+
+/// The ids of this machine that the files have. The data state them, because a snapshot can be older than its grain:
+/// that of a clone has the ids of the original.
+#[derive(Debug, Clone, Deserialize)]
+struct FileIds {
+    #[serde(flatten)]
+    ids: IdRange,
+    /// Further ranges, if the owners were being changed.
+    #[serde(default)]
+    unfinished: Vec<IdRange>,
+}
+
+impl FileIds {
+    /// The ids of an ordinary program, a jail or a template.
+    const UNMAPPED: Self = Self { ids: IdRange::UNMAPPED, unfinished: Vec::new() };
+
+    fn of_container(data: &Path) -> io::Result<Self> {
+        match if_present(fs::read(data.join(IDS_FILE)))? {
+            Some(text) => Ok(serde_json::from_slice(&text)?),
+            None => Ok(Self::UNMAPPED),
+        }
+    }
+
+    /// Returns the id that the grain sees for an id of this machine.
+    fn inside(&self, id: u32) -> Option<u32> {
+        let mut ranges = self.unfinished.iter().chain([&self.ids]);
+        ranges.find(|range| range.contains(id)).map(|range| id - range.base)
+    }
 }
 
 /// An entry of a folder.
@@ -66,29 +104,45 @@ pub struct FolderEntry {
     pub target: Option<Vec<u8>>,
 }
 
+/// Returns a view of a snapshot that has all attributes of its files. `Datasets::unmount_views` removes it.
+///
+/// # Errors
+/// Returns an error if the snapshot does not exist, or if the storage fails.
+pub async fn exact_view(
+    datasets: &AnyDatasets,
+    id: DatasetId,
+    guid: Guid,
+) -> datasets::Result<PathBuf> {
+    match datasets {
+        AnyDatasets::Dir(dir) => dir.exact_view(id, guid).await,
+        AnyDatasets::Zfs(_) | AnyDatasets::Mem(_) => datasets.view(id, Some(guid)).await,
+    }
+}
+
+/// Returns whether data are those of a container or a jail that has run.
+#[must_use]
+pub fn is_container(data: &Path) -> bool {
+    data.join(IDS_FILE).is_file()
+}
+
 impl FileTree {
-    /// Opens the files in the data of a grain. `ids` is the range of ids of a container; `None`: the grain is an
-    /// ordinary program.
+    /// Opens the files in the data of a grain.
     ///
     /// # Errors
     /// Returns an error if the folder does not exist or cannot be read.
-    pub fn open(data: &Path, ids: Option<IdRange>) -> io::Result<Self> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let data = open(data, flags, Mode::empty())?;
-        let root = match ids {
-            Some(_) => openat(&data, CONTAINER_FILES, flags, Mode::empty())?,
-            None => data,
+    pub fn open(data: &Path, is_container: bool) -> io::Result<Self> {
+        let folder = open_folder(CWD, data.as_os_str())?;
+        let (root, ids) = match is_container {
+            true => (open_folder(folder, CONTAINER_FILES.as_ref())?, FileIds::of_container(data)?),
+            false => (folder, FileIds::UNMAPPED),
         };
-        Ok(Self { root, ids, mounts: Mounts::Reject })
+        Ok(Self { root, ids, packing: Packing::Snapshot })
     }
 
-    /// Opens the data of a running grain that is an ordinary program. Unlike a snapshot, they include file systems that
-    /// are mounted below them.
-    ///
-    /// # Errors
-    /// Returns an error if the folder cannot be read.
-    pub(crate) fn of_running_program(data: &Path) -> io::Result<Self> {
-        Ok(Self { mounts: Mounts::Cross, ..Self::open(data, None)? })
+    /// Returns the files of a running grain, for a process that has its ids. Unlike a snapshot, they include file
+    /// systems that are mounted below them.
+    pub(crate) fn of_running(root: File) -> Self {
+        Self { root, ids: FileIds::UNMAPPED, packing: Packing::Live }
     }
 
     /// Opens a file or a folder. Follows symbolic links as the grain does.
@@ -96,14 +150,69 @@ impl FileTree {
     /// # Errors
     /// Returns an error if the path does not exist, or leads to something else, such as a device.
     pub fn find(&self, path: &str) -> io::Result<FoundFile> {
-        let file = File::from(open_in_root(&self.root, path, READ, Mode::empty(), self.mounts)?);
-        let about = file.metadata()?;
-        if !about.is_file() && !about.is_dir() {
-            let why = "it is neither a file nor a folder";
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        let (path, _) = self.identify(path)?;
+        self.find_as(&path, &path)
+    }
+
+    /// Opens `path`, with the name that `shown` has in an archive.
+    pub(crate) fn find_as(&self, path: &Path, shown: &Path) -> io::Result<FoundFile> {
+        let checked = |file: File| {
+            let about = file.metadata()?;
+            if !about.is_file() && !about.is_dir() {
+                let why = "it is neither a file nor a folder";
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+            }
+            Ok((file, about))
+        };
+        // To open a device or a pipe could have side effects.
+        checked(self.open_path(path, OFlags::PATH, Mode::empty())?)?;
+        let (file, about) = checked(self.open_path(path, READ, Mode::empty())?)?;
+        let name = shown.file_name().unwrap_or(OsStr::new(".")).to_owned();
+        let (mode, ids) = (safe_mode(&file)?, self.ids.clone());
+        Ok(FoundFile { file, about, mode, name, ids, packing: self.packing })
+    }
+
+    /// Returns a path and its attributes. If it does not exist, each `\xNN` in it stands for a byte, as in lists.
+    ///
+    /// # Errors
+    /// Returns an error if the path does not exist.
+    pub fn identify(&self, path: &str) -> io::Result<(PathBuf, Metadata)> {
+        for path in spellings(path) {
+            if let Some(file) = if_present(self.open_path(&path, OFlags::PATH, Mode::empty()))? {
+                return Ok((path, file.metadata()?));
+            }
         }
-        let name = Path::new(path).file_name().unwrap_or(OsStr::new(".")).to_owned();
-        Ok(FoundFile { file, about, name, ids: self.ids, mounts: self.mounts })
+        Err(rustix::io::Errno::NOENT.into())
+    }
+
+    /// Opens a path as the grain does.
+    pub(crate) fn open_path(&self, path: &Path, flags: OFlags, mode: Mode) -> io::Result<File> {
+        Ok(open_in_root(&self.root, path, flags | OFlags::CLOEXEC, mode, self.mounts())?.into())
+    }
+
+    /// Opens a relative path that contains no symbolic link.
+    pub(crate) fn open_plain(&self, path: &Path, flags: OFlags) -> io::Result<File> {
+        let path = Path::new(".").join(path);
+        Ok(open_beneath(&self.root, &path, flags | OFlags::CLOEXEC, self.mounts())?.into())
+    }
+
+    /// Returns the relative path without links to which a path leads. Its last name need not exist.
+    pub(crate) fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
+        let mut resolver = Resolver::new(path);
+        while let Some((parent, name)) = resolver.advance() {
+            let parent = self.open_plain(&parent, OFlags::PATH)?;
+            match if_present(look(&parent, &name))? {
+                Some(about) if about.is_symlink() => {
+                    resolver.follow(&link_target(parent, &name)?)?
+                }
+                about => resolver.accept(about.is_some_and(|about| about.is_dir()))?,
+            }
+        }
+        Ok(resolver.finish())
+    }
+
+    fn mounts(&self) -> Mounts {
+        if self.packing == Packing::Live { Mounts::Cross } else { Mounts::Reject }
     }
 }
 
@@ -122,10 +231,10 @@ impl FoundFile {
         self.about.is_dir()
     }
 
-    /// Returns the permission bits, without set-user-ID bits.
+    /// Returns the permission bits for a copy without an access control list, and without set-user-ID bits.
     #[must_use]
     pub fn mode(&self) -> u32 {
-        self.about.mode() & 0o777
+        self.mode
     }
 
     /// Lists a folder by name, at most `limit` entries. Also returns whether there are more.
@@ -141,113 +250,40 @@ impl FoundFile {
     }
 
     /// Writes the content of a file, or a folder as a tar archive. The archive contains the ids that the grain uses,
-    /// and neither sockets, pipes nor devices. Blocks: call it on a thread of its own.
+    /// and neither sockets nor devices. Blocks: call it on a thread of its own.
     ///
     /// # Errors
     /// Returns an error if the file system fails, or the error of `out`.
     pub fn write_to(mut self, out: &mut dyn Write) -> io::Result<()> {
         if self.is_folder() {
-            return self.pack(out);
+            return self.write_archive(out);
         }
         io::copy(&mut self.file, out)?;
         out.flush()
     }
 
-    /// Writes a tar archive with the folder, or with the file and its owner, mode and time. Blocks like
+    /// Calls [`Self::write_archive`] if `packed` is set, and otherwise [`Self::write_to`].
+    ///
+    /// # Errors
+    /// Returns an error if the file system fails, or the error of `out`.
+    pub fn write(self, packed: bool, out: &mut dyn Write) -> io::Result<()> {
+        if packed { self.write_archive(out) } else { self.write_to(out) }
+    }
+
+    /// Writes a tar archive with the folder, or with the file and its attributes. Blocks like
     /// [`Self::write_to`].
     ///
     /// # Errors
     /// Returns an error if the file system fails, or the error of `out`.
     pub fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
+        let (ids, name) = (|id| self.ids.inside(id), Path::new(&self.name));
+        let mut archive = Packer::new(out, Some(&ids), self.packing);
+        archive.add_file(&self.file, name)?;
         if self.is_folder() {
-            return self.pack(out);
+            archive.add_content(&self.file, name)?;
         }
-        let mut archive = tar::Builder::new(io::BufWriter::with_capacity(BUFFER, out));
-        let mut header = self.header(&self.about, EntryType::Regular);
-        archive.append_data(&mut header, &self.name, &self.file)?;
-        archive.into_inner()?.flush()
+        archive.finish()
     }
-
-    fn pack(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut archive = tar::Builder::new(io::BufWriter::with_capacity(BUFFER, out));
-        let mut todo = vec![PathBuf::new()];
-        while let Some(inside) = todo.pop() {
-            let Some(folder) = if_present(self.open_below(&inside))? else { continue };
-            let place = Path::new(&self.name).join(&inside);
-            let mut header = self.header(&folder.metadata()?, EntryType::Directory);
-            archive.append_data(&mut header, &place, io::empty())?;
-            let mut folders = Vec::new();
-            for name in names(&folder)? {
-                let Some(about) = if_present(look(&folder, &name))? else { continue };
-                let path = place.join(&name);
-                if about.is_dir() {
-                    folders.push(inside.join(&name));
-                } else if about.is_symlink() {
-                    let mut header = self.header(&about, EntryType::Symlink);
-                    let target = OsString::from_vec(link_target(&folder, &name)?);
-                    archive.append_link(&mut header, &path, &target)?;
-                } else if about.is_file() {
-                    let mut header = self.header(&about, EntryType::Regular);
-                    let flags = READ | OFlags::NOFOLLOW;
-                    let opened = openat(&folder, &name, flags, Mode::empty());
-                    let Some(file) = if_present(opened.map_err(io::Error::from))? else { continue };
-                    // The program of a running grain can make the file shorter or longer meanwhile.
-                    let content = File::from(file).chain(io::repeat(0)).take(about.len());
-                    archive.append_data(&mut header, &path, content)?;
-                }
-            }
-            // The last one is next, so this keeps the order of the names.
-            todo.extend(folders.into_iter().rev());
-        }
-        archive.into_inner()?.flush()
-    }
-
-    /// Opens a folder below this one, without following links.
-    fn open_below(&self, inside: &Path) -> io::Result<File> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let inside = if inside.as_os_str().is_empty() { Path::new(".") } else { inside };
-        Ok(File::from(open_beneath(&self.file, inside, flags, self.mounts)?))
-    }
-
-    fn header(&self, about: &Metadata, kind: EntryType) -> Header {
-        let mut header = Header::new_gnu();
-        header.set_entry_type(kind);
-        header.set_mode(about.mode() & 0o7777);
-        header.set_uid(self.id_inside(about.uid()).into());
-        header.set_gid(self.id_inside(about.gid()).into());
-        header.set_mtime(u64::try_from(about.mtime()).unwrap_or(0));
-        header.set_size(if kind.is_file() { about.len() } else { 0 });
-        header
-    }
-
-    /// Returns the id that the grain sees for an id of this machine.
-    fn id_inside(&self, id: u32) -> u32 {
-        match self.ids {
-            Some(ids) if ids.contains(id) => id.saturating_sub(ids.base),
-            Some(_) => NOBODY,
-            None => id,
-        }
-    }
-}
-
-/// Returns the names in a folder, sorted.
-fn names(folder: &File) -> io::Result<Vec<OsString>> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." {
-            names.push(OsString::from_vec(name.to_vec()));
-        }
-    }
-    names.sort();
-    Ok(names)
-}
-
-/// Returns the attributes of an entry itself, also of a link.
-fn look(folder: impl AsFd, name: &OsStr) -> io::Result<Metadata> {
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    File::from(openat(folder, name, flags, Mode::empty())?).metadata()
 }
 
 fn link_target(folder: impl AsFd, name: &OsStr) -> io::Result<Vec<u8>> {
@@ -271,7 +307,7 @@ fn folder_entry(folder: &File, name: &OsStr) -> io::Result<FolderEntry> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::fs;
+    use std::io::Read as _;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
@@ -297,9 +333,18 @@ mod tests {
         ] {
             symlink(target, root.join(link)).unwrap();
         }
-        let base = rustix::process::getuid().as_raw();
-        let tree = FileTree::open(&dir.path().join("data"), Some(IdRange { base, count: 1 }));
-        (dir, tree.unwrap())
+        let tree = with_ids(&dir, &format!(r#"{{"base": {}, "count": 1}}"#, own_id()));
+        (dir, tree)
+    }
+
+    fn own_id() -> u32 {
+        rustix::process::getuid().as_raw()
+    }
+
+    fn with_ids(dir: &tempfile::TempDir, ids: &str) -> FileTree {
+        let data = dir.path().join("data");
+        fs::write(data.join(IDS_FILE), ids).unwrap();
+        FileTree::open(&data, true).unwrap()
     }
 
     fn content(tree: &FileTree, path: &str) -> io::Result<String> {
@@ -379,16 +424,20 @@ mod tests {
     }
 
     #[test]
-    fn files_of_other_users_do_not_become_those_of_root() {
+    fn owners_are_those_that_the_data_state() {
         let (dir, _) = container();
-        let base = rustix::process::getuid().as_raw() + 1;
-        let ids = Some(IdRange { base, count: 1 });
-        let tree = FileTree::open(&dir.path().join("data"), ids).unwrap();
-        let mut out = Vec::new();
-        tree.find("/mail").unwrap().write_to(&mut out).unwrap();
-        let mut archive = tar::Archive::new(out.as_slice());
-        for entry in archive.entries().unwrap() {
-            assert_eq!(entry.unwrap().header().uid().unwrap(), 65_534);
+        let range = |base: u32| format!(r#""base": {base}, "count": 1"#);
+        let (own, other) = (range(own_id()), range(own_id() + 1));
+        for (ids, expected) in [
+            (format!("{{{other}}}"), 65_534),
+            (format!(r#"{{{other}, "unfinished": [{{{own}}}]}}"#), 0),
+        ] {
+            let mut out = Vec::new();
+            with_ids(&dir, &ids).find("/mail").unwrap().write_to(&mut out).unwrap();
+            let mut archive = tar::Archive::new(out.as_slice());
+            for entry in archive.entries().unwrap() {
+                assert_eq!(entry.unwrap().header().uid().unwrap(), expected, "{ids}");
+            }
         }
     }
 

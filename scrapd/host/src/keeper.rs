@@ -47,14 +47,9 @@ pub fn main() -> ExitCode {
             let _ = spawn::exec_in_terminal(arguments);
             ExitCode::from(127)
         }
-        Some(word) if word == file_copy::PROGRAM_MODE => match file_copy::run(arguments) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                // Ignored: the exit status also shows the failure.
-                let _ = writeln!(io::stderr(), "{error}");
-                ExitCode::FAILURE
-            }
-        },
+        Some(word) if word == file_copy::PROGRAM_MODE => {
+            file_copy::exit_code(file_copy::run(arguments))
+        }
         Some(_) => ExitCode::from(2),
         None => match run_keeper() {
             Ok(()) => ExitCode::SUCCESS,

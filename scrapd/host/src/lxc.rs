@@ -17,11 +17,13 @@ use crate::keepers::Keepers;
 use crate::processes::ScopeKind;
 
 pub use crate::keepers::OpenError;
+pub(crate) use copy::enter;
 pub use services::parse_output;
 
 mod apparmor;
 mod config;
 mod connect;
+mod copy;
 mod exec;
 mod idmap;
 mod inspect;

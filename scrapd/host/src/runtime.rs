@@ -348,10 +348,12 @@ pub trait Runtime: Send + Sync + 'static {
     /// Runs a program inside the grain, at most until the grain ends.
     fn exec(&self, exec: Exec) -> impl Future<Output = Result<ExecChild>> + Send;
 
-    /// Returns the command for [`Runtime::exec`] that copies files out of a grain or into it.
-    fn copy_command(&self, copy: &FileCopy) -> Vec<String> {
-        copy.command_in_container()
-    }
+    /// Starts a program that copies files out of a running grain or into it, at most until the grain ends.
+    fn copy(
+        &self,
+        grain: GrainId,
+        copy: &FileCopy,
+    ) -> impl Future<Output = Result<ExecChild>> + Send;
 
     /// Copies files while an ordinary program does not run. The caller ensures that the grain does not start meanwhile.
     /// `data` is the folder with its data. Containers return [`RuntimeCause::NotRunning`].

@@ -1,16 +1,20 @@
 //! The handle with which the agent, the listeners and the streams share the facts about this host.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use scrap_decide::plan_node::{ActionLock, HostFacts};
-use scrap_schema::id::GrainId;
+use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{Notify, RwLock};
 
 use super::update::Update;
 use crate::agent_state::AgentState;
 use crate::stream_limiter::StreamLimiter;
+
+/// Whether a user has mounted an orphan. Readers share the lock. Only its exclusive holder may remove the views.
+type OrphanViews = Arc<RwLock<AtomicBool>>;
 
 /// The facts of the agent, shared with the listeners.
 #[derive(Clone, Default)]
@@ -25,6 +29,8 @@ pub struct Handle {
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.
     views: Arc<Mutex<BTreeMap<GrainId, Arc<Views>>>>,
+    /// The views of the orphans that were read.
+    orphan_views: Arc<Mutex<BTreeMap<(GrainId, Epoch), OrphanViews>>>,
     /// The locks of [`Self::turn`] that are in use.
     turns: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
 }
@@ -66,6 +72,12 @@ impl Handle {
         let mut all = self.views.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, views| Arc::strong_count(views) > 1);
         all.entry(grain).or_default().clone()
+    }
+
+    /// Returns the lock of the views of an orphan.
+    pub(crate) fn orphan_views(&self, grain: GrainId, epoch: Epoch) -> OrphanViews {
+        let mut all = self.orphan_views.lock().unwrap_or_else(PoisonError::into_inner);
+        all.entry((grain, epoch)).or_default().clone()
     }
 
     /// Returns the lock with this name, for long work that waits for its turn.

@@ -1,10 +1,8 @@
 //! `/v1/backups/{id}/files` and `/v1/backups/{id}/download`: the files in a backup, read on a node that can reach its
 //! target.
 
-use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use futures_util::stream::unfold;
 use scrap_decide::backup::node_of_target;
 use scrap_decide::cluster::Cluster;
 use scrap_schema::api::FolderView;
@@ -15,10 +13,10 @@ use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
 
 use super::error::{ApiError, ApiResult};
-use super::grain_files::{Downloaded, download_response};
+use super::grain_files::{Downloaded, accepts_packed_file};
 use super::input::{Named, QueryParams};
 use super::owner_proxy::route_to_node;
-use super::snapshot_files::{FILES_MAX, file_view, next_piece};
+use super::snapshot_files::{FILES_MAX, file_view, path_error, queued_response};
 use super::state::{Api, json_response};
 use super::stream_guard::StreamGuard;
 use super::{authorization, backups};
@@ -40,15 +38,13 @@ impl From<BackupError> for ApiError {
 }
 
 impl Wanted {
-    fn failure(&self, kind: &str, error: FilesError) -> ApiError {
+    fn failure(&self, error: FilesError) -> ApiError {
         let Self { id, grain, path } = self;
         match error {
             FilesError::Target(error) => error.into(),
-            FilesError::NoSuchPath => {
-                let path: String = path.path.chars().take(200).collect();
-                ApiError::new(Code::NotFound, format!("backup {id} contains no {kind} `{path}`")).hint(format!(
-                    "write the path without symbolic links; to list the files: `scrapctl backup ls {grain} / --id {id}`"
-                ))
+            FilesError::Path(error) => {
+                let list = format!("backup ls {grain} / --id {id}");
+                path_error(&error, &path.path, &format!("backup {id}"), &list)
             }
         }
     }
@@ -126,7 +122,7 @@ pub(super) async fn files(State(api): State<Api>, Named(id): Named, request: Req
         Err(response) => return Ok(response),
     };
     let listed = files::list(api.daemon.local_node(), wanted.path.clone(), FILES_MAX).await;
-    let (entries, more) = listed.map_err(|error| wanted.failure("folder", error))?;
+    let (entries, more) = listed.map_err(|error| wanted.failure(error))?;
     let files = entries.into_iter().map(file_view).collect();
     Ok(json_response(
         api.read(|cluster| cluster.index),
@@ -139,7 +135,7 @@ pub(super) async fn files(State(api): State<Api>, Named(id): Named, request: Req
     params(
         ("id" = String, Path, description = "Id of the backup"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
-        ("archive" = Option<bool>, Query, description = "Return a file as a tar archive, too, with its owner and time"),
+        ("archive" = Option<bool>, Query, description = "Return a file as a tar archive, too, with all its attributes"),
     ),
     responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or `application/x-tar`", body = String, content_type = "application/octet-stream")))]
 pub(super) async fn download(
@@ -149,17 +145,18 @@ pub(super) async fn download(
     request: Request,
 ) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path", "archive"])?;
-    let as_archive = query.flag("archive")?;
+    let (as_archive, packed) = (query.flag("archive")?, accepts_packed_file(&request));
     let wanted = match locate(&api, &id, &query, request).await? {
         Ok(wanted) => wanted,
         Err(response) => return Ok(response),
     };
-    let download = files::download(api.daemon.local_node(), wanted.path.clone(), as_archive).await;
-    let download = download.map_err(|error| wanted.failure("file or folder", error))?;
-    let kind = download.mode.map_or(Downloaded::Folder, |mode| Downloaded::File(Some(mode)));
-    let pieces = unfold((download.pieces, closing), |(mut queue, closing)| async move {
-        let piece = next_piece(&mut queue, &closing).await?;
-        Some((piece, (queue, closing)))
-    });
-    Ok(download_response(kind, Body::from_stream(pieces)))
+    let download =
+        files::download(api.daemon.local_node(), wanted.path.clone(), as_archive || packed).await;
+    let download = download.map_err(|error| wanted.failure(error))?;
+    let kind = match download.mode.filter(|_| !as_archive) {
+        Some(_) if packed => Downloaded::PackedFile,
+        Some(mode) => Downloaded::File(Some(mode)),
+        None => Downloaded::Folder,
+    };
+    Ok(queued_response(kind, download.pieces, closing))
 }

@@ -2,7 +2,6 @@
 //! inside the running grain. An ordinary program can also get files while it does not run ([`data_at_rest`]).
 //! `snapshot_files` reads those of snapshots.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::process::ExitStatus;
 
@@ -12,9 +11,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use scrap_host::file_copy::{CopyTarget, FileCopy, IS_FILE, IS_FOLDER};
-use scrap_host::runtime::{Exec, Runtime};
-use scrap_schema::api::{file_mode, file_type};
+use scrap_host::file_copy::{COPIED, CopyTarget, FileCopy, IS_FILE, IS_FOLDER, IS_PACKED_FILE};
+use scrap_host::file_tree::FoundFile;
+use scrap_host::runtime::Runtime;
+use scrap_schema::api::{MissingFiles, PACKED_FILE, file_mode, file_type};
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -25,7 +25,7 @@ use super::authorization;
 use super::error::{ApiError, ApiResult, from_runtime};
 use super::input::{Named, QueryParams};
 use super::owner_proxy::{Routed, route_to_owner};
-use super::state::Api;
+use super::state::{Api, json_response};
 use super::stream_guard::StreamGuard;
 use crate::logging::chain;
 use crate::orphans::printable_path;
@@ -40,15 +40,8 @@ const PIECE: usize = 64 << 10;
 const KIND_MAX: u64 = 16;
 /// Maximum number of bytes that are kept of the messages of a program.
 const MESSAGES_MAX: u64 = 64 << 10;
-/// Messages of `tar` about files that have changed while they were copied. The archive is complete.
-const HARMLESS: [&str; 4] = [
-    "file changed as we read it",
-    "File removed before we read it",
-    "File shrank by",
-    "socket ignored",
-];
-/// Exit status if the program does not exist.
-const NOT_FOUND: i32 = 127;
+/// Maximum number of paths in the result of an upload.
+const PATHS_MAX: usize = 100_000;
 
 /// A program that copies files in a grain.
 struct CopyProgram {
@@ -66,22 +59,21 @@ struct CopyProgram {
         ("path" = String, Query, description = "The copy, or an existing folder that gets it. `/` is the root of the grain's files"),
         ("basename" = Option<String>, Query, description = "Name of the copy if `path` is an existing folder"),
         ("unpack" = Option<bool>, Query, description = "The body is a tar archive with the content of a folder"),
+        ("missing" = Option<bool>, Query, description = "With `unpack`: copy only the entries that the existing folder `path` lacks, and list them"),
+        ("dryRun" = Option<bool>, Query, description = "With `missing`: only list the entries"),
     ),
-    request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "The content, streamed. The type `application/octet-stream; mode=600` sets the permission bits of a file"),
-    responses((status = 204, description = "The copy is complete")))]
+    request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "The content, streamed. The type `application/octet-stream; mode=600` sets the permission bits of a file, or of a new folder"),
+    responses(
+        (status = 200, description = "The result of a copy with `missing`", body = MissingFiles),
+        (status = 204, description = "The copy is complete"),
+    ))]
 pub(super) async fn upload(
     State(api): State<Api>,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
 ) -> ApiResult {
-    let query = QueryParams::of(request.uri(), &["path", "basename", "unpack"])?;
-    let path = path_in_grain(query.text("path").unwrap_or_default())?;
-    let target = CopyTarget { path, name: query.text("basename").map(basename).transpose()? };
-    let copy = match query.flag("unpack")? {
-        true => FileCopy::Unpack(target),
-        false => FileCopy::Write(target, requested_mode(&request)?),
-    };
+    let copy = requested_upload(&request)?;
     let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(response),
@@ -98,14 +90,44 @@ pub(super) async fn upload(
         }
         started => (None, started?),
     };
-    tokio::select! {
+    let result = tokio::select! {
         written = program.write(request.into_body().into_data_stream()) => written?,
         () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason())),
-    }
+    };
     if let Some(data) = at_rest {
         data.check_present()?;
     }
-    Ok(StatusCode::NO_CONTENT.into_response())
+    Ok(match copy {
+        FileCopy::UnpackMissing { .. } => json_response(api.read(|cluster| cluster.index), result),
+        FileCopy::Read { .. } | FileCopy::Write(..) | FileCopy::Unpack(..) => {
+            StatusCode::NO_CONTENT.into_response()
+        }
+    })
+}
+
+fn requested_upload(request: &Request) -> ApiResult<FileCopy> {
+    let keys = ["path", "basename", "unpack", "missing", "dryRun"];
+    let query = QueryParams::of(request.uri(), &keys)?;
+    let path = path_in_grain(query.text("path").unwrap_or_default())?;
+    let target = CopyTarget { path, name: query.text("basename").map(basename).transpose()? };
+    match (query.flag("unpack")?, query.flag("missing")?, query.flag("dryRun")?) {
+        (false, false, false) => Ok(FileCopy::Write(target, requested_mode(request)?)),
+        (true, false, false) => Ok(FileCopy::Unpack(target, requested_mode(request)?)),
+        (true, true, dry_run) if target.name.is_none() => {
+            Ok(FileCopy::UnpackMissing { path: target.path, dry_run })
+        }
+        _ => {
+            let detail = "`dryRun` needs `missing`, which needs `unpack` and excludes `basename`";
+            Err(ApiError::bad_value(Code::BadRequest, "/query/missing", detail)
+                .hint("?path=/srv&unpack=true&missing=true"))
+        }
+    }
+}
+
+/// Returns whether the client wants a single file in an archive.
+pub(super) fn accepts_packed_file(request: &Request) -> bool {
+    let accepted = request.headers().get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok());
+    accepted.unwrap_or_default().split(',').any(|kind| kind.trim() == PACKED_FILE)
 }
 
 /// Returns a file of a running grain, or a folder as a tar archive.
@@ -117,7 +139,7 @@ pub(super) async fn download(
 ) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/");
-    let copy = FileCopy::Read(path_in_grain(path)?);
+    let copy = FileCopy::Read { path: path_in_grain(path)?, packed: accepts_packed_file(&request) };
     let (grain, name, request) = match route_to_owner(api, name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(response),
@@ -150,15 +172,27 @@ pub(super) async fn download(
 pub(super) enum Downloaded {
     /// A file, with its permission bits if they are known.
     File(Option<u32>),
+    /// A file in a tar archive.
+    PackedFile,
     /// A folder as a tar archive.
     Folder,
 }
 
 impl Downloaded {
+    pub(super) fn of(found: &FoundFile, packed: bool) -> Self {
+        match (found.is_folder(), packed) {
+            (true, _) => Self::Folder,
+            (false, true) => Self::PackedFile,
+            (false, false) => Self::File(Some(found.mode())),
+        }
+    }
+
     /// Parses the first line that a program writes.
     fn parse(line: &str) -> Self {
-        if line.trim_end() == IS_FOLDER {
-            return Self::Folder;
+        match line.trim_end() {
+            IS_FOLDER => return Self::Folder,
+            IS_PACKED_FILE => return Self::PackedFile,
+            _ => (),
         }
         let mode = line.strip_prefix(IS_FILE).map(str::trim);
         Self::File(mode.and_then(|mode| u32::from_str_radix(mode, 8).ok()))
@@ -169,6 +203,7 @@ impl Downloaded {
 pub(super) fn download_response(kind: Downloaded, content: Body) -> Response {
     let kind = match kind {
         Downloaded::File(mode) => file_type(mode),
+        Downloaded::PackedFile => PACKED_FILE.to_owned(),
         Downloaded::Folder => "application/x-tar".to_owned(),
     };
     ([(header::CONTENT_TYPE, kind)], content).into_response()
@@ -206,10 +241,8 @@ fn basename(name: &str) -> ApiResult<String> {
 
 impl CopyProgram {
     async fn start(api: &Api, grain: GrainId, name: String, copy: &FileCopy) -> ApiResult<Self> {
-        let runtime = &api.daemon.host.runtime;
-        let command = runtime.copy_command(copy);
-        let exec = Exec { grain, command, env: BTreeMap::new(), tty: None, user: None };
-        let started = runtime.exec(exec).await.map_err(|error| from_runtime(&error, &name))?;
+        let started = api.daemon.host.runtime.copy(grain, copy).await;
+        let started = started.map_err(|error| from_runtime(&error, &name))?;
         let on_host = api.read(|cluster| {
             cluster.grains.get(&grain).is_some_and(|grain| !grain.spec.template.is_system())
         });
@@ -217,8 +250,8 @@ impl CopyProgram {
     }
 
     /// Writes a request body to the program, and waits until it has ended.
-    async fn write(mut self, input: BodyDataStream) -> ApiResult<()> {
-        drop(self.child.stdout.take());
+    async fn write(mut self, input: BodyDataStream) -> ApiResult<MissingFiles> {
+        let paths = tokio::spawn(read_paths(self.child.stdout.take()));
         let reading = read_messages(self.child.stderr.take());
         tokio::pin!(reading);
         let early = tokio::select! {
@@ -233,7 +266,15 @@ impl CopyProgram {
             None => reading.await,
         };
         match self.child.wait().await {
-            Ok(status) if status.success() => Ok(()),
+            Ok(status) if status.success() => {
+                let paths = paths.await.unwrap_or_else(|error| Err(error.into()));
+                let paths = paths.map_err(|error| ApiError::internal(chain(&error)))?;
+                let warning = messages.lines().next().map(str::to_owned);
+                if let Some(warning) = &warning {
+                    tracing::warn!(grain = self.name, warning, "copied files lack attributes");
+                }
+                Ok(MissingFiles { warning, ..paths })
+            }
             ended => {
                 let failure = self.failure(&ended, &messages);
                 Err(match failure.problem.code == Code::NotFound {
@@ -291,10 +332,6 @@ impl CopyProgram {
         };
         let path = printable_path(path.chars().take(200).collect::<String>().as_bytes());
         let detail = format!("cannot copy `{path}` of grain `{name}`: {why}");
-        if ended.as_ref().is_ok_and(|status| status.code() == Some(NOT_FOUND)) {
-            return ApiError::new(Code::BadRequest, detail)
-                .hint("install the programs `dd` and `tar` inside the grain");
-        }
         if !why.contains("No such file") {
             return ApiError::new(Code::BadRequest, detail);
         }
@@ -346,16 +383,24 @@ impl Content {
     async fn end(&mut self) -> ApiResult<()> {
         let ended = self.program.child.wait().await;
         let messages = (&mut self.messages).await.unwrap_or_default();
-        let is_complete = ended.as_ref().is_ok_and(|status| is_complete(status.code(), &messages));
+        let is_complete = ended.as_ref().is_ok_and(ExitStatus::success);
         if is_complete { Ok(()) } else { Err(self.program.failure(&ended, &messages)) }
     }
 }
 
-/// Returns whether a program has copied everything. `tar` ends with 1 if files have changed meanwhile.
-fn is_complete(status: Option<i32>, messages: &str) -> bool {
-    let is_harmless = |line: &str| HARMLESS.iter().any(|text| line.contains(text));
-    status == Some(0)
-        || status == Some(1) && !messages.is_empty() && messages.lines().all(is_harmless)
+/// Returns the paths that a program has listed for [`FileCopy::UnpackMissing`].
+async fn read_paths(pipe: Option<ChildStdout>) -> io::Result<MissingFiles> {
+    let mut files = MissingFiles::default();
+    let Some(mut lines) = pipe.map(|pipe| BufReader::new(pipe).split(0)) else { return Ok(files) };
+    while let Some(line) = lines.next_segment().await? {
+        let Some((sign, path)) = line.split_first() else { continue };
+        let list = if *sign == COPIED { &mut files.copied } else { &mut files.different };
+        match list.len() < PATHS_MAX {
+            true => list.push(printable_path(path)),
+            false => files.more = true,
+        }
+    }
+    Ok(files)
 }
 
 /// Returns the messages of a program when it has ended. Drops those that exceed the limit, because a program with a
@@ -381,27 +426,4 @@ async fn feed(stdin: Option<&mut ChildStdin>, mut input: BodyDataStream) -> ApiR
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn archive_of_changing_files_is_complete() {
-        let changed =
-            "tar: log/a: file changed as we read it\ntar: log/b: File removed before we read it";
-        let unreadable =
-            "tar: log/a: file changed as we read it\ntar: log/c: Cannot open: Input/output error";
-        for (status, messages, expected) in [
-            (Some(0), "1+0 records in", true),
-            (Some(1), changed, true),
-            (Some(1), unreadable, false),
-            (Some(1), "", false),
-            (Some(2), changed, false),
-            (None, "", false),
-        ] {
-            assert_eq!(is_complete(status, messages), expected, "{status:?} {messages}");
-        }
-    }
 }

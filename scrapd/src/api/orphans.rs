@@ -48,10 +48,10 @@ pub(super) async fn diff(State(api): State<Api>, Named(id): Named, request: Requ
     let Some(base) = orphan.base else {
         let detail = "the orphan has no common snapshot with its grain, so all of its data are new";
         return Err(ApiError::new(Code::Unsupported, detail)
-            .hint(format!("mount the orphan to read its data: `scrapctl orphan mount {id}`")));
+            .hint(format!("to list its files: `scrapctl files {id}:/`")));
     };
     let limit = usize::try_from(limit.min(CHANGES_MAX)).unwrap_or(usize::MAX);
-    let (changes, more) = orphans::diff(&api.daemon.host, of(&orphan), base, limit).await?;
+    let (changes, more) = orphans::diff(&api.daemon.local_node(), of(&orphan), base, limit).await?;
     let index = api.read(|cluster| cluster.index);
     Ok(json_response(index, OrphanDiff { id, base, changes, more }))
 }
@@ -68,7 +68,7 @@ pub(super) async fn view(State(api): State<Api>, Named(id): Named, request: Requ
         LocatedOrphan::Answered(response) => return Ok(response),
     };
     api.daemon.audit_buffer.record(&who, &format!("read orphan {id}"), None);
-    let path = orphans::mount_view(&api.daemon.host, of(&orphan)).await?;
+    let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
     let (index, node) = (api.read(|cluster| cluster.index), api.node_name());
     Ok(json_response(index, OrphanMount { id, node, path: path.display().to_string() }))
 }
@@ -85,7 +85,7 @@ pub(super) async fn unmount(
     QueryParams::of(request.uri(), &[])?;
     match locate(&api, id, request).await? {
         LocatedOrphan::Here(orphan, _) => {
-            orphans::unmount_views(&api.daemon.host, of(&orphan)).await?
+            orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?
         }
         LocatedOrphan::Answered(response) => return Ok(response),
     }
@@ -261,7 +261,7 @@ pub(super) async fn discard(
 }
 
 /// Finds an orphan by its id.
-fn find(api: &Api, id: &str) -> ApiResult<Orphan> {
+pub(super) fn find(api: &Api, id: &str) -> ApiResult<Orphan> {
     let found = api.with_view_input(|input| {
         let mut orphans = input.cluster.orphans.values();
         orphans.find(|orphan| view::orphan_id(input, orphan) == id).cloned()
@@ -270,18 +270,18 @@ fn find(api: &Api, id: &str) -> ApiResult<Orphan> {
     found.ok_or_else(|| ApiError::not_found("orphan", short))
 }
 
-fn of(orphan: &Orphan) -> (scrap_schema::id::GrainId, scrap_schema::id::Epoch) {
+pub(super) fn of(orphan: &Orphan) -> (scrap_schema::id::GrainId, scrap_schema::id::Epoch) {
     let OrphanKey { grain, epoch, node: _ } = orphan.key;
     (grain, epoch)
 }
 
-enum LocatedOrphan {
+pub(super) enum LocatedOrphan {
     Here(Orphan, String),
     Answered(Response),
 }
 
 /// Finds the node of an orphan in the local state, and forwards the request if that is another node.
-async fn locate(api: &Api, id: String, request: Request) -> ApiResult<LocatedOrphan> {
+pub(super) async fn locate(api: &Api, id: String, request: Request) -> ApiResult<LocatedOrphan> {
     let orphan = find(api, &id)?;
     if let Some((node, why)) = api.read(|cluster| orphan_gone_with(cluster, &orphan)) {
         let detail = format!("the orphan is on the disks of node {node}, which {why}");
@@ -303,6 +303,9 @@ impl From<OrphanError> for ApiError {
             OrphanError::Unsupported { .. } => Self::new(Code::Unsupported, detail),
             OrphanError::NotHere => {
                 Self::new(Code::NotFound, detail).hint("`scrapctl orphan ls` lists orphans")
+            }
+            OrphanError::InUse => {
+                Self::new(Code::Busy, detail).hint("repeat the command when the copy has ended")
             }
             OrphanError::Failed { .. } => Self::internal(&detail),
         }

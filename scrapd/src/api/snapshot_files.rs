@@ -80,7 +80,7 @@ pub(super) async fn files(
         ("snapshot" = Option<String>, Query, description = "The snapshot, as for a restore; by default the present files of the running grain"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
     ),
-    responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or a folder as `application/x-tar`", body = String, content_type = "application/octet-stream")))]
+    responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or a folder as `application/x-tar`. A client that accepts `application/vnd.scrap.file+tar` gets a file in an archive, with all attributes", body = String, content_type = "application/octet-stream")))]
 pub(super) async fn download(
     State(api): State<Api>,
     Named(name): Named,
@@ -91,28 +91,36 @@ pub(super) async fn download(
     if query.text("snapshot").is_none() {
         return grain_files::download(&api, &name, closing, request).await;
     }
+    let packed = grain_files::accepts_packed_file(&request);
     let wanted = match locate(&api, &name, request).await? {
         Located::Here(wanted) => wanted,
         Located::Answered(response) => return Ok(response),
     };
     let (local, path) = (api.daemon.local_node(), wanted.path.clone());
     let kind = snapshots::with_files(local.clone(), wanted.grain, wanted.guid, move |tree| {
-        let found = tree.find(&path)?;
-        let mode = Some(found.mode());
-        Ok(if found.is_folder() { Downloaded::Folder } else { Downloaded::File(mode) })
+        Ok(Downloaded::of(&tree.find(&path)?, packed))
     });
     let kind = kind.await.map_err(|error| read_error(error, &wanted))?;
-    let queue = snapshots::download(local, wanted.grain, wanted.guid, wanted.path);
+    let queue = snapshots::download(local, (wanted.grain, wanted.guid), wanted.path, packed);
+    Ok(queued_response(kind, queue, closing))
+}
+
+/// Returns a response with the pieces of a queue.
+pub(super) fn queued_response(
+    kind: Downloaded,
+    queue: mpsc::Receiver<std::io::Result<Bytes>>,
+    closing: StreamGuard,
+) -> Response {
     let pieces = unfold((queue, closing), |(mut queue, closing)| async move {
         let piece = next_piece(&mut queue, &closing).await?;
         Some((piece, (queue, closing)))
     });
-    Ok(grain_files::download_response(kind, Body::from_stream(pieces)))
+    grain_files::download_response(kind, Body::from_stream(pieces))
 }
 
 /// Returns the next piece of a download; `None` at its end. After an error the connection breaks, so that no client
 /// mistakes a part for the whole.
-pub(super) async fn next_piece(
+async fn next_piece(
     queue: &mut mpsc::Receiver<std::io::Result<Bytes>>,
     closing: &StreamGuard,
 ) -> Option<std::io::Result<Bytes>> {
@@ -172,7 +180,7 @@ fn describe(snapshot: &Snapshot) -> String {
     }
 }
 
-fn short(text: &str) -> String {
+pub(super) fn short(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
@@ -182,16 +190,22 @@ fn read_error(error: ReadError, wanted: &Wanted) -> ApiError {
         ReadError::Gone => ApiError::new(Code::NotFound, format!("{snapshot} was just removed"))
             .hint(format!("`scrapctl snapshots {name}` lists the others")),
         ReadError::Storage(source) => ApiError::unavailable(chain(&source)),
-        ReadError::File(source) if source.kind() == std::io::ErrorKind::NotFound => {
-            let detail = format!("there is no `{}` in {snapshot}", short(path));
-            ApiError::new(Code::NotFound, detail)
-                .hint(format!("to list the files: `scrapctl files {name}@{guid}:/`"))
-        }
         ReadError::File(source) => {
-            let detail = format!("cannot read `{}` in {snapshot}: {source}", short(path));
-            ApiError::new(Code::BadRequest, detail)
+            path_error(&source, path, snapshot, &format!("files {name}@{guid}:/"))
         }
     }
+}
+
+/// Returns the error for a path in a snapshot, an orphan or a backup. `list` is the command that lists its root.
+pub(super) fn path_error(error: &std::io::Error, path: &str, place: &str, list: &str) -> ApiError {
+    let path = short(path);
+    let failure = match error.kind() {
+        std::io::ErrorKind::NotFound => {
+            ApiError::new(Code::NotFound, format!("there is no `{path}` in {place}"))
+        }
+        _ => ApiError::new(Code::BadRequest, format!("cannot read `{path}` in {place}: {error}")),
+    };
+    failure.hint(format!("to list the files: `scrapctl {list}`"))
 }
 
 pub(super) fn file_view(entry: FolderEntry) -> FileView {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use scrap_host::backup::{Progress, TargetError, TargetErrorKind, path_in_data};
 use scrap_host::file_tree::{FolderEntry, FoundFile};
 use scrap_schema::backup::BackupError;
 use scrap_schema::id::Name;
@@ -35,8 +34,8 @@ pub struct BackupPath {
 /// Why a path in a backup cannot be read.
 #[derive(Debug)]
 pub enum FilesError {
-    /// The backup does not contain it.
-    NoSuchPath,
+    /// The backup does not contain it, or it leads to something that cannot be read.
+    Path(io::Error),
     /// The target cannot be read.
     Target(BackupError),
 }
@@ -47,11 +46,11 @@ impl From<BackupError> for FilesError {
     }
 }
 
-fn files_error(open: &OpenTarget, error: TargetError) -> FilesError {
-    match error.kind == TargetErrorKind::NoSuchPath {
-        true => FilesError::NoSuchPath,
-        false => FilesError::Target(open.explain(error)),
-    }
+fn flatten<T>(
+    open: &OpenTarget,
+    read: scrap_host::backup::Result<io::Result<T>>,
+) -> Result<T, FilesError> {
+    read.map_err(|error| open.explain(error))?.map_err(FilesError::Path)
 }
 
 /// Lists a folder by name, at most `limit` entries. Also returns whether there are more.
@@ -66,11 +65,8 @@ pub async fn list(
     // In its own task, so that the target is also closed if the client disconnects.
     let listing = tokio::spawn(async move {
         let open = OpenTarget::open(&local, &wanted.target, false).await?;
-        let listed = open
-            .target
-            .list_folder(&wanted.location, &wanted.path, wanted.is_container, limit)
-            .await;
-        let listed = listed.map_err(|error| files_error(&open, error));
+        let path = (wanted.path.as_str(), wanted.is_container);
+        let listed = flatten(&open, open.target.list_folder(&wanted.location, path, limit).await);
         open.close(Ok(())).await?;
         listed
     });
@@ -79,7 +75,7 @@ pub async fn list(
 
 /// A file or a folder that is being read.
 pub struct Download {
-    /// The permission bits of a file. `None`: the content is a tar archive.
+    /// The permission bits of a file. `None`: it is a folder.
     pub mode: Option<u32>,
     /// The content. The last piece is empty. If it is missing, the content is incomplete.
     pub pieces: mpsc::Receiver<io::Result<Bytes>>,
@@ -115,25 +111,16 @@ async fn send(
     as_archive: bool,
     mut begun: oneshot::Sender<Result<Download, FilesError>>,
 ) {
-    let (only, progress) = (path_in_data(&wanted.path, wanted.is_container), Progress::default());
-    let files = tokio::select! {
-        files = open.target.check_out(&local.host.datasets, &wanted.location, Some(&only), &progress) => files,
+    let path = (wanted.path.as_str(), wanted.is_container);
+    let found = tokio::select! {
+        found = open.target.find(&local.host.datasets, &wanted.location, path) => found,
         () = begun.closed() => return,
     };
-    let files = match files {
-        Ok(files) => files,
-        Err(error) => return drop(begun.send(Err(files_error(open, error)))),
+    let (found, files) = match flatten(open, found) {
+        Ok(found) => found,
+        Err(error) => return drop(begun.send(Err(error))),
     };
-    match files
-        .file_tree(wanted.is_container)
-        .and_then(|tree| tree.find(&path_in_data(&wanted.path, false)))
-    {
-        Ok(found) => stream(found, as_archive, begun).await,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            drop(begun.send(Err(FilesError::NoSuchPath)))
-        }
-        Err(error) => drop(begun.send(Err(local_error(error).into()))),
-    }
+    stream(found, as_archive, begun).await;
     if let Err(error) = files.remove().await {
         tracing::warn!(%error, "cannot remove the files of a backup");
     }
@@ -145,12 +132,11 @@ async fn stream(
     begun: oneshot::Sender<Result<Download, FilesError>>,
 ) {
     let (queue, pieces) = mpsc::channel(QUEUE.1);
-    let mode = Some(found.mode()).filter(|_| !as_archive && !found.is_folder());
+    let mode = Some(found.mode()).filter(|_| !found.is_folder());
     // These sends fail only if the client has disconnected.
     drop(begun.send(Ok(Download { mode, pieces })));
     let mut out = Pieces { queue: queue.clone(), runtime: tokio::runtime::Handle::current() };
-    let write =
-        move || if as_archive { found.write_archive(&mut out) } else { found.write_to(&mut out) };
+    let write = move || found.write(as_archive, &mut out);
     let written =
         tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
     drop(queue.send_timeout(written.map(|()| Bytes::new()), CLIENT_LIMIT).await);

@@ -72,7 +72,7 @@ fn least_role(method: &str, path: &str) -> usize {
         "GET" if path == "/v1/grains/{name}/snapshots" => 2,
         _ if of_a_grain && OWNER_ACTIONS.contains(&last) => 3,
         "GET" if INTEGRATION_PATHS.contains(&path) => 1,
-        "GET" if path == "/v1/orphans/{id}/diff" || path == "/v1/secrets" => 4,
+        "GET" if path.starts_with("/v1/orphans/{id}/") || path == "/v1/secrets" => 4,
         "GET" if ["/v1/tokens", "/v1/audit", "/v1/nodes/{name}/logs"].contains(&path) => ADMIN,
         "GET" if path == "/v1/invitation" => ADMIN,
         _ if path.starts_with("/v1/recover") || path == "/v1/backups/discard" => ADMIN,

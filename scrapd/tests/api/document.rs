@@ -39,6 +39,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/events"), ("POST", "/v1/apply"),
     ("GET", "/v1/orphans"), ("GET", "/v1/orphans/{id}"), ("GET", "/v1/orphans/{id}/diff"),
     ("POST", "/v1/orphans/{id}/fork"), ("POST", "/v1/orphans/{id}/promote"), ("POST", "/v1/orphans/{id}/discard"),
+    ("GET", "/v1/orphans/{id}/files"), ("GET", "/v1/orphans/{id}/download"), ("GET", "/v1/orphans/{id}/changes"), ("POST", "/v1/orphans/{id}/copy"),
     ("POST", "/v1/orphans/{id}/view"), ("DELETE", "/v1/orphans/{id}/view"),
     ("GET", "/v1/tokens"), ("POST", "/v1/tokens"), ("DELETE", "/v1/tokens/{name}"), ("GET", "/v1/authority"),
     ("GET", "/v1/audit"), ("GET", "/v1/secrets"), ("PUT", "/v1/secrets/{name}"), ("DELETE", "/v1/secrets/{name}"),

@@ -259,7 +259,9 @@ fn memory_host(dir: &std::path::Path, number: u64) -> Host {
         backups: scrap_host::backup::BackupDirs::of(dir, dir),
         guard: scrap_host::guard::AnyGuard::Off,
         datasets: AnyDatasets::Mem(MemDatasets::new(number)),
-        runtime: AnyRuntime::Mem(MemRuntime::new()),
+        runtime: AnyRuntime::Mem(
+            MemRuntime::new().with_keeper(env!("CARGO_BIN_EXE_scrap-keeper").into()),
+        ),
         net: AnyNet::Off,
     }
 }

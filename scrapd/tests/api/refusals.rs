@@ -138,6 +138,10 @@ const BEFORE_COMMIT: &[Row] = &[
     ("POST", "/v1/templates", &[], "", (400, "bad-request", "/query/name", "debian-13")),
     ("POST", "/v1/templates?name=../x", &[], "", (400, "bad-request", "/query/name", "")),
     ("GET", "/v1/orphans/nope/diff", &[], "", (404, "not-found", "", "orphan ls")),
+    ("GET", "/v1/orphans/nope/download", &[], "", (404, "not-found", "", "orphan ls")),
+    ("POST", "/v1/orphans/nope/copy", &[], "", (404, "not-found", "", "orphan ls")),
+    ("POST", "/v1/orphans/nope/copy", &[JSON], r#"{"exclude":["a/b"]}"#, (400, "bad-request", "/exclude", "dovecot*")),
+    ("POST", "/v1/grains/web/upload?path=/&dryRun=true", &[], "", (400, "bad-request", "/query/missing", "missing=true")),
     ("POST", "/v1/orphans/nope/view", &[], "", (404, "not-found", "", "orphan ls")),
     // log
     ("GET", "/v1/cluster/hash?index=999999", &[], "", (404, "not-found", "", "retry")),

@@ -73,13 +73,13 @@ async fn download(
     ctx: &Ctx,
     id: &str,
     path: &str,
-    as_archive: bool,
+    to: Option<&Path>,
 ) -> Result<reqwest::Response, CommandFailure> {
     ctx.print.note(&format!("reading {}", clean(path)));
     let call = ApiCall::get(&["backups", id, "download"])
-        .header("accept", "application/octet-stream, application/x-tar")
+        .header("accept", to.map_or("application/x-tar".to_owned(), files::accepted_types))
         .query("path", path)
-        .query("archive", as_archive);
+        .query("archive", to.is_none());
     ctx.client.open(&slow(call)).await
 }
 
@@ -105,13 +105,14 @@ async fn copy_here(
         source,
     })?;
     for path in &args.paths {
-        let answer = download(ctx, id, path, false).await?;
-        files::save_download(ctx, answer, (&args.grain, path), folder.to_owned(), true).await?;
+        let answer = download(ctx, id, path, Some(folder)).await?;
+        files::save_download(ctx, answer, (args.grain.as_str(), path), folder.to_owned(), true)
+            .await?;
     }
     Ok(())
 }
 
-/// Unpacks each path in the grain, with its owners and modes. Other files in a restored folder stay.
+/// Unpacks each path in the grain, with all attributes. Other files in a restored folder stay.
 async fn restore_files(
     ctx: &Ctx,
     args: &BackupRestoreArgs,
@@ -144,7 +145,7 @@ async fn restore_files(
         return show_steps(ctx, [keep].into_iter().chain(copy).collect());
     }
     for (place, path) in args.paths.iter().enumerate() {
-        let archive = download(ctx, id, path, true).await?;
+        let archive = download(ctx, id, path, None).await?;
         if place == 0 {
             keep_snapshot(ctx, name).await?;
         }
@@ -157,8 +158,10 @@ async fn restore_files(
     Ok(())
 }
 
+/// Returns the folder into which the archive of a path is unpacked. After `..`, it has only the content.
 fn folder_of(path: &str) -> String {
-    Path::new("/").join(path).parent().unwrap_or(Path::new("/")).display().to_string()
+    let path = Path::new("/").join(path);
+    path.file_name().and(path.parent()).unwrap_or(&path).display().to_string()
 }
 
 /// Refuses a folder that the grain lacks. An upload would create it for root, and readable by all users.

@@ -1,14 +1,14 @@
-//! Unpacks a folder that a node sends as a tar archive. The grain chose the names and links, so they are not trusted.
+//! Unpacks a file or folder that a node sends as a tar archive. Its names and links are not trusted.
 
-use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use tar::EntryType;
+use scrap_archive::{Destination, unpack_over};
 use tokio::sync::mpsc;
 
-use super::{PullError, temporary_path, write_error};
+use super::{Ctx, PullError, temporary_path, write_error};
 
 /// Maximum number of pieces in the queue between the connection and the disk.
 const QUEUE: usize = 16;
@@ -22,8 +22,13 @@ impl Drop for PartialFolder {
     }
 }
 
-/// Unpacks the archive in a response to a new folder, which appears only when it is complete. `target` must not exist.
-pub(super) async fn unpack(mut answer: reqwest::Response, target: &Path) -> Result<(), PullError> {
+/// Unpacks the archive in a response to `target`, which appears only when it is complete.
+pub(super) async fn unpack(
+    ctx: &Ctx,
+    mut answer: reqwest::Response,
+    target: &Path,
+    is_folder: bool,
+) -> Result<(), PullError> {
     let partial = PartialFolder(temporary_path(target));
     let copy = partial.0.join("copy");
     let created = std::fs::DirBuilder::new().mode(0o700).create(&partial.0);
@@ -35,9 +40,21 @@ pub(super) async fn unpack(mut answer: reqwest::Response, target: &Path) -> Resu
     let received = send_pieces(&mut answer, pieces).await;
     let unpacked = unpacking.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     received?;
-    let top = unpacked.map_err(|source| write_error(target, source))?;
-    let complete = top.map_or_else(|| copy.clone(), |top| copy.join(top));
-    move_folder(&complete, target).map_err(|source| write_error(target, source).into())
+    let (complete, warning) = unpacked.map_err(|source| write_error(target, source))?;
+    let moved =
+        if is_folder { move_folder(&complete, target) } else { move_file(&complete, target) };
+    moved.map_err(|source| write_error(target, source))?;
+    if let Some(warning) = warning {
+        ctx.print.err(&format!("warning: {warning}"));
+    }
+    Ok(())
+}
+
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    match std::fs::symlink_metadata(from)?.is_file() {
+        true => std::fs::rename(from, to),
+        false => Err(io::Error::other("the archive does not contain a file")),
+    }
 }
 
 /// Moves a folder to another one. Ordinary users can do this only with a folder that they can write, and some systems
@@ -46,6 +63,9 @@ fn move_folder(from: &Path, to: &Path) -> io::Result<()> {
     let about = std::fs::symlink_metadata(from)?;
     if !about.is_dir() {
         return Err(io::Error::other("the archive does not begin with a folder"));
+    }
+    if about.permissions().mode() & 0o200 != 0 {
+        return std::fs::rename(from, to);
     }
     let mut writable = about.permissions();
     writable.set_mode(writable.mode() | 0o200);
@@ -68,48 +88,23 @@ async fn send_pieces(
     Ok(())
 }
 
-/// Unpacks an archive with one folder. Returns the name of this folder; `None`: the archive has only its content.
-fn unpack_pieces(queue: mpsc::Receiver<Vec<u8>>, folder: &Path) -> io::Result<Option<OsString>> {
-    let mut archive = tar::Archive::new(Pieces { queue, piece: Cursor::default() });
-    let (mut top, mut folders) = (None, Vec::new());
-    let mut root_mode = None;
-    for (number, entry) in archive.entries()?.enumerate() {
-        let mut entry = entry?;
-        let first = first_name(&entry.path()?);
-        if number == 0 {
-            root_mode = entry.header().mode().ok().filter(|_| first.is_none());
-            top = first;
-        } else if top.is_some() && first != top {
-            return Err(io::Error::other("the archive contains more than one folder"));
-        }
-        match entry.header().entry_type() {
-            // Last, because a folder can forbid to create files in it.
-            EntryType::Directory => folders.push(entry),
-            EntryType::Fifo | EntryType::Char | EntryType::Block => (),
-            // Refuses names that lead out of the folder, also through links in the archive.
-            _ => {
-                entry.unpack_in(folder)?;
-            }
-        }
-    }
-    // The deepest first.
-    folders.sort_by(|one, other| other.path_bytes().cmp(&one.path_bytes()));
-    for mut entry in folders {
-        entry.unpack_in(folder)?;
-    }
-    // `unpack_in` ignores the entry of the root.
-    if let Some(mode) = root_mode {
-        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(mode & 0o777))?;
-    }
+/// Unpacks an archive with one file or folder, or with the content of a folder. Returns the path of the copy, and a
+/// warning if it lacks attributes.
+fn unpack_pieces(
+    queue: mpsc::Receiver<Vec<u8>>,
+    folder: &Path,
+) -> io::Result<(PathBuf, Option<String>)> {
+    let mut input = Pieces { queue, piece: Cursor::default() };
+    let copied = unpack_over(&mut input, File::open(folder)?, Destination::Client, &|_| None)?;
     // The node reports after the end of the archive that files are missing in it, so the response is read to its end.
-    io::copy(&mut archive.into_inner(), &mut io::sink())?;
-    Ok(top)
-}
-
-/// Returns the first name in a path. The root of a grain, `.`, has none.
-fn first_name(path: &Path) -> Option<OsString> {
-    let mut names = path.components().filter(|part| matches!(part, Component::Normal(_)));
-    names.next().map(|name| name.as_os_str().to_owned())
+    io::copy(&mut input, &mut io::sink())?;
+    match copied.first.unwrap_or_default().iter().next() {
+        None => Ok((folder.to_owned(), copied.warning)),
+        Some(top) if std::fs::read_dir(folder)?.count() == 1 => {
+            Ok((folder.join(top), copied.warning))
+        }
+        Some(_) => Err(io::Error::other("the archive contains more than one folder")),
+    }
 }
 
 /// Reads the pieces of a response.
@@ -159,16 +154,16 @@ mod tests {
             let mut rest = [archive, vec![0; 512], vec![0; 512], vec![0; 512]].into_iter();
             rest.all(|piece| pieces.blocking_send(piece).is_ok())
         });
-        let top = unpack_pieces(queue, folder.path()).unwrap();
-        assert_eq!(top, Some("site".into()));
+        let (top, _) = unpack_pieces(queue, folder.path()).unwrap();
+        assert_eq!(top, folder.path().join("site"));
         assert!(sending.join().unwrap(), "an error at the end would be ignored");
     }
 
     #[test]
     fn no_folder_of_an_archive_is_left_out() {
         for (names, expected) in [
-            ([".", "./data", "./etc"], Some(None)),
-            (["site", "site/data", "site/etc"], Some(Some("site".into()))),
+            ([".", "./data", "./etc"], Some("")),
+            (["site", "site/data", "site/etc"], Some("site")),
             (["site", "site/data", "etc"], None),
         ] {
             let (source, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -177,7 +172,8 @@ mod tests {
             let (pieces, queue) = mpsc::channel(1);
             pieces.blocking_send(archive.into_inner().unwrap()).unwrap();
             drop(pieces);
-            assert_eq!(unpack_pieces(queue, target.path()).ok(), expected, "{names:?}");
+            let top = unpack_pieces(queue, target.path()).ok().map(|(top, _)| top);
+            assert_eq!(top, expected.map(|name| target.path().join(name)), "{names:?}");
         }
     }
 }

@@ -5,6 +5,7 @@ mod messages;
 mod mountpoint;
 mod output;
 mod program;
+mod tree;
 
 use std::fs::File;
 use std::path::Path;

@@ -6,14 +6,11 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use scrap_schema::snapshot::Guid;
-
 use super::error::{Result, TargetError, TargetErrorKind};
 use crate::any::AnyDatasets;
 use crate::datasets::system::random;
-use crate::datasets::{DatasetId, Datasets as _};
+pub(super) use crate::file_tree::exact_view;
 use crate::file_tree::{CONTAINER_FILES, FileTree};
-use crate::runtime::{IDS_FILE, IdRange};
 use crate::zfs::{self, TemporaryDataset};
 
 /// A temporary folder in the storage of this node or on a removable disk. It is removed when it is dropped, or at the
@@ -65,12 +62,8 @@ impl Scratch {
     }
 
     /// Opens the files of the grain whose backup the folder contains.
-    ///
-    /// # Errors
-    /// Returns an error if the folder does not contain the data of this kind of grain.
-    pub fn file_tree(&self, is_container: bool) -> io::Result<FileTree> {
-        let ids = is_container.then(|| container_ids(&self.path)).transpose()?;
-        FileTree::open(&self.path, ids)
+    pub(super) fn file_tree(&self, is_container: bool) -> io::Result<FileTree> {
+        FileTree::open(&self.path, is_container)
     }
 
     /// Removes the folder now.
@@ -110,17 +103,9 @@ impl Drop for Scratch {
     }
 }
 
-/// Returns the ids that the files in the data of a container have.
-///
-/// # Errors
-/// Returns an error if the data does not state them.
-pub fn container_ids(data: &Path) -> io::Result<IdRange> {
-    Ok(serde_json::from_slice(&fs::read(data.join(IDS_FILE))?)?)
-}
-
 /// Converts a path in a grain to the path in its data, without `.` and `..`.
 #[must_use]
-pub fn path_in_data(path: &str, is_container: bool) -> String {
+pub(super) fn path_in_data(path: &str, is_container: bool) -> String {
     let mut names = Vec::new();
     for name in path.split('/').filter(|name| !matches!(*name, "" | ".")) {
         match name {
@@ -132,24 +117,12 @@ pub fn path_in_data(path: &str, is_container: bool) -> String {
     format!("/{}", root.into_iter().chain(names).collect::<Vec<_>>().join("/"))
 }
 
-/// Returns a view of a snapshot that has all attributes of its files.
-pub(super) async fn exact_view(
-    datasets: &AnyDatasets,
-    id: DatasetId,
-    guid: Guid,
-) -> Result<PathBuf> {
-    Ok(match datasets {
-        AnyDatasets::Dir(dir) => dir.exact_view(id, guid).await?,
-        AnyDatasets::Zfs(_) | AnyDatasets::Mem(_) => datasets.view(id, Some(guid)).await?,
-    })
-}
-
 /// Makes the folder `to` equal to the folder `from`, and puts it on stable storage. Datasets that are mounted in `to`
 /// stay. Can be interrupted and repeated.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or written.
-pub async fn replace_files(from: &Path, to: &Path) -> Result<()> {
+pub(super) async fn replace_files(from: &Path, to: &Path) -> Result<()> {
     zfs::copy_tree(from.to_owned(), to.to_owned()).await?;
     sync(to).await
 }

@@ -169,6 +169,15 @@ fn remove_limit(groups: &[PathBuf], controller: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the directories of the cgroups of a process.
+pub(crate) fn groups_of(pid: i32) -> io::Result<Vec<PathBuf>> {
+    let lines = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let folder = |hierarchy: &super::Hierarchy| {
+        Some(hierarchy.mount.join(super::cgroup_path(hierarchy, &lines)?.trim_start_matches('/')))
+    };
+    Ok(super::hierarchies()?.iter().filter_map(folder).collect())
+}
+
 /// Moves a process into the cgroups that exist. Ignores a process that has ended.
 pub(crate) fn enter(groups: &[PathBuf], pid: i32) -> io::Result<()> {
     for group in groups.iter().filter(|group| group.is_dir()) {

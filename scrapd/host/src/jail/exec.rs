@@ -13,10 +13,11 @@ use tokio::time::timeout;
 
 use super::inside::{self, Task};
 use super::{JailRuntime, commands};
+use crate::file_copy::FileCopy;
 use crate::keepers::exec::{self, ANSWER, program_failed};
 use crate::keepers::{blocking, io_cause};
 use crate::processes::{TAG, parse_sockstat};
-use crate::runtime::{CauseResult, Exec, ExecChild, Listener, RuntimeCause};
+use crate::runtime::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, Window};
 use crate::{jail_kernel, run};
 
 /// Time limit for a helper. The jail can suspend it.
@@ -48,17 +49,33 @@ impl JailRuntime {
 
     /// Starts the helper, which becomes the program. It cannot enter a jail whose end is being verified.
     async fn attach(&self, exec: &Exec, user: Option<(u32, u32)>) -> CauseResult<ExecChild> {
-        let record = self.keepers.running_record(exec.grain).await?;
         let task = Task::Run { command: exec.command.clone(), env: exec.env.clone(), user };
+        let spawned = self.spawn_helper(exec.grain, &task, exec.tty).await?;
+        spawned.map_err(|source| program_failed(&exec.command, source))
+    }
+
+    /// Starts the helper, which copies files in the jail.
+    pub(super) async fn run_copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
+        let spawned = self.spawn_helper(grain, &Task::Copy(copy.clone()), None).await?;
+        spawned.map_err(|source| io_cause("cannot start scrap-keeper", source))
+    }
+
+    async fn spawn_helper(
+        &self,
+        grain: GrainId,
+        task: &Task,
+        tty: Option<Window>,
+    ) -> CauseResult<io::Result<ExecChild>> {
+        let record = self.keepers.running_record(grain).await?;
         let spawn = async {
-            let mut command = task.arguments(&self.keepers.folder(exec.grain))?;
+            let mut command = task.arguments(&self.keepers.folder(grain))?;
             command.insert(0, self.keepers.keeper.to_string_lossy().into_owned());
-            let spawned = exec::spawn(&self.keepers, &command, exec.tty, |command| {
+            let spawned = exec::spawn(&self.keepers, &command, tty, |command| {
                 command.env(TAG, &record.tag).current_dir("/");
             });
             spawned.await
         };
-        spawn.await.map_err(|source| program_failed(&exec.command, source))
+        Ok(spawn.await)
     }
 
     /// Returns the result of a task in the jail, or an error if the jail does not run.

@@ -21,6 +21,7 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 
 use super::spec::{self, CommandLine, JailSpec, SPEC};
+use crate::file_copy::{self, FileCopy};
 use crate::jail_kernel;
 
 /// First argument of `scrap-keeper` as this helper.
@@ -41,6 +42,8 @@ const CONNECT: Duration = Duration::from_secs(5);
 pub(super) enum Task {
     /// Executes a program. `env` is added to the environment of the grain.
     Run { command: CommandLine, env: BTreeMap<String, String>, user: Option<(u32, u32)> },
+    /// Copies files.
+    Copy(FileCopy),
     /// Checks that a program can be executed.
     Find(String),
     /// Connects to the first of these addresses that accepts, and sends the socket through standard input.
@@ -91,6 +94,7 @@ pub(super) fn main(folder: &Path, task: &str) -> ExitCode {
             grain_env.extend(env);
             return complain("start the program", execute(&command, grain_env, user), NOT_STARTED);
         }
+        Task::Copy(copy) => return file_copy::exit_code(copy.run_in_system(Path::new("/"), || Ok(()))),
         Task::Find(program) => find(&program, &path),
         Task::Connect(addresses) => connect(&addresses),
     };

@@ -10,6 +10,7 @@ use scrap_schema::unit::Span;
 use tokio::net::TcpStream;
 
 use super::{JailRuntime, start};
+use crate::file_copy::FileCopy;
 use crate::keepers::{GrainRunState, blocking, io_cause, runtime_error};
 use crate::processes::ProcessTable;
 use crate::runtime::{
@@ -120,6 +121,11 @@ impl Runtime for JailRuntime {
     async fn exec(&self, exec: Exec) -> Result<ExecChild> {
         let _guard = self.keepers.grain_lock(exec.grain).lock_owned().await;
         self.run_program(&exec).await.map_err(runtime_error("run a program in", exec.grain))
+    }
+
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> Result<ExecChild> {
+        let _guard = self.keepers.grain_lock(grain).lock_owned().await;
+        self.run_copy(grain, copy).await.map_err(runtime_error("copy files of", grain))
     }
 
     async fn console(&self, grain: GrainId, _window: Window) -> Result<ExecChild> {

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 use super::{LxcRuntime, idmap};
+use crate::file_copy::FileCopy;
 use crate::keepers::{self, io_cause, runtime_error};
 use crate::processes::ContainerScope;
 use crate::runtime::{
@@ -159,6 +160,11 @@ impl Runtime for LxcRuntime {
     async fn exec(&self, exec: Exec) -> Result<ExecChild> {
         let _guard = self.keepers.grain_lock(exec.grain).lock_owned().await;
         self.run_program(&exec).await.map_err(runtime_error("run a program in", exec.grain))
+    }
+
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> Result<ExecChild> {
+        let _guard = self.keepers.grain_lock(grain).lock_owned().await;
+        self.run_copy(grain, copy).await.map_err(runtime_error("copy files of", grain))
     }
 
     async fn console(&self, grain: GrainId, window: Window) -> Result<ExecChild> {

@@ -1,10 +1,10 @@
 //! In-memory runtime: instances are rows of a map, and every call checks their deadlines. Starts no program except in
-//! `exec` and `copy_at_rest`, which run the real program directly on the host.
+//! `exec` and in copies of files, which run the real program directly on the host.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
@@ -37,6 +37,8 @@ type BootClock = Arc<dyn Fn() -> BootTime + Send + Sync>;
 pub struct MemRuntime {
     rows: Arc<Mutex<BTreeMap<GrainId, MemInstance>>>,
     clock: BootClock,
+    /// The program that copies files.
+    keeper: PathBuf,
 }
 
 #[derive(Debug, Clone)]
@@ -120,6 +122,12 @@ fn not_running(work: &'static str, grain: GrainId) -> RuntimeError {
 }
 
 impl MemRuntime {
+    /// Returns the runtime with the path of `scrap-keeper`, which copies files. Their paths are those of the host.
+    #[must_use]
+    pub fn with_keeper(self, keeper: PathBuf) -> Self {
+        Self { keeper, ..self }
+    }
+
     /// Creates a runtime without instances that uses the system clock.
     #[must_use]
     pub fn new() -> Self {
@@ -129,7 +137,7 @@ impl MemRuntime {
     /// Creates a runtime without instances that uses a clock controlled by the test.
     #[must_use]
     pub fn with_clock(clock: impl Fn() -> BootTime + Send + Sync + 'static) -> Self {
-        Self { rows: Arc::default(), clock: Arc::new(clock) }
+        Self { rows: Arc::default(), clock: Arc::new(clock), keeper: "scrap-keeper".into() }
     }
 
     /// For tests: the program exits by itself and waits for its restart. Does nothing if it is not running.
@@ -382,6 +390,11 @@ impl Runtime for MemRuntime {
         Ok(ExecChild { child, terminal })
     }
 
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> Result<ExecChild> {
+        self.order(grain).ok_or_else(|| not_running("copy files of", grain))?;
+        self.copy_at_rest(grain, Path::new("/"), copy).await
+    }
+
     async fn copy_at_rest(
         &self,
         grain: GrainId,
@@ -392,9 +405,10 @@ impl Runtime for MemRuntime {
             let cause = RuntimeCause::Io { what: "cannot start the copy".to_owned(), source };
             RuntimeError { work: "copy files into", grain, cause }
         };
-        let words = copy.command_in_container();
+        let words = copy.command(&self.keeper, None);
         let (program, arguments) = run::split(&words).map_err(failed)?;
         let mut command = run::command(program, arguments);
+        command.current_dir("/");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Ok(ExecChild { child: command.spawn().map_err(failed)?, terminal: None })
     }

@@ -72,7 +72,7 @@ impl ProcessRuntime {
                 });
             }
         }
-        let command = self.copy_command(copy);
+        let command = copy.command(&self.keepers.keeper, None);
         let spawned = exec::spawn(&self.keepers, &command, None, |command| {
             command.current_dir(data);
         });
@@ -202,8 +202,9 @@ impl Runtime for ProcessRuntime {
         self.run_program(&exec).await.map_err(runtime_error("run a program in", exec.grain))
     }
 
-    fn copy_command(&self, copy: &FileCopy) -> Vec<String> {
-        copy.command_on_host(&self.keepers.keeper)
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> Result<ExecChild> {
+        let command = copy.command(&self.keepers.keeper, None);
+        self.exec(Exec { grain, command, env: [].into(), tty: None, user: None }).await
     }
 
     async fn copy_at_rest(

@@ -269,3 +269,19 @@ pub(crate) fn live_pids(condition: impl Fn(&Path) -> bool) -> Vec<i32> {
     let pids = folders.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| is_alive(*pid)).collect()
 }
+
+/// Copies a folder out of the running grain, and unpacks it into another folder there.
+pub(crate) async fn copy_folder(runtime: &impl Runtime, from: &str, to: &str) {
+    use scrap_host::file_copy::{CopyTarget, FileCopy};
+    use tokio::io::AsyncWriteExt as _;
+    let read = FileCopy::Read { path: from.to_owned(), packed: false };
+    let output = runtime.copy(WEB, &read).await.unwrap().child.wait_with_output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let unpack = FileCopy::Unpack(CopyTarget { path: to.to_owned(), name: None }, None);
+    let mut child = runtime.copy(WEB, &unpack).await.unwrap().child;
+    let archive = output.stdout.strip_prefix(b"folder\n").unwrap();
+    // This fails if the program has ended at the end of the archive, or with an error.
+    let _ = child.stdin.take().unwrap().write_all(archive).await;
+    let output = child.wait_with_output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, Signal, kill_process};
+use scrap_host::file_copy::{CopyTarget, FileCopy};
 use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome, Window};
 use scrap_schema::unit::Span;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -42,6 +43,7 @@ mod contained_tests {
         exec_with_tty_provides_terminal
         console_provides_terminal
         users_are_those_of_the_grain
+        files_are_copied_with_the_ids_of_the_grain
         grain_can_have_one_million_ids
         container_without_network_has_loopback
         dropped_exec_terminates_process_in_container
@@ -344,6 +346,26 @@ async fn users_are_those_of_the_grain() {
         assert!(matches!(refused, RuntimeCause::NoUser { .. }), "{user:?}: {refused:?}");
     }
     bench.runtime.stop(WEB, GRACE).await.unwrap();
+}
+
+async fn files_are_copied_with_the_ids_of_the_grain() {
+    let bench = LxcBench::new().await;
+    bench.runtime.start(bench.order(1)).await.unwrap();
+    let create = "mkdir /box; echo hello >/box/mail; /bin/busybox chown -R 997:998 /box";
+    assert_eq!(bench.run_inside(&["sh", "-c", create]).await, (String::new(), Some(0)));
+    crate::bench::copy_folder(&bench.runtime, "/box", "/copy").await;
+    let about = fs::metadata(bench.rootfs().join("copy/box/mail")).unwrap();
+    let base = bench.ids.base;
+    assert_eq!((about.len(), about.uid(), about.gid()), (6, base + 997, base + 998));
+    // A copy that waits for its input ends with the grain.
+    let copy = FileCopy::Write(CopyTarget { path: "/waits".to_owned(), name: None }, None);
+    let mut child = bench.runtime.copy(WEB, &copy).await.unwrap().child;
+    let _input = child.stdin.take();
+    let file = bench.rootfs().join("waits");
+    wait_until(async || file.exists()).await;
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+    wait_until(async || child.try_wait().unwrap().is_some()).await;
+    bench.assert_gone();
 }
 
 async fn grain_can_have_one_million_ids() {

@@ -7,17 +7,6 @@ const DISCARDS: u32 = 0x8 | 0x1000;
 /// `RTAX_NETMASK`, the position of the mask among the addresses of a route.
 const NETMASK: u32 = 2;
 
-/// Returns the names in a result of extattr_list_fd(2). Each one follows a byte with its length.
-pub(in crate::os) fn attribute_names(mut list: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut names = Vec::new();
-    while let Some((length, rest)) = list.split_first() {
-        let (name, rest) = rest.split_at_checked(usize::from(*length))?;
-        names.push(name);
-        list = rest;
-    }
-    Some(names)
-}
-
 /// Returns the routes in a result of the sysctl `NET_RT_DUMP` for IPv4: the index of the interface, and whether it is a
 /// default route.
 pub(in crate::os) fn routes(mut dump: &[u8]) -> Option<Vec<(u16, bool)>> {
@@ -58,13 +47,6 @@ fn field<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn attribute_names_follow_their_lengths() {
-        assert_eq!(attribute_names(b"\x04note\x01a"), Some(vec![&b"note"[..], b"a"]));
-        assert_eq!(attribute_names(b""), Some(vec![]));
-        assert_eq!(attribute_names(b"\x04not"), None);
-    }
 
     fn route(index: u16, flags: u32, addresses: &[&[u8]]) -> Vec<u8> {
         let mut message = vec![0; ROUTE_HEADER];

@@ -63,7 +63,7 @@ pub(crate) async fn files_of_a_snapshot_are_read_from_its_view<B: Bench>() {
     bench.remove(WEB, "mail/new/1");
     bench.write(WEB, "mail/new/2", b"later");
     let view = d.view(ID, Some(old)).await.unwrap();
-    let tree = FileTree::open(&view, None).unwrap();
+    let tree = FileTree::open(&view, false).unwrap();
     let (entries, more) = tree.find("/mail/new").unwrap().list(9).unwrap();
     let names: Vec<&[u8]> = entries.iter().map(|entry| entry.name.as_slice()).collect();
     assert_eq!((names.as_slice(), more), (&[&b"1"[..]][..], false));

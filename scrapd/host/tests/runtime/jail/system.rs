@@ -19,6 +19,7 @@ jailed! {
     jail_without_processes_is_started_again
     services_are_listed_and_restarted
     jail_gets_its_name_devices_and_secrets
+    files_are_copied_inside_the_jail
     login_shell_is_started_without_an_option
     package_upgrade_is_detected_while_it_runs
     limits_change_and_apply_after_a_restart
@@ -69,6 +70,14 @@ async fn jail_without_processes_is_started_again() {
     wait_until(async || bench.log().await == log).await;
     assert_eq!(instance(&bench.runtime).await.unwrap().restarts, 1);
     assert_eq!(bench.mounts(), ["/dev", "/dev/fd"]);
+}
+
+async fn files_are_copied_inside_the_jail() {
+    let bench = boot().await;
+    std::os::unix::fs::symlink("/usr/sbin", bench.rootfs().join("programs")).unwrap();
+    crate::bench::copy_folder(&bench.runtime, "/programs", "/copy").await;
+    assert_eq!(fs::read_to_string(bench.rootfs().join("copy/programs/service")).unwrap(), SERVICE);
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
 async fn services_are_listed_and_restarted() {

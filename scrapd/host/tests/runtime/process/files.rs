@@ -32,14 +32,16 @@ async fn grain_with_links() -> ProcessBench {
 }
 
 async fn copy(bench: &ProcessBench, copy: &FileCopy, input: &[u8]) -> Output {
-    let command = bench.runtime.copy_command(copy);
-    let exec = Exec { grain: WEB, command, env: BTreeMap::new(), tty: None, user: None };
-    let mut child = bench.runtime.exec(exec).await.unwrap().child;
+    let mut child = bench.runtime.copy(WEB, copy).await.unwrap().child;
     let mut stdin = child.stdin.take().unwrap();
     // This fails if the program has ended without reading its input.
     let _ = stdin.write_all(input).await;
     drop(stdin);
     child.wait_with_output().await.unwrap()
+}
+
+fn read(path: &str) -> FileCopy {
+    FileCopy::Read { path: path.to_owned(), packed: false }
 }
 
 fn to(path: &str, name: Option<&str>) -> CopyTarget {
@@ -85,7 +87,7 @@ async fn files_are_read_only_from_the_data_of_the_grain() {
         ("/outside/secret", None),
         ("/proc/self/status", None),
     ] {
-        let output = copy(&bench, &FileCopy::Read(path.to_owned()), b"").await;
+        let output = copy(&bench, &read(path), b"").await;
         let text = String::from_utf8(output.stdout).unwrap();
         let content = text.split_once('\n').filter(|(kind, _)| kind.starts_with("file "));
         let found = (output.status.success(), content.map(|(_, content)| content));
@@ -121,7 +123,7 @@ async fn files_are_copied_with_their_modes() {
         let output = copy(&bench, &FileCopy::Write(to("/page", None), mode), b"changed").await;
         assert!(output.status.success(), "{output:?}");
         assert_eq!(fs::metadata(&page).unwrap().permissions().mode() & 0o777, expected);
-        let output = copy(&bench, &FileCopy::Read("/page".to_owned()), b"").await;
+        let output = copy(&bench, &read("/page"), b"").await;
         assert_eq!(output.stdout, format!("file {expected:o}\nchanged").into_bytes());
     }
     bench.runtime.stop(WEB, GRACE).await.unwrap();
@@ -147,19 +149,19 @@ async fn folder_is_copied_out_and_back_into_the_data_of_the_grain() {
     let data = bench.root.path().join("data");
     fs::create_dir_all(data.join("site/empty")).unwrap();
     fs::write(data.join("site/index"), "hello").unwrap();
-    let output = copy(&bench, &FileCopy::Read("/site".to_owned()), b"").await;
+    let output = copy(&bench, &read("/site"), b"").await;
     let archive = output.stdout.strip_prefix(b"folder\n").unwrap();
     for (target, expected) in [
         (to("/copy", None), "copy/site"),
         (to("/copy", Some("second")), "copy/second/site"),
         (to("/../third", None), "third/site"),
     ] {
-        let output = copy(&bench, &FileCopy::Unpack(target), archive).await;
+        let output = copy(&bench, &FileCopy::Unpack(target, None), archive).await;
         assert!(output.status.success(), "{expected}: {output:?}");
         assert_eq!(fs::read_to_string(data.join(expected).join("index")).unwrap(), "hello");
         assert!(data.join(expected).join("empty").is_dir(), "{expected}");
     }
-    let output = copy(&bench, &FileCopy::Unpack(to("/outside", None)), archive).await;
+    let output = copy(&bench, &FileCopy::Unpack(to("/outside", None), None), archive).await;
     assert!(!output.status.success(), "{output:?}");
     assert_unchanged_outside(&bench);
     bench.runtime.stop(WEB, GRACE).await.unwrap();

@@ -3,7 +3,8 @@
 
 use std::io::{self, Read};
 
-use tar::Entry;
+use crate::invalid;
+use crate::pax::Records;
 
 const PREFIX: &str = "GNU.sparse.";
 /// The list is padded to a multiple of this size.
@@ -14,39 +15,20 @@ const PARTS_MAX: u64 = 1 << 20;
 const DIGITS_MAX: usize = 20;
 
 /// The pax headers of a sparse file.
-pub(super) struct Sparse {
+pub(crate) struct Sparse {
     /// Its real name. The entry has another one.
-    pub(super) name: Vec<u8>,
+    pub(crate) name: Vec<u8>,
     /// Its size, including holes.
-    pub(super) size: u64,
-}
-
-fn invalid(why: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, why)
+    pub(crate) size: u64,
 }
 
 impl Sparse {
     /// Returns the headers of an entry, or `None` if it is not a sparse file of the pax format.
-    pub(super) fn of<R: Read>(entry: &mut Entry<'_, R>) -> io::Result<Option<Self>> {
-        // For other entries, such as global headers, the `tar` crate would read all data into memory.
-        if !entry.header().entry_type().is_file() {
-            return Ok(None);
-        }
-        let (mut is_sparse, mut major, mut name, mut size) = (false, None, None, None);
-        for extension in entry.pax_extensions()?.into_iter().flatten().flatten() {
-            let Some(key) = extension.key().ok().and_then(|key| key.strip_prefix(PREFIX)) else {
-                continue;
-            };
-            is_sparse = true;
-            let number = extension.value().ok().and_then(|text| text.parse::<u64>().ok());
-            match key {
-                "major" => major = number,
-                "realsize" => size = number,
-                "name" => name = Some(extension.value_bytes().to_vec()),
-                _ => (),
-            }
-        }
-        match (major, name, size) {
+    pub(crate) fn of(records: &Records) -> io::Result<Option<Self>> {
+        let get = |key: &str| records.get(format!("{PREFIX}{key}").as_bytes());
+        let number = |key| str::from_utf8(get(key)?).ok()?.parse::<u64>().ok();
+        let is_sparse = records.keys().any(|key| key.starts_with(PREFIX.as_bytes()));
+        match (number("major"), get("name").cloned(), number("realsize")) {
             (Some(1), Some(name), Some(size)) => Ok(Some(Self { name, size })),
             _ if is_sparse => {
                 Err(invalid("a sparse file has an old format: pack it without `--sparse`"))
@@ -56,7 +38,7 @@ impl Sparse {
     }
 
     /// Reads the list at the beginning of the data. Returns the offset and the length of each part.
-    pub(super) fn read_parts(&self, data: &mut impl Read) -> io::Result<Vec<(u64, u64)>> {
+    pub(crate) fn read_parts(&self, data: &mut impl Read) -> io::Result<Vec<(u64, u64)>> {
         let mut length = 0_u64;
         let mut number = || {
             let mut digits = String::new();

@@ -1,0 +1,238 @@
+//! Packs files. Follows no symbolic link, and opens no pipe and no device.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, Metadata};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Dir, Mode, OFlags, openat, readlinkat};
+use tar::{Builder, EntryType, Header};
+
+use crate::attributes::{Attributes, IdMap};
+use crate::escaped_name;
+use crate::pax::{self, Records};
+
+/// Keyword with a number that the names of one file have in common.
+pub(crate) const SAME_FILE: &[u8] = b"SCRAP.file";
+const ENTRY: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
+const BUFFER: usize = 64 << 10;
+
+/// How files are packed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Packing {
+    /// Files that do not change.
+    Snapshot,
+    /// Files that programs can change and remove meanwhile.
+    Live,
+    /// For [`crate::unpack_missing`], which can skip any name of a file. So each name has the content.
+    Candidates,
+    /// Like `Candidates`, but all files are empty.
+    Names,
+}
+
+/// Writes a tar archive.
+pub struct Packer<'a, W: Write> {
+    archive: Builder<Output<W>>,
+    ids: Option<IdMap<'a>>,
+    packing: Packing,
+    /// The first name of each file with several names, by device and inode.
+    links: BTreeMap<(u64, u64), PathBuf>,
+}
+
+impl<'a, W: Write> Packer<'a, W> {
+    /// Begins an archive. Without `ids`, all files belong to root, and lose setuid bits and capabilities.
+    pub fn new(out: W, ids: Option<IdMap<'a>>, packing: Packing) -> Self {
+        let archive = Builder::new(Output(Some(BufWriter::with_capacity(BUFFER, out))));
+        Self { archive, ids, packing, links: BTreeMap::new() }
+    }
+
+    /// Adds everything in a folder, below `path`.
+    ///
+    /// # Errors
+    /// Returns an error with the name of a file that cannot be read, or the error of the output.
+    pub fn add_content(&mut self, folder: &File, path: &Path) -> io::Result<()> {
+        walk(folder, path, |parent, name, path| self.add_entry(parent, name, path))
+    }
+
+    /// Adds an entry of a folder as `path`. If it is a folder, returns it and does not add its content.
+    ///
+    /// # Errors
+    /// Returns an error if the entry cannot be read, or the error of the output.
+    pub fn add_entry(
+        &mut self,
+        parent: &File,
+        name: &OsStr,
+        path: &Path,
+    ) -> io::Result<Option<File>> {
+        let (file, about, target) = match open_entry(parent, name) {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound && self.packing == Packing::Live =>
+            {
+                return Ok(None);
+            }
+            opened => opened?,
+        };
+        self.append(&file, &about, target, path)?;
+        Ok(about.is_dir().then_some(file))
+    }
+
+    /// Adds an open file, or a folder without its content.
+    ///
+    /// # Errors
+    /// Returns an error if the file cannot be read, or the error of the output.
+    pub fn add_file(&mut self, file: &File, path: &Path) -> io::Result<()> {
+        self.append(file, &file.metadata()?, None, path)
+    }
+
+    /// Ends the archive.
+    ///
+    /// # Errors
+    /// Returns the error of the output.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.archive.finish()?;
+        self.archive.get_mut().flush()
+    }
+
+    fn append(
+        &mut self,
+        file: &File,
+        about: &Metadata,
+        mut target: Option<PathBuf>,
+        path: &Path,
+    ) -> io::Result<()> {
+        let mut kind = match about.file_type() {
+            kind if kind.is_file() => EntryType::Regular,
+            kind if kind.is_dir() => EntryType::Directory,
+            kind if kind.is_symlink() => EntryType::Symlink,
+            kind if kind.is_fifo() => EntryType::Fifo,
+            _ => return Ok(()),
+        };
+        let (mut header, mut records) = (Header::new_gnu(), Records::new());
+        Attributes::of_file(file, about, self.ids)?.describe(&mut header, &mut records);
+        if about.nlink() > 1 && !about.is_dir() {
+            let (key, new) = ((about.dev(), about.ino()), || path.to_owned());
+            match self.packing {
+                Packing::Snapshot | Packing::Live => {
+                    let first = self.links.entry(key).or_insert_with(new);
+                    if first != path {
+                        (kind, target) = (EntryType::Link, Some(first.clone()));
+                    }
+                }
+                Packing::Candidates | Packing::Names => {
+                    records.insert(SAME_FILE.into(), about.ino().to_string().into());
+                }
+            }
+        }
+        let size = if kind.is_file() && self.packing != Packing::Names { about.len() } else { 0 };
+        header.set_entry_type(kind);
+        header.set_size(size);
+        pax::append(&mut self.archive, &records)?;
+        match target {
+            // `append_link` would normalize a short target.
+            Some(target)
+                if header.set_link_name_literal(target.as_os_str().as_bytes()).is_err() =>
+            {
+                self.archive.append_link(&mut header, path, target)
+            }
+            // A program can make the file shorter or longer meanwhile.
+            _ => self.archive.append_data(&mut header, path, file.chain(io::repeat(0)).take(size)),
+        }
+    }
+}
+
+/// Closes the output first. After an error, `Builder` would add zeros, which could pose as the rest of a file.
+impl<W: Write> Drop for Packer<'_, W> {
+    fn drop(&mut self) {
+        self.archive.get_mut().0 = None;
+    }
+}
+
+struct Output<W: Write>(Option<BufWriter<W>>);
+
+impl<W: Write> Write for Output<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.as_mut().ok_or(io::ErrorKind::BrokenPipe)?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.as_mut().map_or(Ok(()), Write::flush)
+    }
+}
+
+/// Opens an entry, and returns the target of a link. Only files and folders can be read from the result.
+fn open_entry(parent: &File, name: &OsStr) -> io::Result<(File, Metadata, Option<PathBuf>)> {
+    let mut file = File::from(openat(parent, name, ENTRY | OFlags::PATH, Mode::empty())?);
+    let mut about = file.metadata()?;
+    if about.is_file() || about.is_dir() {
+        // These flags are for an entry that was replaced meanwhile.
+        let flags = ENTRY | OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
+        file = File::from(openat(parent, name, flags, Mode::empty())?);
+        about = file.metadata()?;
+    }
+    let target = about.is_symlink().then(|| readlinkat(parent, name, Vec::new())).transpose()?;
+    Ok((file, about, target.map(|target| OsString::from_vec(target.into_bytes()).into())))
+}
+
+/// Calls `visit` with the parent, the name and the path of each entry of a folder, in the order of the names. If it
+/// returns a folder, the entries of this one are next.
+///
+/// # Errors
+/// Returns the first error of `visit` or of the file system, with the path of the entry.
+pub fn walk(
+    folder: &File,
+    path: &Path,
+    mut visit: impl FnMut(&File, &OsStr, &Path) -> io::Result<Option<File>>,
+) -> io::Result<()> {
+    let mut open = vec![(folder.try_clone()?, path.to_owned(), names(folder)?.into_iter())];
+    while let Some((parent, path, rest)) = open.last_mut() {
+        let Some(name) = rest.next() else {
+            open.pop();
+            continue;
+        };
+        let path = path.join(&name);
+        let named = |error: io::Error| {
+            io::Error::new(error.kind(), format!("`{}`: {error}", escaped_name(&path)))
+        };
+        if let Some(folder) = visit(parent, &name, &path).map_err(named)? {
+            let names = names(&folder).map_err(named)?;
+            open.push((folder, path, names.into_iter()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the names in a folder, sorted.
+///
+/// # Errors
+/// Returns the error of the file system.
+pub fn names(folder: impl AsFd) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in Dir::read_from(folder)? {
+        let name = entry?.file_name().to_bytes().to_vec();
+        if name != b"." && name != b".." {
+            names.push(OsString::from_vec(name));
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Returns the attributes of an entry itself, also of a link.
+///
+/// # Errors
+/// Returns the error of the file system.
+pub fn look(folder: impl AsFd, name: &OsStr) -> io::Result<Metadata> {
+    File::from(openat(folder, name, ENTRY | OFlags::PATH, Mode::empty())?).metadata()
+}
+
+/// Opens a folder in another one.
+///
+/// # Errors
+/// Returns an error if the entry is something else, such as a link to a folder.
+pub fn open_folder(parent: impl AsFd, name: &OsStr) -> io::Result<File> {
+    Ok(openat(parent, name, ENTRY | OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?.into())
+}
