@@ -79,7 +79,7 @@ const IN_GRAINS: [&str; 6] = [
     "scrapd/host/src/jail/inside.rs",
     "scrapd/host/src/jail/launcher.rs",
     "scrapd/host/src/jail/services.rs",
-    "scrapd/host/src/file_copy.rs",
+    "scrapd/host/src/lxc/user.rs",
     "scrapd/host/src/lxc/services.rs",
     "scrapctl/src/cmd/exec.rs",
 ];

@@ -227,8 +227,12 @@ pub(crate) struct ServicesArgs {
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
-#[command(after_help = "Exit status: that of the program; 125 scrapctl or the cluster failed, \
-                        126 the program cannot be run.")]
+#[command(
+    after_help = "Without a terminal, the command waits until the output of the program is closed, as ssh does. \
+                        So a program in the background needs `>FILE 2>&1 &`.\n\n\
+                        Exit status: that of the program; 125 scrapctl or the cluster failed, \
+                        126 the program cannot be run."
+)]
 pub(crate) struct ExecArgs {
     #[command(flatten)]
     pub(crate) grain: GrainArgs,
@@ -238,7 +242,7 @@ pub(crate) struct ExecArgs {
     /// Use no terminal even if stdin and stdout are terminals
     #[arg(short = 'T', long)]
     pub(crate) no_tty: bool,
-    /// User inside the grain; by default root
+    /// User inside the grain, with its groups and its HOME; by default root. `UID:GID` gives only this group
     #[arg(long)]
     pub(crate) user: Option<String>,
     /// Environment variable in addition to those of the grain; may be repeated

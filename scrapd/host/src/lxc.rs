@@ -35,6 +35,7 @@ mod runtime;
 mod seccomp;
 mod services;
 mod start;
+mod user;
 
 use machine::HostFeatures;
 use processors::Processors;

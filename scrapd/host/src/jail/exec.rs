@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::inside::{self, Task};
 use super::{JailRuntime, commands};
 use crate::file_copy::FileCopy;
-use crate::keepers::exec::{self, ANSWER, program_failed};
+use crate::keepers::exec::{self, ANSWER, Account, program_failed};
 use crate::keepers::{blocking, io_cause};
 use crate::processes::{TAG, parse_sockstat};
 use crate::runtime::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, Window};
@@ -48,7 +48,7 @@ impl JailRuntime {
     }
 
     /// Starts the helper, which becomes the program. It cannot enter a jail whose end is being verified.
-    async fn attach(&self, exec: &Exec, user: Option<(u32, u32)>) -> CauseResult<ExecChild> {
+    async fn attach(&self, exec: &Exec, user: Option<Account>) -> CauseResult<ExecChild> {
         let task = Task::Run { command: exec.command.clone(), env: exec.env.clone(), user };
         let spawned = self.spawn_helper(exec.grain, &task, exec.tty).await?;
         spawned.map_err(|source| program_failed(&exec.command, source))

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, ExitStatus};
 use std::time::Duration;
 
+use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use rustix::io::Errno;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::spec::{self, CommandLine, JailSpec, SPEC};
 use crate::file_copy::{self, FileCopy};
 use crate::jail_kernel;
+use crate::keepers::exec::{Account, login_env};
 
 /// First argument of `scrap-keeper` as this helper.
 pub(super) const MODE: &str = "in-jail";
@@ -41,7 +43,7 @@ const CONNECT: Duration = Duration::from_secs(5);
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Task {
     /// Executes a program. `env` is added to the environment of the grain.
-    Run { command: CommandLine, env: BTreeMap<String, String>, user: Option<(u32, u32)> },
+    Run { command: CommandLine, env: BTreeMap<String, String>, user: Option<Account> },
     /// Copies files.
     Copy(FileCopy),
     /// Checks that a program can be executed.
@@ -91,10 +93,16 @@ pub(super) fn main(folder: &Path, task: &str) -> ExitCode {
     let path = grain_env.entry("PATH".to_owned()).or_insert_with(|| PATH.to_owned()).clone();
     let done = match task {
         Task::Run { command, env, user } => {
-            grain_env.extend(env);
+            let users = std::fs::read("/etc/passwd").unwrap_or_default();
+            let mut login = login_env(&String::from_utf8_lossy(&users), user.as_ref());
+            // The variables of the grain are those of its default user.
+            login.retain(|name, _| user.is_some() || !grain_env.contains_key(name));
+            grain_env.extend(login.into_iter().chain(env));
             return complain("start the program", execute(&command, grain_env, user), NOT_STARTED);
         }
-        Task::Copy(copy) => return file_copy::exit_code(copy.run_in_system(Path::new("/"), || Ok(()))),
+        Task::Copy(copy) => {
+            return file_copy::exit_code(copy.run_in_system(Path::new("/"), || Ok(())));
+        }
         Task::Find(program) => find(&program, &path),
         Task::Connect(addresses) => connect(&addresses),
     };
@@ -107,11 +115,7 @@ pub(super) fn main(folder: &Path, task: &str) -> ExitCode {
 }
 
 #[expect(clippy::disallowed_methods, reason = "executes a program of the grain")]
-fn execute(
-    command: &[String],
-    env: BTreeMap<String, String>,
-    user: Option<(u32, u32)>,
-) -> io::Error {
+fn execute(command: &[String], env: BTreeMap<String, String>, user: Option<Account>) -> io::Error {
     let Some((program, arguments)) = command.split_first() else { return Errno::INVAL.into() };
     let mut process = Command::new(program);
     match command == LOGIN_SHELL {
@@ -119,10 +123,16 @@ fn execute(
         false => process.args(arguments),
     };
     process.env_clear();
-    match user {
-        Some((user, group)) => process.uid(user).gid(group),
-        None => process.env("HOME", "/root"),
-    };
+    if let Some(Account { user, group, groups, .. }) = user {
+        // FreeBSD before version 15 takes the first entry for the effective group.
+        let groups = [group].into_iter().chain(groups.into_iter().filter(|other| *other != group));
+        let changed = setgroups(&groups.map(Gid::from_raw).collect::<Vec<_>>())
+            .and_then(|()| setgid(Gid::from_raw(group)))
+            .and_then(|()| setuid(Uid::from_raw(user)));
+        if let Err(error) = changed {
+            return error.into();
+        }
+    }
     process.envs(env).exec()
 }
 

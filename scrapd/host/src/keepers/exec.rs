@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use scrap_schema::id::GrainId;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -115,15 +116,50 @@ pub(crate) async fn read_output(
     Ok((status.success(), String::from_utf8_lossy(&text).into_owned()))
 }
 
-/// Returns the ids of a user and its group in a grain. `run_id` runs `id` there to look up a name.
+/// A user of a grain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Account {
+    pub(crate) user: u32,
+    pub(crate) group: u32,
+    /// The supplementary groups.
+    pub(crate) groups: Vec<u32>,
+    pub(crate) name: Option<String>,
+}
+
+/// Returns `HOME`, `USER` and `LOGNAME` of a user in `/etc/passwd`. Without an account, it is root.
+pub(crate) fn login_env(passwd: &str, account: Option<&Account>) -> BTreeMap<String, String> {
+    let (id, name) = account.map_or((0, None), |account| (account.user, account.name.as_deref()));
+    let entry = passwd_entry(passwd, id, name).or((id == 0).then_some(("root", "/root")));
+    let variables = entry.map(|(name, home)| [("HOME", home), ("USER", name), ("LOGNAME", name)]);
+    variables.into_iter().flatten().map(|(key, value)| (key.into(), value.into())).collect()
+}
+
+/// Returns the name and the home of the first user with this id, and with this name if it is known.
+pub(crate) fn passwd_entry<'a>(
+    passwd: &'a str,
+    id: u32,
+    name: Option<&str>,
+) -> Option<(&'a str, &'a str)> {
+    passwd.lines().filter(|line| line.len() < 4096 && !line.contains('\0')).find_map(|line| {
+        let [user, _, number, _, _, home, ..] = *line.split(':').collect::<Vec<_>>() else {
+            return None;
+        };
+        (number.parse() == Ok(id) && name.is_none_or(|name| name == user)).then_some((user, home))
+    })
+}
+
+/// Looks up a user of a grain. `run_id` runs `id` there.
 pub(crate) async fn resolve_user<F: Future<Output = CauseResult<(bool, String)>>>(
     user: Option<&str>,
     run_id: impl FnOnce(String) -> F,
-) -> CauseResult<Option<(u32, u32)>> {
+) -> CauseResult<Option<Account>> {
     let Some(user) = user else { return Ok(None) };
     let refused = |why| RuntimeCause::NoUser { user: user.to_owned(), why };
-    if let Some(numbers) = parse_ids(user) {
-        return Ok(Some(numbers));
+    if let Some((id, group)) = parse_ids(user) {
+        // A number needs no entry, and an explicit group replaces the groups of the entry.
+        let listed = if user.contains(':') { None } else { run_id(id.to_string()).await.ok() };
+        let listed = listed.and_then(|(_, text)| parse_id_output(&text)).filter(|it| it.user == id);
+        return Ok(listed.or(Some(Account { user: id, group, groups: Vec::new(), name: None })));
     }
     if user.starts_with('-') || user.is_empty() || user.chars().any(char::is_control) {
         return Err(refused("the name is invalid"));
@@ -143,13 +179,14 @@ fn parse_ids(user: &str) -> Option<(u32, u32)> {
 }
 
 /// Parses the output of `id <name>`: `uid=33(www-data) gid=33(www-data) groups=33(www-data)`.
-fn parse_id_output(text: &str) -> Option<(u32, u32)> {
-    let number = |name: &str| {
-        let words = text.split_ascii_whitespace();
-        let value = words.filter_map(|word| word.strip_prefix(name)).next()?;
-        value.split('(').next()?.parse().ok()
-    };
-    Some((number("uid=")?, number("gid=")?))
+fn parse_id_output(text: &str) -> Option<Account> {
+    let field = |key: &str| text.split_once(key).map(|(_, rest)| rest);
+    let number = |text: &str| text.split(['(', ' ', '\n']).next()?.parse().ok();
+    let user = field("uid=")?;
+    let name = user.split(" gid=").next()?.split_once('(').and_then(|(_, it)| it.strip_suffix(')'));
+    let groups = field(" groups=").into_iter().flat_map(|list| list.split(',')).filter_map(number);
+    let (name, groups) = (name.map(str::to_owned), groups.collect());
+    Some(Account { user: number(user)?, group: number(field(" gid=")?)?, groups, name })
 }
 
 /// Returns the error for a command that cannot be started.
@@ -168,8 +205,10 @@ mod tests {
         assert_eq!(parse_ids("www-data"), None);
         assert_eq!(parse_ids("-1:4"), None);
         let text = "uid=33(www-data) gid=34(www) groups=34(www),4(adm)\n";
-        assert_eq!(parse_id_output(text), Some((33, 34)));
-        assert_eq!(parse_id_output("uid=0 gid=0\n"), Some((0, 0)));
+        let account =
+            Account { user: 33, group: 34, groups: vec![34, 4], name: Some("www-data".into()) };
+        assert_eq!(parse_id_output(text), Some(account));
+        assert_eq!(parse_id_output("uid=0 gid=7\n").map(|it| (it.user, it.group)), Some((0, 7)));
         assert_eq!(parse_id_output("uid=99999999999 gid=0"), None);
         assert_eq!(parse_id_output("id: no such user"), None);
     }

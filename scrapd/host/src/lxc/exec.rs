@@ -59,9 +59,8 @@ impl LxcRuntime {
         let name = exec::program_of(&exec.command)?.to_owned();
         let found = blocking(move || rootfs::find_program(init, &name)).await;
         found.map_err(|source| program_failed(&exec.command, source))?;
-        let run_id = async |user: String| self.run_in_container(exec.grain, &["id", &user]).await;
-        let user = exec::resolve_user(exec.user.as_deref(), run_id).await?;
-        self.attach(exec, user).await
+        let (exec, user) = self.with_user(exec, init).await?;
+        self.attach(&exec, user).await
     }
 
     /// Runs a program in the container. Returns whether it succeeded, and its output.

@@ -1,7 +1,7 @@
 //! Reads files of a running container from the host, but never leaves its root: names are resolved as in the container.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -12,6 +12,8 @@ use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use crate::processes::Process;
 
+/// Maximum number of bytes that are read of a file.
+const TEXT_MAX: u64 = 4 << 20;
 /// Folders that are searched for programs without a path.
 const FOLDERS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
@@ -41,17 +43,38 @@ fn open_path(init: Process, path: &str) -> Result<OwnedFd, Errno> {
 /// # Errors
 /// Returns the error of the system.
 pub(super) fn is_locked(init: Process, path: &str) -> io::Result<bool> {
+    let Some(file) = open_file(init, path)? else { return Ok(false) };
+    Ok(fcntl_getlk(&file, &Flock::from(FlockType::WriteLock))?.is_some())
+}
+
+/// Returns the beginning of a file of the container. A missing file is empty.
+///
+/// # Errors
+/// Returns the error of the system.
+pub(super) fn read_text(init: Process, path: &str) -> io::Result<String> {
+    let mut text = Vec::new();
+    // A link could lead to a file of the kernel, which this process would read with its own rights.
+    let device = fstat(open_path(init, "/")?)?.st_dev;
+    if let Some(file) = open_file(init, path)?
+        && fstat(&file)?.st_dev == device
+    {
+        fs::File::from(file).take(TEXT_MAX).read_to_end(&mut text)?;
+    }
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Opens a regular file of the container for reading, if there is one.
+fn open_file(init: Process, path: &str) -> io::Result<Option<OwnedFd>> {
     let found = match open_path(init, path) {
-        Err(Errno::NOENT) => return Ok(false),
+        Err(Errno::NOENT) => return Ok(None),
         found => found?,
     };
     // To open a device or a pipe could have side effects.
     if FileType::from_raw_mode(fstat(&found)?.st_mode) != FileType::RegularFile {
-        return Ok(false);
+        return Ok(None);
     }
     let same = format!("/proc/self/fd/{}", found.as_raw_fd());
-    let file = open(same, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
-    Ok(fcntl_getlk(&file, &Flock::from(FlockType::WriteLock))?.is_some())
+    Ok(Some(open(same, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?))
 }
 
 /// Looks up a program as the container would.

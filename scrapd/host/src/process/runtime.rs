@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::{Uid, User};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
@@ -37,8 +38,12 @@ impl ProcessRuntime {
             });
         }
         let order = self.keepers.order(exec.grain).await?;
+        let user = blocking(|| Ok(User::from_uid(Uid::effective())?)).await.ok().flatten();
         // The tag is set last, so that no other variable can replace it. The keeper finds the process by this tag.
         let spawned = exec::spawn(&self.keepers, &exec.command, exec.tty, |command| {
+            if let Some(User { name, dir, .. }) = user {
+                command.env("HOME", dir).env("USER", &name).env("LOGNAME", name);
+            }
             command.envs(&order.env).envs(&exec.env).env(TAG, &order.tag).current_dir(&order.data);
         });
         let child = spawned.await.map_err(|source| {

@@ -340,6 +340,20 @@ async fn users_are_those_of_the_grain() {
             bench.runtime.exec(order).await.unwrap().child.wait_with_output().await.unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), shown, "{user}");
     }
+    std::os::unix::fs::symlink("busybox", bench.rootfs().join("bin/su")).unwrap();
+    fs::write(bench.rootfs().join("etc/group"), "root:x:0:\nwww:x:34:\nmail:x:8:www\n").unwrap();
+    for (user, shown) in [
+        (None, "0 0 /root root"),
+        (Some("www"), "33 34 8 / www"),
+        (Some("33"), "33 34 8 / www"),
+        (Some("33:7"), "33 7 / www"),
+    ] {
+        let script = "echo $(id -u) $(id -G) $HOME $USER";
+        let order = Exec { user: user.map(str::to_owned), ..exec(&["sh", "-c", script]) };
+        let output =
+            bench.runtime.exec(order).await.unwrap().child.wait_with_output().await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), shown, "{user:?}: {output:?}");
+    }
     for user in ["nobody-here", "-u", "", "a\nb"] {
         let order = Exec { user: Some(user.to_owned()), ..exec(&["true"]) };
         let refused = bench.runtime.exec(order).await.unwrap_err().cause;
