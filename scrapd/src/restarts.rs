@@ -52,6 +52,12 @@ pub(crate) struct Restarts {
     boot: Option<String>,
     /// Whether the daemon has ended cleanly.
     pub(crate) has_ended: bool,
+    /// Whether the daemon has stopped its grains because it ends.
+    #[serde(default)]
+    pub(crate) stops_grains: bool,
+    /// The same for the previous daemon.
+    #[serde(skip)]
+    were_stopped: bool,
     /// The last restart of each grain, with the value of `Grain::started` at that time.
     grains: BTreeMap<GrainId, (Timestamp, NodeRestart)>,
     /// Why the present daemon has started. `None`: no earlier one has stored this file.
@@ -81,7 +87,8 @@ impl Restarts {
             (true, true) => StartCause::Reboot,
             (true, false) => StartCause::MachineCrash,
         });
-        Self { boot, has_ended: false, cause, ..stored }
+        let were_stopped = stored.has_ended && stored.stops_grains;
+        Self { boot, has_ended: false, stops_grains: false, were_stopped, cause, ..stored }
     }
 
     /// Writes the file. Only logs an error, because nothing but reports depends on it.
@@ -102,11 +109,13 @@ impl Restarts {
     ) -> Option<StopReason> {
         let booted =
             |cause: &StartCause| matches!(cause, StartCause::Reboot | StartCause::MachineCrash);
-        let boot = self.cause.filter(|cause| is_first && booted(cause));
-        let stop = self.stops.remove(&grain.id).filter(|_| boot.is_none());
+        let with_daemon = self.were_stopped.then_some("it was stopped together with the daemon");
+        let earlier = self.cause.filter(booted).map(StartCause::text).or(with_daemon);
+        let earlier = earlier.filter(|_| is_first);
+        let stop = self.stops.remove(&grain.id).filter(|_| earlier.is_none());
         // The replicated state records the stop before every start that an operator requests.
         let started = grain.started?;
-        let why = boot.map_or_else(|| describe_stop(stop), StartCause::text).to_owned();
+        let why = earlier.unwrap_or_else(|| describe_stop(stop)).to_owned();
         let count = self.last_of(grain).map_or(0, |last| last.count);
         let count = count.saturating_add(u32::from(stop != Some(StopReason::Unhealthy)));
         self.grains.insert(grain.id, (started, NodeRestart { at, why, count }));

@@ -84,6 +84,12 @@ async fn node_reports_why_its_daemon_has_started() -> anyhow::Result<()> {
         })
         .await?;
     }
+    let ada = cluster.node_mut("ada")?;
+    std::fs::write(ada.dir.join("run/shutdown"), "")?;
+    ada.stop().await?;
+    ada.start()?;
+    let restart = wait_for_restarts(&cluster, 3).await?.last_node_restart;
+    assert!(restart.is_some_and(|it| it.why == "it was stopped together with the daemon"));
     let restart: OperationView =
         cluster.api.post("/v1/grains/idle/restart", &serde_json::json!({})).await?;
     cluster.api.wait_for_operation(restart.id, SOON).await?;

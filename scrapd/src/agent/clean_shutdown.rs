@@ -141,6 +141,7 @@ async fn report_last_states(local: &LocalNode) {
 /// Stops every grain, by its `stop.order`, and verifies that it has stopped. Returns whether all are stopped. For a
 /// daemon whose grains must end with it.
 pub async fn stop_everything(local: &LocalNode) -> bool {
+    local.agent.with(|state| state.node_restarts.stops_grains = true);
     let listing = match local.host.runtime.list().await {
         Ok(listing) => listing,
         // A grain that cannot be listed does not count as stopped.
