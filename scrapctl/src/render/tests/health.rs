@@ -56,3 +56,16 @@ fn limits_that_do_not_apply_are_below_the_memory() {
     let text = grains::info(&grain, &clock(), PLAIN);
     assert!(text.contains(expected), "{text}");
 }
+
+#[test]
+fn info_shows_dropped_packets_with_their_destinations() {
+    let mut grain = grain("xmpp");
+    let drops = serde_json::json!({"packets": 12, "destinations": [
+        {"address": "fd00::7", "protocol": "tcp", "port": 25},
+        {"address": "192.0.2.1", "protocol": "icmp"},
+    ]});
+    grain.status.egress_drops = serde_json::from_value(drops).unwrap();
+    let expected = "  egress      dropped 12 packets, last to [fd00::7]:25/tcp, 192.0.2.1/icmp\n";
+    let text = grains::info(&grain, &clock(), PLAIN);
+    assert!(text.contains(expected), "{text}");
+}

@@ -48,12 +48,12 @@ const MOUNTS: [&str; 7] = [
     "tmpfs sys/firmware tmpfs ro,nosuid,nodev,noexec,size=0,optional 0 0",
 ];
 
-/// Settings for systemd that keep `/tmp` on the disk of the grain. Otherwise systemd can mount a tmpfs there with half of
-/// the memory of the node, and the kernel kills the container when its files reach the memory limit. A mask would keep
-/// systems from booting whose `/etc/fstab` requires the mount.
+/// Settings for systemd that keep `/tmp` on the disk of the grain. Otherwise systemd can mount a tmpfs there with half
+/// of the memory of the node, and the kernel kills the container when its files reach the memory limit. A mask would
+/// keep systems from booting whose `/etc/fstab` requires the mount.
 pub(super) const TMP_ON_DISK: &str = "[Unit]\nConditionPathExists=!/\n";
-/// Where systemd reads [`TMP_ON_DISK`]. A file of the same name in `/etc/systemd/system/tmp.mount.d` replaces it. Programs
-/// take `/run/systemd/system` as a sign that systemd runs, so this directory must not be created.
+/// Where systemd reads [`TMP_ON_DISK`]. A file of the same name in `/etc/systemd/system/tmp.mount.d` replaces it.
+/// Programs take `/run/systemd/system` as a sign that systemd runs, so this directory must not be created.
 const TMP_ON_DISK_PATH: &str = "run/systemd/system.attached/tmp.mount.d/scrap.conf";
 
 /// Files of lxcfs that replace those of the kernel. They show the limits of the container instead of the resources of

@@ -1,5 +1,6 @@
-//! The routes of SCRAP, and the proxy entries with which the node answers for its grains on the LAN. This module computes
-//! the required entries, parses the present ones, and returns the commands for the difference. It runs no programs.
+//! The routes of SCRAP, and the proxy entries with which the node answers for its grains on the LAN. This module
+//! computes the required entries, parses the present ones, and returns the commands for the difference. It runs no
+//! programs.
 //!
 //! For each grain there is a route with the worst metric that drops packets if its interface does not exist.
 //! Otherwise such a packet would leave through the uplink and return in an endless loop.
@@ -22,7 +23,7 @@ const WORST: u32 = 2_147_483_647;
 pub const QUESTIONS: &str = "rule show\nroute show table 7272 proto 72 type blackhole\n\
                              route show table main proto 72 type blackhole\nneigh show proxy\naddr show dev lo\n";
 
-/// What the kernel has for IPv4 or IPv6.
+/// The routing state of the kernel for IPv4 or IPv6.
 #[derive(Debug)]
 pub struct PresentRouting {
     /// The entries of SCRAP.

@@ -138,6 +138,8 @@ fn container_has_its_network_after_every_start() {
     container.start();
     // The daemon has done nothing since. This is the situation when a keeper restarts the container.
     check(&container, true, "after the first start");
+    let filter = lab.run("a", &format!("tc filter show dev {host} ingress"));
+    assert!(filter.contains("bytecode"), "LXC must install the filter: {filter}");
     for closed in ["192.168.60.11", "fd00:60::11", "192.168.60.99", "fd00:60::99", "169.254.0.1"] {
         assert!(!container.pings(closed, false), "{closed}");
     }

@@ -49,8 +49,8 @@ pub(super) fn add_limits(files: &[CgroupFile], lines: &mut Lines) {
     }
 }
 
-/// Returns the mounts of `/run` and `/dev/shm`. Their files count as memory of the grain, so both together stay below its
-/// limit. As on every Linux system, `/dev/shm` can use half of the memory.
+/// Returns the mounts of `/run` and `/dev/shm`. Their files count as memory of the grain, so both together stay below
+/// its limit. As on every Linux system, `/dev/shm` can use half of the memory.
 pub(super) fn memory_mounts(memory: Bytes) -> [String; 2] {
     let (run, shared) = match memory.0 {
         0 => ("10%".to_owned(), "50%".to_owned()),

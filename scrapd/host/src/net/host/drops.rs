@@ -18,7 +18,8 @@ pub(super) struct DropCounters {
 }
 
 impl DropCounters {
-    /// Adds what a listing of `nft -n` contains. Returns the listing without these parts, which change with the traffic.
+    /// Adds what a listing of `nft -n` contains. Returns the listing without these parts, which change with the
+    /// traffic.
     pub(super) fn record(&mut self, listing: &str) -> String {
         let (mut constant, mut block) = (String::new(), "");
         let mut destinations = Vec::new();

@@ -67,7 +67,8 @@ pub(super) fn change_commands(
     present: &BTreeSet<Block>,
 ) -> Vec<String> {
     let mut commands: Vec<String> = required.difference(present).map(Block::to_string).collect();
-    // `delete` omits a mark with the value 0, so it would select a policy of another program. `deleteall` ends the batch.
+    // `delete` omits a mark with the value 0, so it would select a policy of another program. `deleteall` ends the
+    // batch.
     if !present.is_subset(required) {
         let obsolete = format!("action block priority {OBSOLETE}");
         let update = |block: &Block| format!("xfrm policy update {} {obsolete}", block.key());

@@ -52,8 +52,8 @@ impl Rule {
     }
 }
 
-/// Returns the `ip` commands that remove the rules of SCRAP. The first one puts the rule for `local` back, so the machine
-/// stays reachable all the time.
+/// Returns the `ip` commands that remove the rules of SCRAP. The first one puts the rule for `local` back, so the
+/// machine stays reachable all the time.
 pub(super) fn removal_commands(rules: &[Rule]) -> Vec<String> {
     let at = |priority| rules.iter().filter(move |rule| rule.priority == priority);
     let is_moved = at(5).any(|rule| rule.own_words().is_some()) && !at(0).any(Rule::is_local);
