@@ -3,6 +3,7 @@
 //! ZFS suspends a pool whose disk is unplugged while it is imported. Such a pool cannot be exported, so it stays
 //! imported until its disk is back. Only pools that the caller names by their GUID are ever changed.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -32,8 +33,26 @@ async fn is_suspended(tools: &ZfsCommand, pool: &str) -> bool {
     health.is_ok_and(|health| health.trim() == "SUSPENDED")
 }
 
+/// Returns the paths of the devices of a pool.
+async fn devices(tools: &ZfsCommand, pool: &str) -> Result<Vec<String>> {
+    let rows = tools.zpool(&["list", "-H", "-P", "-v", pool]).await?;
+    Ok(rows.split(['\t', '\n']).filter(|field| field.starts_with('/')).map(str::to_owned).collect())
+}
+
 async fn wait_for_suspension(tools: &ZfsCommand, pool: &str) {
+    // zfs-fuse cannot list them.
+    let devices = devices(tools, pool).await.unwrap_or_default();
+    let inode = |device| std::fs::metadata(device).ok().map(|found| found.ino());
+    let mut before = None;
     loop {
+        let present: Vec<_> = devices.iter().map(inode).collect();
+        // OpenZFS 2.3 repeats a write to a removed device without end. When it opens the device again, it suspends the
+        // pool, or continues if the disk is back.
+        let has_changed = before.as_ref().map_or(present.contains(&None), |it| *it != present);
+        if has_changed && let Err(cause) = tools.zpool(&["reopen", "-n", pool]).await {
+            tracing::debug!(%cause, pool, "cannot reopen the devices of a pool");
+        }
+        before = Some(present);
         tokio::time::sleep(WATCH_EVERY).await;
         if is_suspended(tools, pool).await {
             return;
@@ -43,9 +62,14 @@ async fn wait_for_suspension(tools: &ZfsCommand, pool: &str) {
 
 /// Returns whether a pool has lost its disk. Writes to it, because ZFS notices the loss only then.
 async fn is_lost(tools: &ZfsCommand, pool: &str) -> bool {
+    if is_suspended(tools, pool).await {
+        return true;
+    }
     let write = ["set", FAILMODE, pool];
     tokio::select! {
-        _ = tools.zpool(&write) => is_suspended(tools, pool).await,
+        written = tools.zpool(&write) => {
+            matches!(written, Err(Cause::Hanging { .. })) || is_suspended(tools, pool).await
+        }
         () = wait_for_suspension(tools, pool) => true,
     }
 }
@@ -67,10 +91,9 @@ async fn reattach(tools: &ZfsCommand, pool: &str, guid: &str) -> Result<Disk> {
     let zdb = Path::new(&tools.zpool).with_file_name("zdb").into();
     let zdb = ZfsCommand { zpool: zdb, ..tools.clone() };
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let rows = tools.zpool(&["list", "-H", "-P", "-v", pool]).await?;
     let mut disks = Vec::new();
-    for device in rows.split(['\t', '\n']).filter(|field| field.starts_with('/')) {
-        let label = zdb.zpool(&["-l", device]).await;
+    for device in devices(tools, pool).await? {
+        let label = zdb.zpool(&["-l", &device]).await;
         disks.push(label.map_or(Disk::Gone, |label| judge_label(&label, guid, &host)));
     }
     if disks.contains(&Disk::Changed) {
