@@ -3,6 +3,8 @@
 
 VM_HOME=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 CACHE=${SCRAP_VM_CACHE:-/var/cache/scrap-vm}
+# The release of Debian in the machines.
+SUITE=${SCRAP_VM_SUITE:-trixie}
 
 # Prints a message to stderr.
 log() { printf 'vm: %s\n' "$*" >&2; }
@@ -13,8 +15,8 @@ die() {
   exit 125
 }
 
-# Prints a hash of the contents of these files. Build results are cached under the hash of their scripts.
-key() { cat -- "$@" | sha256sum | cut -c1-16; }
+# Prints a hash of the release and of the contents of these files. Build results are cached under it.
+key() { cat -- - "$@" <<<"$SUITE" | sha256sum | cut -c1-16; }
 
 builder_dir() { echo "$CACHE/builder-$(key "$VM_HOME"/stages/{debian.sh,builder})"; }
 packages_dir() { echo "$CACHE/packages-$(key "$VM_HOME"/stages/{debian.sh,packages})"; }

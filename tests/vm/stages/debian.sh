@@ -1,7 +1,5 @@
 # shellcheck shell=bash
-# Creates Debian systems for the stages, from the same mirrors as those of the host.
-
-SUITE=bookworm
+# Creates Debian systems for the stages, from the same mirrors as those of the host. `build` sets SUITE.
 
 # mirror SUFFIX: prints the first mirror of the host whose URL ends with SUFFIX. The default is Debian's own mirror.
 mirror() {
@@ -13,16 +11,16 @@ mirror() {
   grep -m1 "$1/*\$" <<<"$found" || echo "http://deb.debian.org$1"
 }
 
-# write_sources FILE: writes the list of package sources. `create_system` selects kernel and OpenZFS from the backports.
+# write_sources FILE RELEASE: writes the list of package sources.
 write_sources() {
   local main security
   main=${SCRAP_VM_MIRROR:-$(mirror /debian)}
   security=${SCRAP_VM_SECURITY_MIRROR:-$(mirror /debian-security)}
   cat >"$1" <<LIST
-deb $main $SUITE main contrib
-deb $main $SUITE-updates main contrib
-deb $main $SUITE-backports main contrib
-deb $security $SUITE-security main contrib
+deb $main $2 main contrib
+deb $main $2-updates main contrib
+deb $main $2-backports main contrib
+deb $security $2-security main contrib
 LIST
 }
 
@@ -31,10 +29,11 @@ LIST
 create_system() {
   local option
   local -a slim=()
-  write_sources "$4/sources.list"
+  write_sources "$4/sources.list" "$SUITE"
+  # Debian 12 gets the kernel and the OpenZFS of Debian 13 from its backports.
   cat >"$4/preferences" <<PIN
 Package: zfs* libzfs* libzpool* libnvpair* libuutil* linux-image-* linux-headers-* linux-kbuild-* linux-compiler-*
-Pin: release n=$SUITE-backports
+Pin: release n=bookworm-backports
 Pin-Priority: 600
 PIN
   for option in man locale doc info; do slim+=(--dpkgopt="path-exclude=/usr/share/$option/*"); done
