@@ -65,9 +65,12 @@ has_upgraded_today() { [ -n "$(inside "$1" find /var/lib/apt/periodic/scrap-upgr
 # listeners GRAIN: prints the inodes of the listening sockets, which change when a service restarts.
 listeners() { inside "$1" cat /proc/net/tcp | awk '$4 == "0A" { print $10 }' | sort; }
 
+# with_egress ROLE RULES: prints the variables for unattended upgrades in a grain with these rules.
+with_egress() { echo "{scrap_unattended_upgrades: true, $1_manifest: {spec: {policy: seldom, egress: [$2]}}}"; }
+
 # test_updates ROLE: corrects a grain that has only the source of the main suite, and lets it install updates.
 test_updates() {
-  local role=$1 on=(--extra-vars scrap_unattended_upgrades=true) before
+  local role=$1 rules='{to: internet, port: 80}, {to: any, port: 53}' before
   # shellcheck disable=SC2034 # the files of the roles use it
   ADDRESS=$(status_of "$role" address)
   step "$role: the role adds the missing sources of updates"
@@ -80,14 +83,13 @@ test_updates() {
   expect 'the update' 'Inst sample [1] (2 Debian-Security' inside "$role" apt-get --simulate upgrade
 
   step "$role: unattended upgrades"
-  play_rejected "$role" '{to: internet, port: 80}' \
-    "{scrap_unattended_upgrades: true, ${role}_manifest: {spec: {policy: seldom, egress: [{to: internet, port: 53}]}}}"
+  play_rejected "$role" "$rules" "$(with_egress "$role" '{to: internet, port: 53}')"
   before=$(listeners "$role")
-  play "$role" upgrades "${on[@]}"
+  play "$role" upgrades --extra-vars "$(with_egress "$role" "$rules")"
   has_sample "$role" 2 || die 'the role has not installed the update'
   expect 'a changed configuration file' edited inside "$role" cat /etc/sample
   [ -z "$(comm -12 <(echo "$before") <(listeners "$role"))" ] || die "the update has not restarted the services of $role"
-  play_unchanged "$role" upgrades-again "${on[@]}"
+  play_unchanged "$role" upgrades-again --extra-vars "$(with_egress "$role" "$rules")"
 
   step "$role: the grain installs the next update by itself, although a move interrupts dpkg"
   publish_update 3
