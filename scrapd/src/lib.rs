@@ -152,6 +152,17 @@ fn threads(
     builder.build().with_context(|| format!("the threads `{name}` cannot be started"))
 }
 
+async fn bind_listeners(config: &Config, front: &Handle) -> anyhow::Result<Listeners> {
+    Ok(Listeners {
+        api: listen(config.listen.api, "the API").await?,
+        peer: listen(config.listen.peer, "other nodes").await?,
+        local: bind_local_socket(config)?,
+        connection_limits: config.limits.connection_limits,
+        audit_buffer: AuditBuffer::default(),
+        front: front.clone(),
+    })
+}
+
 async fn run_node(
     config: Config,
     identity: NodeIdentity,
@@ -161,14 +172,7 @@ async fn run_node(
     open_files::raise_limit(config.limits.connection_limits);
     remove_shutdown_mark(&config)?;
     protect_lease_clock();
-    let listeners = Listeners {
-        api: listen(config.listen.api, "the API").await?,
-        peer: listen(config.listen.peer, "other nodes").await?,
-        local: bind_local_socket(&config)?,
-        connection_limits: config.limits.connection_limits,
-        audit_buffer: AuditBuffer::default(),
-        front: front.clone(),
-    };
+    let listeners = bind_listeners(&config, front).await?;
     let guards = agent::bind_guard_socket(&config).await;
     let ready = CancellationToken::new();
     let assembled = assemble(&config, &identity, &listeners, core, &ready, shutdown.clone());

@@ -1,7 +1,7 @@
 //! Runtime that runs grains as process groups without isolation. It is the default.
 //!
 //! A grain's program runs as the user of the daemon and has access to the machine. Its memory, processor time and number
-//! of processes are limited with cgroups, if this daemon may create them ([`crate::cgroups::programs`]).
+//! of processes are limited with cgroups, if this daemon may create them (`cgroups::programs`).
 //!
 //! Each running grain has a keeper process ([`crate::keeper`]), which outlives the daemon. `keepers` starts it, finds
 //! it after a restart of the daemon, and cleans up if it was killed. So a service manager must not kill the whole

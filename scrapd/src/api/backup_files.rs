@@ -43,7 +43,7 @@ impl Wanted {
         match error {
             FilesError::Target(error) => error.into(),
             FilesError::Path(error) => {
-                let list = format!("backup ls {grain} / --id {id}");
+                let list = format!("scrapctl backup ls {grain} / --id {id}");
                 path_error(&error, &path.path, &format!("backup {id}"), &list)
             }
         }

@@ -73,9 +73,12 @@ impl Wanted {
         read.await.map_err(|error| match error {
             ReadError::Gone => OrphanError::NotHere.into(),
             ReadError::Storage(source) => ApiError::unavailable(chain(&source)),
-            ReadError::File(source) => {
-                path_error(&source, path, &format!("orphan {id}"), &format!("files {id}:/"))
-            }
+            ReadError::File(source) => path_error(
+                &source,
+                path,
+                &format!("orphan {id}"),
+                &format!("scrapctl files {id}:/"),
+            ),
         })
     }
 

@@ -191,7 +191,7 @@ fn read_error(error: ReadError, wanted: &Wanted) -> ApiError {
             .hint(format!("`scrapctl snapshots {name}` lists the others")),
         ReadError::Storage(source) => ApiError::unavailable(chain(&source)),
         ReadError::File(source) => {
-            path_error(&source, path, snapshot, &format!("files {name}@{guid}:/"))
+            path_error(&source, path, snapshot, &format!("scrapctl files {name}@{guid}:/"))
         }
     }
 }
@@ -205,7 +205,7 @@ pub(super) fn path_error(error: &std::io::Error, path: &str, place: &str, list: 
         }
         _ => ApiError::new(Code::BadRequest, format!("cannot read `{path}` in {place}: {error}")),
     };
-    failure.hint(format!("to list the files: `scrapctl {list}`"))
+    failure.hint(format!("to list the files: `{list}`"))
 }
 
 pub(super) fn file_view(entry: FolderEntry) -> FileView {
