@@ -133,7 +133,7 @@ fn grain_details_show_failing_conditions() {
           policy      standard
           command     python3 -m http.server
           created     2026-11-18 00:00:00 (3 d ago)
-          running for 2 h
+          started     2 h ago
           cpu         0.012 of 0.5 cores
           memory      38.0 MiB of 256.0 MiB
           disk        120.0 MiB of 1.0 GiB

@@ -22,6 +22,13 @@ async fn apply_names_the_changes_that_restart_a_grain() {
     }
 }
 
+/// Returns the name and the action of each item in the result of an apply.
+fn actions(reply: &Value) -> Vec<String> {
+    let text = |item: &Value, field: &str| item[field].as_str().unwrap().to_owned();
+    let items = reply["items"].as_array().unwrap().iter();
+    items.map(|item| format!("{} {}", text(item, "name"), text(item, "action"))).collect()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn manifest_set_is_applied_atomically() {
     let lab = Lab::one().await;
@@ -33,14 +40,6 @@ async fn manifest_set_is_applied_atomically() {
     let dry = lab.send("POST", "/v1/apply?dryRun=true", &[YAML], set).await.ok(200).json();
     assert_eq!(lab.index(), before, "a dry run changes nothing");
     assert_eq!(dry["changed"], true);
-    let actions = |reply: &Value| -> Vec<String> {
-        let items = reply["items"].as_array().unwrap().iter();
-        items
-            .map(|item| {
-                format!("{} {}", item["name"].as_str().unwrap(), item["action"].as_str().unwrap())
-            })
-            .collect()
-    };
     assert_eq!(actions(&dry), ["mine created", "web updated", "mail created"]);
     assert_eq!(dry["items"][2]["operation"], Value::Null);
     let pointers: Vec<_> = dry["items"][1]["changes"]

@@ -44,8 +44,9 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/tokens"), ("POST", "/v1/tokens"), ("DELETE", "/v1/tokens/{name}"), ("GET", "/v1/authority"),
     ("GET", "/v1/audit"), ("GET", "/v1/secrets"), ("PUT", "/v1/secrets/{name}"), ("DELETE", "/v1/secrets/{name}"),
     ("GET", "/v1/targets"), ("GET", "/v1/targets/{name}"), ("PUT", "/v1/targets/{name}"), ("DELETE", "/v1/targets/{name}"),
+    ("POST", "/v1/targets/{name}/init"), ("POST", "/v1/targets/{name}/verify"),
     ("POST", "/v1/targets/{name}/unlock"), ("GET", "/v1/policies/{name}/simulation"),
-    ("GET", "/v1/backups"), ("POST", "/v1/backups"), ("POST", "/v1/backups/discard"),
+    ("GET", "/v1/backups"), ("POST", "/v1/backups"), ("POST", "/v1/backups/discard"), ("POST", "/v1/backups/keep"),
     ("GET", "/v1/backups/{id}/files"), ("GET", "/v1/backups/{id}/download"), ("POST", "/v1/backups/{id}/restore"),
     ("GET", "/v1/recovery-key"), ("PUT", "/v1/recovery-key"), ("POST", "/v1/recover/target"), ("POST", "/v1/recover/pools"),
 ];

@@ -169,6 +169,8 @@ fn quorum_report_shows_different_versions() {
 
           these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.6:
             `restic.region`, `sftp://` and the output of `ssh-keyscan` in targets
+            kept backups, `timeZone`, `appendOnly` and `readOnly`
+            verification of targets, `target init` and `scrapd recover --from`
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -98,7 +98,7 @@ mod tests {
     async fn error_names_why_a_key_is_unusable() {
         let mut cases = vec![
             ("PuTTY-User-Key-File-3: ssh-ed25519\nEncryption: none\n".to_owned(), "PuTTYgen"),
-            ("/root/.ssh/id_ed25519".to_owned(), "is not a private key"),
+            ("/home/kim/.ssh/id_ed25519".to_owned(), "is not a private key"),
         ];
         for format in FORMATS {
             let folder = tempfile::tempdir().unwrap();

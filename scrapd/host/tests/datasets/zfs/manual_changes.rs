@@ -77,6 +77,7 @@ async fn remove_copy_with_foreign_snapshot(by_command: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
 async fn removed_dataset_stays_until_foreign_snapshots_are_destroyed() {
     for by_command in [true, false] {
         remove_copy_with_foreign_snapshot(by_command).await;
