@@ -48,14 +48,6 @@ const MOUNTS: [&str; 7] = [
     "tmpfs sys/firmware tmpfs ro,nosuid,nodev,noexec,size=0,optional 0 0",
 ];
 
-/// Settings for systemd that keep `/tmp` on the disk of the grain. Otherwise systemd can mount a tmpfs there with half
-/// of the memory of the node, and the kernel kills the container when its files reach the memory limit. A mask would
-/// keep systems from booting whose `/etc/fstab` requires the mount.
-pub(super) const TMP_ON_DISK: &str = "[Unit]\nConditionPathExists=!/\n";
-/// Where systemd reads [`TMP_ON_DISK`]. A file of the same name in `/etc/systemd/system/tmp.mount.d` replaces it.
-/// Programs take `/run/systemd/system` as a sign that systemd runs, so this directory must not be created.
-const TMP_ON_DISK_PATH: &str = "run/systemd/system.attached/tmp.mount.d/scrap.conf";
-
 /// Files of lxcfs that replace those of the kernel. They show the limits of the container instead of the resources of
 /// the machine. `/proc/uptime` is not one of them: it would make `ps` report wrong times.
 const LIMIT_FILES: [&str; 5] =
@@ -81,8 +73,6 @@ fn invalid_value(what: impl Into<String>, why: impl Into<String>) -> InvalidValu
 pub(super) struct Description<'a> {
     pub(super) rootfs: &'a Path,
     pub(super) seccomp: &'a Path,
-    /// File with [`TMP_ON_DISK`].
-    pub(super) tmp_on_disk: &'a Path,
     /// Path of the grain's cgroup.
     pub(super) group: &'a str,
     pub(super) env: &'a BTreeMap<String, String>,
@@ -237,11 +227,6 @@ impl Description<'_> {
         for mount in memory_mounts(self.memory) {
             lines.add("lxc.mount.entry", mount);
         }
-        let settings = checked_path(self.tmp_on_disk)?;
-        lines.add(
-            "lxc.mount.entry",
-            format_args!("{settings} {TMP_ON_DISK_PATH} none bind,ro,create=file,optional 0 0"),
-        );
         if self.lxcfs {
             for file in LIMIT_FILES {
                 // Optional, because the keeper starts the container again with this configuration even if lxcfs has

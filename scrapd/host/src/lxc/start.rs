@@ -1,7 +1,7 @@
 //! Starts a container: writes its configuration, starts the keeper, and waits until the init runs.
 
 use std::fs;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
-use super::config::{Description, TMP_ON_DISK};
+use super::config::Description;
 use super::rootfs;
 use super::{LxcRuntime, idmap, machine, seccomp};
 use crate::cgroups::Cgroup;
@@ -91,11 +91,10 @@ impl LxcRuntime {
         let folder = self.lxc_folder().join(start.grain.to_string());
         let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(&folder);
         created.map_err(|error| io_cause(format!("cannot create {}", folder.display()), error))?;
-        let (profile, tmp_on_disk) = (folder.join("seccomp"), folder.join("tmp.conf"));
+        let profile = folder.join("seccomp");
         let description = Description {
             rootfs: &start.data.join("rootfs"),
             seccomp: &profile,
-            tmp_on_disk: &tmp_on_disk,
             group: &self.group(start.grain)?,
             env: &start.env,
             memory: start.memory,
@@ -113,14 +112,11 @@ impl LxcRuntime {
                 .unwrap_or_else(|| "the grain is not started".to_owned()),
         })?;
         let config = folder.join("config");
-        for (path, text) in
-            [(&config, text.as_str()), (&profile, seccomp::PROFILE), (&tmp_on_disk, TMP_ON_DISK)]
-        {
+        for (path, text) in [(&config, text.as_str()), (&profile, seccomp::PROFILE)] {
             let message = || format!("cannot write {}", path.display());
             write(path, text).map_err(|error| io_cause(message(), error))?;
         }
-        let readable = fs::set_permissions(&tmp_on_disk, fs::Permissions::from_mode(0o644));
-        readable.map_err(|error| io_cause(format!("cannot write {}", tmp_on_disk.display()), error))
+        Ok(())
     }
 
     /// Returns an error if the grain cannot run, before anything changes.

@@ -85,9 +85,5 @@ async fn full_file_systems_in_memory_do_not_kill_the_container() {
         assert_eq!(code, Some(1), "{file} must be full before the memory is");
     }
     assert_eq!(instance(&bench.runtime).await, before);
-    // systemd reads this, and does not mount a tmpfs on `/tmp`.
-    let settings = "/run/systemd/system.attached/tmp.mount.d/scrap.conf";
-    assert_eq!(bench.run_inside(&["grep", "ConditionPathExists=!/", settings]).await.1, Some(0));
-    assert_ne!(bench.run_inside(&["ls", "/run/systemd/system"]).await.1, Some(0));
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }

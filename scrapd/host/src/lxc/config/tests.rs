@@ -42,7 +42,6 @@ fn text(
     let description = Description {
         rootfs: Path::new(rootfs),
         seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
-        tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
         group: "scrap-0-g",
         env,
         memory: Bytes(64 << 20),
@@ -84,7 +83,6 @@ fn unenforceable_limit_is_rejected() {
     let description = Description {
         rootfs: Path::new("/d/rootfs"),
         seccomp: Path::new("/s"),
-        tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
         group: "scrap-0-g",
         env: &env,
         memory: Bytes(1),
@@ -110,7 +108,6 @@ fn replaced_limits_are_those_of_a_new_configuration() {
         let description = Description {
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
-            tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
             group: "scrap-0-g",
             env: &env,
             memory: limits.memory,
@@ -135,7 +132,6 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
         let description = Description {
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/s"),
-            tmp_on_disk: Path::new("/run/scrap/lxc/g/tmp.conf"),
             group: "scrap-0-g",
             env: &env,
             memory: Bytes(64 << 20),
