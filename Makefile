@@ -38,7 +38,7 @@ TEST_SEEDS = 500
 SEED ?= new
 # Runs parts of the tests and prints a summary.
 RUN_TESTS = CARGO="$(CARGO)" MAKE="$(SUBMAKE)" SEED="$(SEED)" tests/run
-LINT_PARTS = format shell clippy rustdoc
+LINT_PARTS = format shell clippy
 # Duration of `make sim-night`.
 HOURS ?= 8
 # Acceptance figure that `make accept` measures, such as `ID=A1`, and the number of measurements: `N=100000`.
@@ -108,14 +108,14 @@ test: tools ## Run the linters and the tests that every change needs; as root al
 	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule story host \
 		playbooks histories recipes freebsd-package freebsd-check
 
-lint: tools ## Run rustfmt, shellcheck, clippy and rustdoc (part of `make test`)
-	@CARGO="$(CARGO)" tests/lint
+lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
+	@CARGO="$(CARGO)" tests/lint $(LINT_PARTS)
 
 check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test`)
 	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
-	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) playbooks workspace-all molecule clients login upgrade host cluster \
+	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host cluster \
 		sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
