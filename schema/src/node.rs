@@ -14,11 +14,13 @@ use crate::unit::{Bytes, MilliCpu};
 
 mod child_datasets;
 mod migration_facts;
+mod pool;
 mod power;
 mod restart;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
+pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
 
@@ -201,100 +203,6 @@ pub enum DatasetRole {
     Orphan,
     /// Grains are cloned from it. It is sealed once it has its snapshot.
     Template,
-}
-
-/// State of a node's storage.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    utoipa::ToSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum PoolState {
-    /// The storage works normally.
-    #[default]
-    Online,
-    /// A part of the storage has failed. The data is complete.
-    Degraded,
-    /// The storage is read-only.
-    ReadOnly,
-    /// The storage does not respond until an operator repairs it.
-    Suspended,
-    /// The storage cannot be used.
-    Faulted,
-}
-
-impl PoolState {
-    /// Returns whether the storage accepts writes.
-    #[must_use]
-    pub fn takes_writes(self) -> bool {
-        match self {
-            Self::Online | Self::Degraded => true,
-            Self::ReadOnly | Self::Suspended | Self::Faulted => false,
-        }
-    }
-}
-
-impl fmt::Display for PoolState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Online => "online",
-            Self::Degraded => "degraded",
-            Self::ReadOnly => "read-only",
-            Self::Suspended => "suspended",
-            Self::Faulted => "faulted",
-        })
-    }
-}
-
-/// State of a node's storage. It is part of every renewal, and never in the log.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PoolFacts {
-    /// State in one word.
-    pub state: PoolState,
-    /// Number of data errors that are known and not repaired.
-    pub errors: u64,
-    /// Used space: of the whole pool with ZFS, otherwise of the data of SCRAP only, until the disk is full.
-    pub used: Bytes,
-    /// Free space.
-    pub free: Bytes,
-    /// When the last complete scrub ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scrubbed: Option<Timestamp>,
-    /// Whether a scrub or a repair is in progress.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub busy: bool,
-    /// Description of the problem, if there is one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub what: Option<String>,
-}
-
-/// Usage in per cent above which a pool gets no new data. In a full pool, not even deletions are possible.
-pub const POOL_FULL_PERCENT: u64 = 90;
-
-impl PoolFacts {
-    /// Returns the used share in per cent, rounded up, or `None` if the size of the pool is unknown.
-    #[must_use]
-    pub fn percent(&self) -> Option<u64> {
-        let size = self.used.0.checked_add(self.free.0).filter(|size| *size > 0)?;
-        let percent = (u128::from(self.used.0) * 100).div_ceil(u128::from(size));
-        u64::try_from(percent).ok()
-    }
-
-    /// Returns whether the pool is too full for new data.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.percent().is_some_and(|percent| percent > POOL_FULL_PERCENT)
-    }
 }
 
 /// Present resource usage of a node.
