@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use scrap_schema::api::OperationView;
 use scrap_schema::id::OperationId;
 
-use super::{RETRY_FOR, describe_lost_contact};
+use super::follow::{RETRY_FOR, describe_lost_contact};
 use crate::client::call::ApiCall;
 use crate::cmd::Ctx;
 use crate::failure::CommandFailure;
