@@ -198,7 +198,10 @@ impl Target {
     pub async fn verify(&self, part: Option<u32>, may_write: bool) -> Result<()> {
         match &self.0 {
             Kind::Restic(restic) => restic.verify(part, may_write).await,
-            Kind::Pool(pool) => pool.verify().await,
+            Kind::Pool(pool) if may_write => pool.verify().await,
+            Kind::Pool(_) => Err(TargetErrorKind::Other.error(
+                "the verification of a ZFS target writes to it, and it has `readOnly: true`",
+            )),
         }
     }
 
