@@ -142,6 +142,12 @@ async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFail
 
 async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
     let backup = newest(ctx, &args.grain, &args.choice).await?.backup;
+    if backup.inherited {
+        return Err(CommandFailure::Local {
+            message: format!("backup {} is inherited: this cluster never prunes it", backup.id),
+            hint: Some("if the cluster that has made it still runs, keep it there".to_owned()),
+        });
+    }
     let keep = (!args.release).then_some(Keep::Forever);
     let body = BackupKeepBody { backups: vec![backup.id], keep };
     ctx.client.send(&ApiCall::post(&["backups", "keep"]).json(&body)).await?;

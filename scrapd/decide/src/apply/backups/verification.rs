@@ -114,7 +114,7 @@ fn record_damage(
             change.emit_backup_event(
                 Severity::Info,
                 None,
-                format!("all data on {what} are intact"),
+                format!("the verification of {what} has found no more damage"),
             );
             change.retry_target(name)?;
             for id in change.series_ids(name) {
