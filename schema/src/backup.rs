@@ -202,13 +202,13 @@ pub struct Origin {
     pub cluster: ClusterId,
     /// When the recovery began.
     pub at: Timestamp,
-    /// What the new cluster is to the earlier one.
+    /// The relation of the new cluster to the earlier one.
     pub relation: Relation,
     /// Whether the recovery has created all objects.
     pub is_complete: bool,
 }
 
-/// What a recovered cluster is to its origin.
+/// The relation of a recovered cluster to its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Relation {

@@ -17,7 +17,7 @@ const MAIL_FOLDERS: [&str; 2] = ["new", "cur"];
 /// Separates the unique name of a mail from its flags.
 const MAIL_FLAGS: &[u8] = b":2,";
 
-/// What has happened to an entry of the archive.
+/// The result for an entry of the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// It is created.

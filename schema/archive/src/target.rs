@@ -25,7 +25,7 @@ const PRIVATE: Mode = Mode::RUSR.union(Mode::WUSR);
 
 type Result<T> = std::result::Result<T, ArchiveError>;
 
-/// What happens to an existing entry.
+/// The treatment of an existing entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Existing {
     Replace,

@@ -252,7 +252,7 @@ pub struct RecoveryView {
     pub grains: Vec<RecoveredGrain>,
     /// What is not recovered, with the reasons.
     pub missing: Vec<String>,
-    /// What else the operator has to know, such as grains for which no node has room.
+    /// Warnings for the operator, such as grains for which no node has room.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -133,7 +133,7 @@ impl StateChange<'_> {
 
     /// Gives the series of a grain its new name, under which its backups are listed after it is removed.
     pub(super) fn rename_series(&mut self, grain: GrainId, to: &Name) {
-        let id = self.cluster.grains.get(&grain).map(series_id).filter(|_| self.is_current());
+        let id = self.cluster.grains.get(&grain).map(series_id).filter(|_| self.all_run_0_1_6());
         let keys = self.cluster.series.keys().filter(|(_, of)| Some(*of) == id);
         for (target, id) in keys.cloned().collect::<Vec<_>>() {
             let series = self.series_mut(&target, id).into_iter();
@@ -142,7 +142,7 @@ impl StateChange<'_> {
     }
 
     /// Returns whether all nodes apply the rules for backups of version 0.1.6.
-    fn is_current(&self) -> bool {
+    fn all_run_0_1_6(&self) -> bool {
         self.cluster.all_run(DaemonVersion::V0_1_6)
     }
 
@@ -198,7 +198,7 @@ fn request(
         failure.iter_mut().for_each(|failure| failure.retry_at = at);
         // `keep-last` states how many of the newest backups the operator wants.
         let policy = backup_policy(change.cluster, change.grain(grain)?);
-        let has_default = change.is_current() && policy.is_some_and(|it| it.keep_last.is_none());
+        let has_default = change.all_run_0_1_6() && policy.is_some_and(|it| it.keep_last.is_none());
         let default = has_default.then_some((index, KEEP_REQUESTED));
         let Some(series) = change.series_of_grain(&target, grain) else { continue };
         if !test {

@@ -13,7 +13,7 @@ use super::retention::expired;
 use crate::cluster::{Cluster, DaemonVersion, TargetState};
 use crate::rules::{awaited_backup, grain_of_series, policy_for};
 
-/// What a target contains.
+/// The content of a target.
 #[derive(Debug, Clone, Copy)]
 pub struct Content<'a> {
     /// All backups of grains, each with its series. Those of other clusters are marked as inherited.
@@ -49,7 +49,7 @@ pub fn reconcile(
     let mut changes = CatalogChanges::default();
     let Some(target) = cluster.targets.get(name) else { return changes };
     // Older versions can only add backups to series that they have.
-    let is_current = cluster.all_run(DaemonVersion::V0_1_6);
+    let all_run_0_1_6 = cluster.all_run(DaemonVersion::V0_1_6);
     let mut all: BTreeMap<GrainId, Vec<Backup>> = BTreeMap::new();
     for ((_, id), series) in cluster.series.iter().filter(|((of, _), _)| of == name) {
         let backups = all.entry(*id).or_default();
@@ -59,13 +59,15 @@ pub fn reconcile(
                 changes.missing.push(known.id);
                 continue;
             };
-            changes.found.extend((is_current && present != *known).then(|| (*id, present.clone())));
+            changes
+                .found
+                .extend((all_run_0_1_6 && present != *known).then(|| (*id, present.clone())));
             backups.push(present);
         }
     }
     let mut listed = listed(cluster);
     for (id, stored) in content.stored {
-        let record = content.described.iter().find(|record| record.id == *id && is_current);
+        let record = content.described.iter().find(|record| record.id == *id && all_run_0_1_6);
         let described = record.and_then(|it| it.backups.iter().find(|it| it.id == stored.id));
         let has_series = all.contains_key(id) || grain_of_series(cluster, *id).is_some();
         let belongs_here = !stored.inherited || described.is_some();

@@ -22,7 +22,7 @@ const CONFIGURATION_DELAY: Span = Span::from_secs(12 * 3600);
 /// How long a node of the earlier cluster may take to answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 
-/// What a recovery restores.
+/// The configuration and the backups that a recovery restores.
 pub(super) struct Source {
     /// The earlier cluster.
     pub(super) cluster: ClusterId,
@@ -31,7 +31,7 @@ pub(super) struct Source {
     pub(super) saved: Configuration,
     /// The catalog of the target: the saved one, corrected by what the target has now.
     pub(super) series: Vec<SeriesRecord>,
-    /// What the target has, but the recovery does not use.
+    /// Warnings about content of the target that the recovery does not use.
     pub(super) warnings: Vec<String>,
 }
 

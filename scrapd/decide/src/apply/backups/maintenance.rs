@@ -19,7 +19,7 @@ pub(super) fn update_catalog(
     name: &Name,
     changes: &CatalogChanges,
 ) -> Result<(), Refusal> {
-    let is_current = change.is_current();
+    let all_run_0_1_6 = change.all_run_0_1_6();
     let target = change.target_mut(name)?;
     target.initialized = true;
     // Otherwise its server or another cluster prunes it.
@@ -34,7 +34,7 @@ pub(super) fn update_catalog(
             None => change.series_mut(name, *id),
         };
         let Some(backups) = series.map(|series| &mut series.record.backups) else { continue };
-        backups.retain(|known| known.id != backup.id || !is_current);
+        backups.retain(|known| known.id != backup.id || !all_run_0_1_6);
         backups.push(backup.clone());
         backups.sort_by_key(Backup::order);
     }

@@ -48,7 +48,7 @@ pub(in crate::apply) fn put(
     require_own_location(change, name, spec)?;
     let word = if before.is_some() { "changed" } else { "created" };
     let is_moved = before.is_some_and(|before| before.spec.location() != spec.location());
-    if is_moved && change.is_current() {
+    if is_moved && change.all_run_0_1_6() {
         forget_results(change, name)?;
     }
     let index = change.index;
