@@ -1,4 +1,4 @@
-//! Writes the host name and the name servers of a grain into `/etc` of its container or jail before every start.
+//! Writes the host name, the name servers and a setting for `/tmp` into `/etc` of a container or jail before every start.
 //! Never overwrites what the administrator of the grain has changed, and never follows a link.
 
 use std::collections::BTreeMap;
@@ -6,11 +6,12 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, Gid, Mode, OFlags, Uid, fchmod, fchown, fstat, open, openat, renameat, unlinkat,
+    AtFlags, Gid, Mode, OFlags, RawMode, Uid, fchmod, fchown, fstat, mkdirat, open, openat,
+    renameat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -25,6 +26,10 @@ const SIZE_MAX: u64 = 64 << 10;
 const HOSTNAME: &str = "hostname";
 const HOSTS: &str = "hosts";
 const RESOLVER: &str = "resolv.conf";
+/// A drop-in of systemd's unit `tmp.mount`.
+const TMP: &str = "scrap-on-disk.conf";
+const OPEN_FOLDER: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Text of `hosts` if the template has none.
 const LOCALHOST: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost\n";
@@ -36,11 +41,21 @@ const NO_SERVERS: &str = "\
 # The grain can reach none of the name servers of its node. Allow the internet or one of them
 # in `egress`, or write another one here.
 ";
+/// Text of [`TMP`]. Without it, systemd of Debian 13 mounts a tmpfs with half of the memory of the node, and the kernel
+/// kills the container when the files reach its memory limit. Unlike a mask, it keeps a mount that the administrator
+/// has configured.
+const TMP_ON_DISK: &str = "\
+# SCRAP keeps /tmp on disk, because files in a tmpfs count as memory of the grain.
+# An entry for /tmp in /etc/fstab still works.
+[Unit]
+ConditionPathExists=|/run/systemd/generator/tmp.mount
+ConditionPathExists=|/etc/systemd/system/tmp.mount
+";
 
 /// Texts by file name. For `hosts`, the line with the host name.
 type WrittenTexts = BTreeMap<String, String>;
 
-/// The folder `/etc` of a container that does not run.
+/// The folder `/etc` of a container that does not run, or a folder below it.
 struct EtcFolder(OwnedFd);
 
 /// Updates the files. Only logs errors, because the container also starts without them.
@@ -48,7 +63,7 @@ pub(super) async fn update(data: &Path, system: &System) {
     let (folder, system) = (data.to_owned(), system.clone());
     if let Err(error) = blocking(move || update_files(&folder, &system)).await {
         let data = data.display();
-        tracing::warn!(%data, %error, "cannot write host name and name servers of the container");
+        tracing::warn!(%data, %error, "cannot update the files in /etc of the container");
     }
 }
 
@@ -68,7 +83,8 @@ fn update_files(data: &Path, system: &System) -> io::Result<()> {
             etc.replace(&mut texts, RESOLVER, resolver_text(servers))?;
         }
     }
-    if texts == before { Ok(()) } else { write_record(data, &texts) }
+    let on_disk = etc.keep_tmp_on_disk(&mut texts);
+    if texts == before { on_disk } else { write_record(data, &texts).and(on_disk) }
 }
 
 /// Returns the texts that SCRAP has written. Without a record, it writes only to files that are empty or missing.
@@ -133,13 +149,37 @@ fn hosts_with_name(hosts: &str, written: Option<&str>, name: &str, line: &str) -
 
 impl EtcFolder {
     fn open(data: &Path) -> io::Result<Self> {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let tree = open(data.join("rootfs"), flags, Mode::empty())?;
-        let etc = openat(&tree, "etc", flags, Mode::empty())?;
-        if fstat(&etc)?.st_dev != fstat(&tree)?.st_dev {
+        Self(open(data.join("rootfs"), OPEN_FOLDER, Mode::empty())?).enter("etc")
+    }
+
+    fn enter(&self, name: &str) -> io::Result<Self> {
+        let folder = openat(&self.0, name, OPEN_FOLDER, Mode::empty())?;
+        if fstat(&folder)?.st_dev != fstat(&self.0)?.st_dev {
             return Err(Errno::XDEV.into());
         }
-        Ok(Self(etc))
+        Ok(Self(folder))
+    }
+
+    /// Writes [`TMP`] once, if the container has systemd.
+    fn keep_tmp_on_disk(&self, texts: &mut WrittenTexts) -> io::Result<()> {
+        const DROP_INS: &str = "tmp.mount.d";
+        let units = self.enter("systemd").and_then(|folder| folder.enter("system"));
+        let Some(units) = units.ok().filter(|_| !texts.contains_key(TMP)) else { return Ok(()) };
+        match mkdirat(&units.0, DROP_INS, Mode::RWXU) {
+            Ok(()) => units.set_owner_and_mode(&units.enter(DROP_INS)?.0, 0o755)?,
+            Err(Errno::EXIST) => (),
+            Err(error) => return Err(error.into()),
+        }
+        let Ok(drop_ins) = units.enter(DROP_INS) else { return Ok(()) };
+        drop_ins.replace(texts, TMP, TMP_ON_DISK.to_owned())
+    }
+
+    /// Gives a new entry the owner of the folder, which is root of the container, and a mode without the umask of the
+    /// daemon.
+    fn set_owner_and_mode(&self, entry: impl AsFd, mode: RawMode) -> io::Result<()> {
+        let folder = fstat(&self.0)?;
+        fchown(&entry, Some(Uid::from_raw(folder.st_uid)), Some(Gid::from_raw(folder.st_gid)))?;
+        Ok(fchmod(&entry, Mode::from_raw_mode(mode))?)
     }
 
     /// Replaces a file unless the container has changed it.
@@ -188,7 +228,7 @@ impl EtcFolder {
         io::read_to_string(file).map(Some)
     }
 
-    /// Replaces a file atomically. The new one has the owner of the folder, which is root of the container.
+    /// Replaces a file atomically.
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
         let temporary = format!(".{name}.scrap");
         let temporary = temporary.as_str();
@@ -197,14 +237,9 @@ impl EtcFolder {
             Err(error) => return Err(error.into()),
         }
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mode = Mode::from_raw_mode(0o644);
-        let mut file = File::from(openat(&self.0, temporary, flags, mode)?);
+        let mut file = File::from(openat(&self.0, temporary, flags, Mode::empty())?);
         file.write_all(text.as_bytes())?;
-        let folder = fstat(&self.0)?;
-        let (user, group) = (Uid::from_raw(folder.st_uid), Gid::from_raw(folder.st_gid));
-        fchown(&file, Some(user), Some(group))?;
-        // The umask of the daemon may have removed permissions.
-        fchmod(&file, mode)?;
+        self.set_owner_and_mode(&file, 0o644)?;
         // Otherwise the file could be empty after a power failure, which looks like a change by the administrator.
         file.sync_all()?;
         Ok(renameat(&self.0, temporary, &self.0, name)?)

@@ -126,3 +126,29 @@ fn links_are_kept_and_never_followed() {
     start(&data, "web", &SERVERS);
     assert_eq!(fs::read_dir(other.path()).unwrap().count(), 0);
 }
+
+#[test]
+fn systemd_keeps_tmp_on_disk_until_the_setting_is_removed() {
+    let data = container();
+    let units = data.path().join("rootfs/etc/systemd/system");
+    fs::create_dir_all(&units).unwrap();
+    start(&data, "web", &SERVERS);
+    assert_eq!(read(&data, &format!("systemd/system/tmp.mount.d/{TMP}")), TMP_ON_DISK);
+    fs::remove_dir_all(units.join("tmp.mount.d")).unwrap();
+    start(&data, "web", &SERVERS);
+    assert_eq!(fs::read_dir(&units).unwrap().count(), 0);
+}
+
+#[test]
+fn setting_for_tmp_is_not_written_through_a_link() {
+    for link in ["systemd", "systemd/system", "systemd/system/tmp.mount.d"] {
+        let (data, outside) = (container(), tempfile::tempdir().unwrap());
+        fs::create_dir(outside.path().join("system")).unwrap();
+        let path = data.path().join("rootfs/etc").join(link);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        symlink(outside.path(), path).unwrap();
+        start(&data, "web", &SERVERS);
+        fs::remove_dir(outside.path().join("system")).unwrap();
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0, "{link}");
+    }
+}
