@@ -85,6 +85,7 @@ use peer::client::PeerClient;
 use raft::{Consensus, RaftSettings};
 use restarts::Restarts;
 use shutdown::{ShutdownTokens, Tasks, remove_shutdown_mark, stop_outdated_node};
+use systemd_notify::StartProgress;
 use trust::Files;
 
 /// Interval in which a daemon that starts checks whether it is ready.
@@ -166,8 +167,8 @@ async fn run_node(
     protect_lease_clock();
     let listeners = bind_listeners(&config, front).await?;
     let guards = agent::bind_guard_socket(&config).await;
-    let ready = CancellationToken::new();
-    let assembled = assemble(&config, &identity, &listeners, core, &ready, shutdown.clone());
+    let progress = StartProgress::default();
+    let assembled = assemble(&config, &identity, &listeners, core, &progress, shutdown.clone());
     let Some((daemon, facts)) = assembled.await? else { return Ok(()) };
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
@@ -199,7 +200,7 @@ async fn run_node(
         front.spawn(api::serve(api_listener, routes, stop.listeners.clone()))
     });
     drop(listeners);
-    tokio::spawn(report_when_ready(local.clone(), ready));
+    tokio::spawn(report_when_ready(local.clone(), progress.ready));
     info!(node = %identity.name, api = %config.listen.api, peer = %config.listen.peer, "running");
 
     let failed = tokio::select! {
@@ -255,7 +256,7 @@ async fn assemble(
     identity: &NodeIdentity,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
-    ready: &CancellationToken,
+    progress: &StartProgress,
     shutdown: CancellationToken,
 ) -> anyhow::Result<Option<(Arc<Daemon>, NodeFacts)>> {
     let mut facts = facts::measure(config)?;
@@ -266,7 +267,7 @@ async fn assemble(
     let settings = settings.of_generation(identity.generation);
     let consensus = core.spawn(Consensus::open(settings)).await??;
     // This begins before the storage is open, because opening it can take any time.
-    core.spawn(systemd_notify::report_state(ready.clone(), shutdown.clone()));
+    core.spawn(systemd_notify::report_state(progress.clone(), shutdown.clone()));
     let (listen, peers) = (config.listen.peer, config.peers.values().copied().collect());
     core.spawn(consensus.clone().search_for_nodes(listen, peers, shutdown.clone()));
     let keeper = CertificateManager {
@@ -277,7 +278,9 @@ async fn assemble(
         peers: PeerClient::new(consensus.clone())?,
     };
     tokio::spawn(keeper.clone().run(shutdown.clone()));
-    let Some(opened) = backends::open(config, &keeper, listeners, core, &shutdown).await? else {
+    let opened =
+        backends::open(config, &keeper, listeners, core, &progress.storage_tried, &shutdown);
+    let Some(opened) = opened.await? else {
         consensus.close().await;
         return Ok(None);
     };

@@ -4,14 +4,35 @@
 use std::time::Duration;
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Longest time for which systemd waits until the node is ready. A node without storage or without a majority can wait
-/// for days, and must neither delay the boot nor be killed for it: the other nodes need its vote.
+/// Longest time for which systemd waits for the first attempt to open the storage, because a disk can hang. Together with
+/// [`START_LIMIT`], it is below the 90 s after which systemd ends a start.
+const STORAGE_LIMIT: Duration = Duration::from_secs(60);
+/// Longest time for which systemd then waits until the node is ready. A node without storage or without a majority can
+/// wait for days, and must neither delay the boot nor be killed for it: the other nodes need its vote.
 const START_LIMIT: Duration = Duration::from_secs(15);
 /// The text in `systemctl status` after this time.
 const WAITING: &str =
     "waiting for its storage or for a majority of the voters: see `scrapctl status`";
+
+/// The steps of the start of the daemon. Each token is cancelled when its step has ended.
+#[derive(Clone, Default)]
+pub(crate) struct StartProgress {
+    /// The first attempt to open the storage has succeeded or failed.
+    pub(crate) storage_tried: CancellationToken,
+    /// The node is online.
+    pub(crate) ready: CancellationToken,
+}
+
+impl StartProgress {
+    /// Waits until the node is ready, or until a limit has passed. Returns whether it is ready.
+    async fn wait(&self) -> bool {
+        let _ = timeout(STORAGE_LIMIT, self.storage_tried.cancelled()).await;
+        timeout(START_LIMIT, self.ready.cancelled()).await.is_ok()
+    }
+}
 
 fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = notify(&[state]) {
@@ -28,16 +49,14 @@ pub(crate) fn extend_timeout(time: Duration) {
 
 /// Reports that the node is ready, and then regularly that it is alive, until `ends` is cancelled. Run this on the
 /// runtime that renews the leases: if its threads hang, the reports stop, and systemd restarts the daemon.
-///
-/// The start is complete when `ready` is cancelled, or after [`START_LIMIT`].
-pub(crate) async fn report_state(ready: CancellationToken, ends: CancellationToken) {
+pub(crate) async fn report_state(start: StartProgress, ends: CancellationToken) {
     let reports = async {
-        let is_ready = tokio::time::timeout(START_LIMIT, ready.cancelled()).await.is_ok();
+        let is_ready = start.wait().await;
         notify_systemd(NotifyState::Ready);
         let status = async {
             if !is_ready {
                 notify_systemd(NotifyState::Status(WAITING));
-                ready.cancelled().await;
+                start.ready.cancelled().await;
                 notify_systemd(NotifyState::Status(""));
             }
         };
