@@ -126,7 +126,7 @@ fn clone_listener(listener: &StdListener) -> anyhow::Result<TcpListener> {
     TcpListener::from_std(clone).context("a listening socket cannot be used")
 }
 
-/// Opens the backends, and retries until it succeeds. Cancels `tried` after the first attempt. Returns `None` if
+/// Opens the backends, and retries until it succeeds. Cancels `failed` after a failed attempt. Returns `None` if
 /// `shutdown` is cancelled first.
 ///
 /// # Errors
@@ -136,12 +136,12 @@ pub(crate) async fn open(
     keeper: &CertificateManager,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
-    tried: &CancellationToken,
+    failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
     let consensus = &keeper.consensus;
     let opened = tokio::select! {
-        opened = open_with_retries(config, keeper, listeners, core, tried, shutdown) => opened,
+        opened = open_with_retries(config, keeper, listeners, core, failed, shutdown) => opened,
         // A leader without backends cannot renew leases, and prevents nodes that can from leading.
         never = consensus.avoid_leadership() => match never {},
     };
@@ -156,7 +156,7 @@ async fn open_with_retries(
     keeper: &CertificateManager,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
-    tried: &CancellationToken,
+    failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
     let consensus = &keeper.consensus;
@@ -183,7 +183,6 @@ async fn open_with_retries(
             why = consensus.failed() => anyhow::bail!("the consensus of this node has failed: {why}"),
             () = shutdown.cancelled() => return Ok(None),
         };
-        tried.cancel();
         let why = match opened {
             Ok(hands) => {
                 if waiting.is_some() {
@@ -194,6 +193,7 @@ async fn open_with_retries(
             Err(OpenFailure::Permanent(error)) => return Err(error),
             Err(OpenFailure::Transient(error)) => format!("{error:#}"),
         };
+        failed.cancel();
         if why != last {
             error!(
                 why,

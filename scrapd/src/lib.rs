@@ -195,11 +195,12 @@ async fn run_node(
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
     let data_dir = config.data_dir.clone();
     let start = tokio::spawn(agent::report_start(local.clone(), data_dir, stop.peers.clone()));
+    let routes = api::routes(daemon.clone());
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
-        let routes = api::routes(daemon.clone());
-        front.spawn(api::serve(api_listener, routes, stop.listeners.clone()))
+        front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))
     });
-    drop(listeners);
+    drop((listeners, routes));
+    progress.waits_for_others.cancel();
     tokio::spawn(report_when_ready(local.clone(), progress.ready));
     info!(node = %identity.name, api = %config.listen.api, peer = %config.listen.peer, "running");
 
@@ -279,7 +280,7 @@ async fn assemble(
     };
     tokio::spawn(keeper.clone().run(shutdown.clone()));
     let opened =
-        backends::open(config, &keeper, listeners, core, &progress.storage_tried, &shutdown);
+        backends::open(config, &keeper, listeners, core, &progress.waits_for_others, &shutdown);
     let Some(opened) = opened.await? else {
         consensus.close().await;
         return Ok(None);

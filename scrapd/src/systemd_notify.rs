@@ -7,9 +7,9 @@ use sd_notify::{NotifyState, notify, watchdog_enabled};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Longest time for which systemd waits for the first attempt to open the storage, because a disk can hang. Together with
+/// Longest time for which systemd waits for the daemon's own work, because a disk can hang. Together with
 /// [`START_LIMIT`], it is below the 90 s after which systemd ends a start.
-const STORAGE_LIMIT: Duration = Duration::from_secs(60);
+const WORK_LIMIT: Duration = Duration::from_secs(60);
 /// Longest time for which systemd then waits until the node is ready. A node without storage or without a majority can
 /// wait for days, and must neither delay the boot nor be killed for it: the other nodes need its vote.
 const START_LIMIT: Duration = Duration::from_secs(15);
@@ -20,8 +20,8 @@ const WAITING: &str =
 /// The steps of the start of the daemon. Each token is cancelled when its step has ended.
 #[derive(Clone, Default)]
 pub(crate) struct StartProgress {
-    /// The first attempt to open the storage has succeeded or failed.
-    pub(crate) storage_tried: CancellationToken,
+    /// The daemon has done its own work: it serves its API, or has failed to open its storage.
+    pub(crate) waits_for_others: CancellationToken,
     /// The node is online.
     pub(crate) ready: CancellationToken,
 }
@@ -29,7 +29,7 @@ pub(crate) struct StartProgress {
 impl StartProgress {
     /// Waits until the node is ready, or until a limit has passed. Returns whether it is ready.
     async fn wait(&self) -> bool {
-        let _ = timeout(STORAGE_LIMIT, self.storage_tried.cancelled()).await;
+        let _ = timeout(WORK_LIMIT, self.waits_for_others.cancelled()).await;
         timeout(START_LIMIT, self.ready.cancelled()).await.is_ok()
     }
 }
