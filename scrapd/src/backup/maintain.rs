@@ -43,8 +43,9 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
         true => configuration::load_last(local, open, &saved_by(&stored, me)).await?,
         false => None,
     };
-    let described = described.as_ref().map(|(_, saved)| saved.catalog()).unwrap_or_default();
-    let content = Content { stored: &backups, described };
+    let targets = described.into_iter().flat_map(|(_, saved)| saved.targets.into_values());
+    let described: Vec<_> = targets.flat_map(|target| target.series).collect();
+    let content = Content { stored: &backups, described: &described };
     let mut changes = local.consensus.read(|it| reconcile(it, &open.name, content, clock::wall()));
     if open.spec.read_only {
         return Ok(JobResult::Maintained { changes, error: None });

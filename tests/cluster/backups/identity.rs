@@ -9,8 +9,8 @@ use super::{
 #[tokio::test]
 async fn grains_with_one_name_keep_their_own_backups() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let target = directory(&folder.path().join("repository"));
-    let cluster = start_with_target(&target, "keep-last: 1").await?;
+    let repository = folder.path().join("repository");
+    let cluster = start_with_target(&directory(&repository), "keep-last: 1").await?;
     launch(&cluster, "draft").await?;
     back_up(&cluster, "draft", "trial", "").await?;
     ctl(&cluster, "rename draft web").await?;
@@ -19,9 +19,23 @@ async fn grains_with_one_name_keep_their_own_backups() -> anyhow::Result<()> {
     back_up(&cluster, "web", "kept", "--keep").await?;
     back_up(&cluster, "web", "real", "").await?;
 
-    // The catalog is lost with the target, and is read from it again.
+    // The repository moves to a larger disk, which is a second target for a while.
+    let larger = folder.path().join("larger");
+    let mut copy = tokio::process::Command::new("cp");
+    assert!(copy.arg("-a").arg(&repository).arg(&larger).status().await?.success());
+    let target = directory(&larger);
+    let second = format!(
+        "{{apiVersion: scrap/v1, kind: BackupTarget, metadata: {{name: larger}}, spec: {{{target}, verifyEvery: 0s}}}}"
+    );
+    cluster.api.apply(&second).await?;
+    ctl(&cluster, "target wait larger").await?;
     cluster.api.apply(&policy(0)).await?;
     ctl(&cluster, "target rm disk").await?;
+    ctl(&cluster, "target wait larger").await?;
+    assert_eq!(page(&cluster, "web --removed").await?, "trial");
+
+    // The catalog is lost with the target, and is read from it again.
+    ctl(&cluster, "target rm larger").await?;
     apply_target(&cluster, &target, "keep-last: 1").await?;
     ctl(&cluster, "target wait disk").await?;
     let list = ctl(&cluster, "backup ls web --present").await?;

@@ -123,6 +123,17 @@ impl StateChange<'_> {
         Ok(())
     }
 
+    /// Requests the maintenance of all targets that can be a copy of another one. It saves the catalogs of all targets,
+    /// and lists the backups of a removed one.
+    fn maintain_possible_copies(&mut self) -> Result<(), Refusal> {
+        let targets = self.cluster.targets.iter().filter(|(_, it)| it.spec.removable.is_none());
+        let names: Vec<Name> = targets.map(|(name, _)| name.clone()).collect();
+        for name in &names {
+            self.target_mut(name)?.needs_maintenance = true;
+        }
+        Ok(())
+    }
+
     /// Lets the targets that use a secret try its new value at once.
     pub(super) fn retry_targets_with(&mut self, secret: &Name) -> Result<(), Refusal> {
         let users = self.cluster.targets.iter();
@@ -276,6 +287,7 @@ fn set_keep(
         target.job.take_if(|job| job.task == Task::Maintain);
         target.needs_maintenance = true;
     }
+    change.maintain_possible_copies()?;
     Ok(Outcome::Done)
 }
 

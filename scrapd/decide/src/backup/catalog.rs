@@ -18,7 +18,8 @@ use crate::rules::{awaited_backup, grain_of_series, policy_for};
 pub struct Content<'a> {
     /// All backups of grains, each with its series. Those of other clusters are marked as inherited.
     pub stored: &'a [(GrainId, Backup)],
-    /// The catalog in the last configuration that this cluster has saved there, if [`needs_description`] requires it.
+    /// The catalogs of all targets in the last configuration that this cluster has saved there, if [`needs_description`]
+    /// requires it. A copy of a repository has the backups of the original.
     pub described: &'a [SeriesRecord],
 }
 
@@ -67,8 +68,9 @@ pub fn reconcile(
     }
     let mut listed = listed(cluster);
     for (id, stored) in content.stored {
-        let record = content.described.iter().find(|record| record.id == *id && all_run_0_1_6);
-        let described = record.and_then(|it| it.backups.iter().find(|it| it.id == stored.id));
+        let mut records = content.described.iter().filter(|it| it.id == *id && all_run_0_1_6);
+        let record = records.clone().next();
+        let described = records.find_map(|it| it.backups.iter().find(|it| it.id == stored.id));
         let has_series = all.contains_key(id) || grain_of_series(cluster, *id).is_some();
         let belongs_here = !stored.inherited || described.is_some();
         if !belongs_here || !has_series && record.is_none() || !listed.insert(stored.id) {
@@ -105,7 +107,7 @@ fn corrected(target: &TargetState, known: &Backup, stored: &[(GrainId, Backup)])
     let same = stored.iter().map(|(_, backup)| backup).filter(|backup| backup.id == known.id);
     let mut present = at_place_of(same.max_by_key(|it| it.location == known.location)?, known);
     if present.location != known.location && target.damage().is_some() {
-        present.warning = Some("a repair has removed its damaged files".to_owned());
+        present.warning = Some("a repair has emptied or removed its damaged files".to_owned());
     }
     Some(present)
 }

@@ -1,6 +1,7 @@
 //! Creates the targets, policies, networks and grains of a saved configuration, and restores the labels of nodes.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use scrap_decide::backup::{grain_of_series, isolated};
 use scrap_schema::api::RecoverBody;
@@ -17,7 +18,7 @@ impl Recovery<'_> {
     /// Creates the targets. The one that is being read gets the location with which it was found.
     pub(super) async fn recover_targets(
         &mut self,
-        Source { saved, series, .. }: &Source,
+        Source { saved, series: found, .. }: &Source,
         RecoverBody { target: given, rehearse, .. }: &RecoverBody,
         disk: Option<Name>,
     ) -> Result<(), BackupError> {
@@ -25,11 +26,15 @@ impl Recovery<'_> {
             if self.read(|cluster| cluster.targets.contains_key(name)) {
                 continue;
             }
-            let (mut spec, mut series) = (target.spec.clone(), series.clone());
+            let (mut spec, mut series) = (target.spec.clone(), found.clone());
             let node =
                 spec.node.clone().filter(|node| self.read(|it| it.node_named(node).is_none()));
             if *name != saved.target {
                 series.clone_from(&target.series);
+                // The target that is being read can be a copy of this one.
+                let found: BTreeSet<_> =
+                    found.iter().flat_map(|it| &it.backups).map(|it| it.id).collect();
+                series.iter_mut().for_each(|it| it.backups.retain(|it| !found.contains(&it.id)));
                 let note = |node| {
                     format!(
                         "node {node} of target {name}: choose another one with `scrapctl edit target {name}`"

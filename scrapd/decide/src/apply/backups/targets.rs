@@ -106,12 +106,16 @@ fn require_own_location(
     name: &Name,
     spec: &TargetSpec,
 ) -> Result<(), Refusal> {
+    let location = |spec: &TargetSpec| match change.all_run_0_1_6() {
+        true => spec.location().trim_end_matches('/').to_owned(),
+        false => spec.location(),
+    };
     let is_same = |other: &TargetSpec| match spec.disks() {
         [] => {
             let on_two_nodes =
                 spec.node.as_ref().zip(other.node.as_ref()).is_some_and(|(a, b)| a != b);
             let is_directory = spec.location().starts_with('/');
-            other.location() == spec.location() && !(is_directory && on_two_nodes)
+            location(other) == location(spec) && !(is_directory && on_two_nodes)
         }
         disks => disks.iter().any(|disk| other.disks().iter().any(|it| it.guid == disk.guid)),
     };
@@ -175,6 +179,9 @@ pub(super) fn delete(
     }
     change.cluster.targets.remove(name);
     change.touch(Key::Target(name.clone()));
+    if change.all_run_0_1_6() {
+        change.maintain_possible_copies()?;
+    }
     let message = format!("target {name} was removed; the backups on it stay");
     change.emit_backup_event(Severity::Warning, None, message);
     Ok(Outcome::Done)

@@ -51,7 +51,7 @@ fn catalog_follows_the_target_but_leaves_backups_of_other_clusters() {
 fn target_does_not_adopt_the_backups_of_another_one() {
     let (mut world, known, _) = with_one_backup();
     let mut spec = repository();
-    spec.restic.as_mut().unwrap().repository.push('/');
+    spec.restic.as_mut().unwrap().repository.push_str("-copy");
     world.apply(BackupCommand::PutTarget { name: name("same"), if_index: None, spec });
     let content = Content { stored: &[(WEB, known)], described: &[] };
     let changes = reconcile(&world.test.cluster, &name("same"), content, world.test.now.wall);
