@@ -91,6 +91,7 @@ async fn trials_beside_a_cluster_never_replace_its_backups() -> anyhow::Result<(
     assert_eq!(ctl(&rehearsal, "exec wiki -- cat page").await?, "real\n");
     assert_fails(&rehearsal, "backup now", "readOnly").await?;
     assert_fails(&rehearsal, "backup rm wiki --inherited --yes", "readOnly").await?;
+    assert_fails(&rehearsal, "target unlock disk", "readOnly").await?;
     ctl(&rehearsal, "target wait disk").await?;
     rehearsal.end().await?;
     assert_eq!(snapshots(&repository)?, before);

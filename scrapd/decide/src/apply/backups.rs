@@ -54,6 +54,9 @@ pub(super) fn apply(
             verification::report_damage(change, target, disk.as_ref(), error)
         }
         BackupCommand::Unlock { target } => {
+            if change.target(target)?.spec.read_only {
+                return Err(protected(target, "readOnly"));
+            }
             change.target_mut(target)?.unlock = true;
             change.retry_target(target)?;
             Ok(Outcome::Done)
