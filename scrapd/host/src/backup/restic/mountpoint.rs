@@ -9,7 +9,14 @@ pub(super) fn unmounted(directory: &Path) -> Option<PathBuf> {
     let device = |path: &Path| Some(std::fs::metadata(path).ok()?.dev());
     let is_mounted =
         |point: &Path| device(point).is_some_and(|own| device(&point.join("..")) != Some(own));
-    mountpoints(&table).find(|point| directory.starts_with(point) && !is_mounted(point))
+    mountpoints(&table).find(|point| is_below(directory, point) && !is_mounted(point))
+}
+
+/// Returns whether a directory, which need not exist, is below a mountpoint. Both paths can contain links.
+fn is_below(directory: &Path, point: &Path) -> bool {
+    let existing = directory.ancestors().find_map(|path| path.canonicalize().ok());
+    let resolved = existing.zip(point.canonicalize().ok());
+    directory.starts_with(point) || resolved.is_some_and(|(path, point)| path.starts_with(point))
 }
 
 /// Returns the mountpoints that have another device than their parents when they are mounted.
@@ -25,6 +32,22 @@ fn mountpoints(table: &str) -> impl Iterator<Item = PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn links_do_not_hide_a_mountpoint() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        std::fs::create_dir(at("disk")).unwrap();
+        std::os::unix::fs::symlink("disk", at("link")).unwrap();
+        for (directory, point, expected) in [
+            ("link/new/repository", "disk", true),
+            ("disk/repository", "link", true),
+            ("gone/repository", "gone", true),
+            ("disk2/repository", "disk", false),
+        ] {
+            assert_eq!(is_below(&at(directory), &at(point)), expected, "{directory}");
+        }
+    }
 
     #[test]
     fn mountpoints_are_read_without_the_root_and_without_binds() {
