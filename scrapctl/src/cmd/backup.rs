@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupSeriesView, BackupStatus, FolderView,
-    PolicyView, RecoveryKeyBody, SimulationView,
+    PolicyView, RecoveryKeyBody, SimulationView, TargetView,
 };
-use scrap_schema::backup::Keep;
+use scrap_schema::backup::{Backup, Keep};
 use scrap_schema::id::Name;
 use scrap_schema::problem::Exit;
 
@@ -22,7 +22,8 @@ use crate::cli::{
 };
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-use crate::render::text::count;
+use crate::render::backups::ListedBackup;
+use crate::render::text::{clean, count};
 use crate::render::{backups as render, snapshots};
 
 /// Runs a `backup` command.
@@ -124,6 +125,12 @@ async fn request(
     show::text(ctx, &results, |theme| {
         results.iter().map(|it| render::result(it, test, &clock, theme)).collect()
     })?;
+    for series in results.iter().filter(|it| keep.is_some() && it.status.failure.is_none()) {
+        let view = targets.iter().find(|it| it.metadata.name == series.status.target);
+        if let Some((view, backup)) = view.zip(series.backups.last()) {
+            warn_of_foreign_prune(ctx, view, backup);
+        }
+    }
     let has_failed = |it: &BackupStatus| match test {
         true => it.test_failure.is_some(),
         false => it.failure.is_some() || it.warning.is_some(),
@@ -135,13 +142,28 @@ async fn request(
 }
 
 async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFailure> {
-    let all: Vec<scrap_schema::api::TargetView> =
-        ctx.client.send_for_json(&ApiCall::get(&["targets"])).await?;
+    let all: Vec<TargetView> = ctx.client.send_for_json(&ApiCall::get(&["targets"])).await?;
     Ok(!all.iter().any(|target| target.status.busy && names.contains(&target.metadata.name)))
 }
 
+/// Prints how to keep a backup on a target that SCRAP does not prune.
+fn warn_of_foreign_prune(ctx: &Ctx, target: &TargetView, backup: &Backup) {
+    if target.spec.append_only {
+        let (name, location) = (&target.metadata.name, clean(&backup.location));
+        let how = match target.spec.restic {
+            Some(_) => format!(
+                "run `restic tag --add keep {location}` there, and prune with `--keep-tag keep`"
+            ),
+            None => format!("run `zfs hold` on {location} there"),
+        };
+        ctx.print.note(&format!(
+            "warning: the server of target {name} prunes it, and does not see this mark: {how}"
+        ));
+    }
+}
+
 async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
-    let backup = newest(ctx, &args.grain, &args.choice).await?.backup;
+    let ListedBackup { target, backup, .. } = newest(ctx, &args.grain, &args.choice).await?;
     if backup.inherited {
         return Err(CommandFailure::Local {
             message: format!("backup {} is inherited: this cluster never prunes it", backup.id),
@@ -154,6 +176,10 @@ async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
     let end = if args.release { "its policy prunes it" } else { "you delete it" };
     let (id, time) = (backup.id, ctx.clock().format_time(backup.time));
     ctx.print.note(&format!("backup {id} of {time} is kept until {end}"));
+    if !args.release {
+        let call = ApiCall::get(&["targets", target.as_str()]);
+        warn_of_foreign_prune(ctx, &ctx.client.send_for_json(&call).await?, &backup);
+    }
     Ok(())
 }
 

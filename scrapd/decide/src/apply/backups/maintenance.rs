@@ -6,12 +6,13 @@ use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::CatalogChanges;
 use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
+use scrap_schema::snapshot::Guid;
 
 use super::failures::{RETRY, count_failure};
 use crate::apply::change::StateChange;
 use crate::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
 use crate::refusal::Refusal;
-use crate::rules::{grain_of_series, policy_for, series_id};
+use crate::rules::{find_backup, grain_of_series, policy_for, series_id};
 
 /// Makes the catalog equal to the content of the target.
 pub(super) fn update_catalog(
@@ -22,8 +23,11 @@ pub(super) fn update_catalog(
     let all_run_0_1_6 = change.all_run_0_1_6();
     let target = change.target_mut(name)?;
     target.initialized = true;
-    // Otherwise its server or another cluster prunes it.
+    // Otherwise its server or another cluster prunes it, and only the loss of a kept backup is unexpected.
     let is_pruned_here = target.spec.permits_deletion();
+    let is_kept =
+        |id: Guid| find_backup(change.cluster, id).is_some_and(|it| it.backup.is_kept(change.at));
+    let lost = changes.missing.iter().filter(|id| is_pruned_here || is_kept(**id)).count();
     for record in &changes.series {
         let series = change.cluster.series.entry((name.clone(), record.id));
         series.or_insert_with(|| Arc::new(Series::new(record.clone())));
@@ -53,9 +57,8 @@ pub(super) fn update_catalog(
             series.discarded.retain(|id| !is_gone(id));
         }
     }
-    if !changes.missing.is_empty() && is_pruned_here {
-        let count = changes.missing.len();
-        let message = format!("target {name} lacks backups that SCRAP has not deleted: {count}");
+    if lost > 0 {
+        let message = format!("target {name} lacks backups that SCRAP has not deleted: {lost}");
         change.emit_backup_event(Severity::Warning, None, message);
     }
     Ok(())
