@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use scrap_schema::api::{BackupSeriesView, TargetView};
-use scrap_schema::backup::{BackupError, Verification};
+use scrap_schema::backup::{BackupError, Keep, Verification};
 use scrap_schema::id::Name;
 
 use super::names::Noun;
@@ -165,7 +165,26 @@ async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     Ok(())
 }
 
+/// Waits until a target has saved which backups are kept, because only the target has these marks after its removal.
+async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+    let here = all.iter().filter(|series| series.status.target == *name);
+    let kept: Vec<_> =
+        here.flat_map(|it| &it.backups).filter(|it| it.keep == Some(Keep::Forever)).collect();
+    if kept.is_empty() {
+        return Ok(());
+    }
+    let status = until_idle(ctx, name, false).await?.status;
+    if status.failure.is_some() || kept.iter().any(|backup| backup.disk != status.disk) {
+        ctx.print.note(&format!(
+            "warning: target {name} may not have saved which backups are kept. If you apply it again, check `scrapctl backup ls GRAIN` before a policy names it"
+        ));
+    }
+    Ok(())
+}
+
 async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    wait_for_kept_backups(ctx, name).await?;
     let path = ["targets", name.as_str()];
     let read = ctx.client.send(&ApiCall::get(&path)).await;
     let read = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
