@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MetadataView;
 use crate::backup::{Backup, BackupError, BackupFailure, Keep, RestoreTest, Verification};
-use crate::id::{Name, OperationId};
+use crate::id::{GrainId, Name, OperationId};
 use crate::snapshot::Guid;
 use crate::spec::{KeepRule, TargetSpec};
 use crate::time::Timestamp;
@@ -102,6 +102,12 @@ pub struct BackupStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupSeriesView {
+    /// Identifies the grain, because several removed grains can have one name. It is the same on all targets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<GrainId>,
+    /// Whether the grain is in the trash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trashed: bool,
     /// The grain, the target, and the results of the last jobs.
     pub status: BackupStatus,
     /// The backups, oldest first.

@@ -185,8 +185,19 @@ async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
 
 async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
     let (grain, all) = (&args.grain, to_delete(ctx, &args.grain, &args.choice).await?);
-    let which = if all.iter().all(|it| it.removed) { "the removed grain" } else { "grain" };
-    let what = format!("{} of {which} {grain}", count(all.len(), "backup"));
+    let which = match render::distinct_grains(all.iter()).len() {
+        grains @ 2.. => format!("{grains} removed grains named {grain}"),
+        _ if all.iter().all(|it| it.removed) => format!("the removed grain {grain}"),
+        _ => format!("grain {grain}"),
+    };
+    let what = format!("{} of {which}", count(all.len(), "backup"));
+    let kept = all.iter().filter(|it| it.backup.is_kept(ctx.clock().now)).count();
+    let trashed = all.iter().filter(|it| it.trashed).count();
+    for (number, kind) in [(kept, "marked as kept"), (trashed, "of a grain in the trash")] {
+        if number > 0 {
+            ctx.print.note(&format!("this includes {} {kind}", count(number, "backup")));
+        }
+    }
     if !args.yes {
         grain::confirm(ctx, &format!("This deletes {what} for good."), grain.as_str())?;
     }

@@ -1,10 +1,12 @@
 //! Formats backups: as tables, as results, and as parts of `status` and `info`.
 
+use std::collections::BTreeSet;
+
 use scrap_schema::api::{
     BackupSeriesView, BackupStatus, BackupSummary, GrainTime, KeptBackup, SimulationView,
 };
 use scrap_schema::backup::{Backup, BackupFailure, Keep, RestoreTest};
-use scrap_schema::id::Name;
+use scrap_schema::id::{GrainId, Name};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use serde::Serialize;
@@ -48,6 +50,11 @@ pub(crate) struct ListedBackup {
     pub(crate) target: Name,
     /// Whether its grain was removed.
     pub(crate) removed: bool,
+    #[serde(skip)]
+    pub(crate) trashed: bool,
+    /// Distinguishes grains with the same name.
+    #[serde(skip)]
+    pub(crate) series: Option<GrainId>,
     #[serde(flatten)]
     pub(crate) backup: Backup,
 }
@@ -75,7 +82,7 @@ pub(crate) fn series_grid(all: &[BackupSeriesView], clock: &LocalClock, theme: T
     let ago = |at: Option<Timestamp>| {
         at.map_or_else(|| Cell::empty(theme), |at| Cell::raw(clock.ago(at), at))
     };
-    let row = |BackupSeriesView { status, backups }: &BackupSeriesView| {
+    let row = |BackupSeriesView { status, backups, .. }: &BackupSeriesView| {
         let (state, tone) = state(status);
         vec![
             Cell::new(status.grain.as_str()).tone(Tone::Strong),
@@ -100,15 +107,30 @@ fn kept(backup: &Backup, clock: &LocalClock) -> Option<String> {
     })
 }
 
+/// Returns the grains to which backups belong, the oldest one first.
+pub(crate) fn distinct_grains<'a>(
+    backups: impl Iterator<Item = &'a ListedBackup>,
+) -> BTreeSet<Option<GrainId>> {
+    backups.map(|it| it.series).collect()
+}
+
 /// Returns the table of `backup ls GRAIN`.
 pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme) -> Grid {
     let size = |size: Option<Bytes>| {
         size.map_or_else(|| Cell::empty(theme), |it| Cell::raw(short_size(it), it.0))
     };
-    let row = |ListedBackup { target, removed, backup }: &ListedBackup| {
+    let purged = distinct_grains(all.iter().filter(|it| it.removed && !it.trashed));
+    let row = |ListedBackup { target, removed, trashed, series, backup }: &ListedBackup| {
+        let grain = match purged.iter().position(|it| it == series) {
+            Some(place) if purged.len() > 1 => {
+                format!("removed grain {} of {}", place + 1, purged.len())
+            }
+            _ if *trashed => "grain in the trash".to_owned(),
+            _ => "grain removed".to_owned(),
+        };
         let notes = [
             backup.warning.clone(),
-            removed.then(|| "grain removed".to_owned()),
+            removed.then_some(grain),
             backup.inherited.then(|| "inherited".to_owned()),
             kept(backup, clock),
         ];

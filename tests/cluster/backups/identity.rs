@@ -48,5 +48,15 @@ async fn grains_with_one_name_keep_their_own_backups() -> anyhow::Result<()> {
     assert_fails(&cluster, "backup rm web --yes", "backup rm web --removed").await?;
     ctl(&cluster, "backup rm web --removed --yes").await?;
     assert_eq!(count(&cluster, "web").await?, 2);
+
+    ctl(&cluster, "rm web --yes").await?;
+    launch(&cluster, "web").await?;
+    ctl(&cluster, "rm web --purge --yes").await?;
+    let deleted = ctl(&cluster, "backup rm web --removed --yes").await?;
+    for fact in
+        ["of 2 removed grains named web", "marked as kept", "2 backups of a grain in the trash"]
+    {
+        assert!(deleted.contains(fact), "{deleted}");
+    }
     cluster.end().await
 }

@@ -37,10 +37,12 @@ pub(super) async fn matching(
     let until = choice.at.as_deref().map(|text| parse_time(ctx, text)).transpose()?;
     let series: Vec<BackupSeriesView> =
         ctx.read(ApiCall::get(&["backups"]).query("grain", grain)).await?;
-    let listed = |BackupSeriesView { status, backups }| {
+    let listed = |BackupSeriesView { id, trashed, status, backups }| {
         backups.into_iter().map(move |backup| ListedBackup {
             target: status.target.clone(),
             removed: status.removed,
+            trashed,
+            series: id,
             backup,
         })
     };

@@ -81,8 +81,13 @@ pub fn backup_series(input: &ViewInput<'_>) -> Vec<BackupSeriesView> {
         let series = cluster.series.get(key).into_iter();
         let backups: Vec<_> = series.flat_map(|series| series.backups().cloned()).collect();
         let status = status(input, &key.0, key.1)?;
-        (status.next.is_some() || !backups.is_empty())
-            .then_some(BackupSeriesView { status, backups })
+        let trashed = grain_of_series(cluster, key.1).is_some_and(|it| it.trashed_until.is_some());
+        (status.next.is_some() || !backups.is_empty()).then_some(BackupSeriesView {
+            id: Some(key.1),
+            trashed,
+            status,
+            backups,
+        })
     };
     let mut all: Vec<BackupSeriesView> = keys.iter().filter_map(view).collect();
     all.sort_by(|a, b| {
