@@ -11,6 +11,17 @@ use scrap_schema::unit::Span;
 
 use crate::config::DEFAULT_PATH;
 
+/// Parses a time with an offset, or one in the time zone of this machine. A date means its end.
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    let local = || {
+        let time = if text.contains(':') { text } else { &format!("{text} 23:59:59") };
+        let time = time.parse::<jiff::civil::DateTime>().ok()?;
+        let time = time.to_zoned(jiff::tz::TimeZone::system()).ok()?;
+        Some(Timestamp(time.timestamp().as_millisecond()))
+    };
+    text.parse().ok().or_else(local).ok_or("write `2026-11-20` or `2026-11-20 14:00`")
+}
+
 /// The daemon on every node of a SCRAP cluster.
 #[derive(Debug, Parser)]
 #[command(name = "scrapd", version, max_term_width = 100)]
@@ -157,8 +168,8 @@ pub struct Recover {
     /// File with the recovery key of the lost cluster [default: read it from stdin]
     #[arg(long, value_name = "FILE", requires = "from")]
     pub key_file: Option<PathBuf>,
-    /// Use the newest backups until this time, such as 2026-11-20T14:00:00Z
-    #[arg(long, value_name = "TIME", requires = "from")]
+    /// Use the newest backups until this time: 2026-11-20, "2026-11-20 14:00" or 2026-11-20T14:00:00Z
+    #[arg(long, value_name = "TIME", requires = "from", value_parser = parse_time)]
     pub at: Option<Timestamp>,
     /// Only try the recovery, in a cluster of its own: the targets are read-only, and the grains have no network
     #[arg(long, requires = "from")]

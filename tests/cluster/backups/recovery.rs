@@ -113,3 +113,23 @@ async fn trials_beside_a_cluster_never_replace_its_backups() -> anyhow::Result<(
     assert_fails(&successor, "backup rm wiki --yes", "--inherited").await?;
     successor.end().await
 }
+
+#[tokio::test]
+async fn recovery_of_an_earlier_time_lists_later_grains_and_is_backed_up() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let repository = folder.path().join("repository");
+    let lost = start_with_target(&directory(&repository), "keep-last: 9").await?;
+    launch(&lost, "wiki").await?;
+    back_up(&lost, "wiki", "good", "").await?;
+    let at = scrap_host::clock::wall().to_string();
+    back_up(&lost, "wiki", "encrypted", "").await?;
+    launch(&lost, "later").await?;
+    std::fs::write(repository.with_extension("key"), ctl(&lost, "backup key").await?)?;
+    lost.end().await?;
+
+    let (cluster, _) = recovered(&repository, &["--at", &at]).await?;
+    ctl(&cluster, "target wait disk").await?;
+    assert_eq!(page(&cluster, "wiki").await?, "good");
+    assert_eq!(count(&cluster, "later --removed").await?, 1);
+    cluster.end().await
+}

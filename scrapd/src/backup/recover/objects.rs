@@ -54,6 +54,11 @@ impl Recovery<'_> {
                 spec = given.clone();
                 spec.append_only |= append_only;
             }
+            if let Some(node) = spec.node.as_ref().filter(|_| spec.node != target.spec.node) {
+                self.view.warnings.push(format!(
+                    "only node {node} uses target {name} from now on; to change this: scrapctl edit target {name}"
+                ));
+            }
             spec.read_only |= rehearse;
             series.iter_mut().flat_map(|it| &mut it.backups).for_each(|it| it.inherited = true);
             let command = BackupCommand::ImportTarget { name: name.clone(), spec, series };
@@ -158,6 +163,15 @@ impl Recovery<'_> {
             let restore =
                 |operation| BackupCommand::Restore { operation, backup, grain, text }.into();
             self.create_grain(&name, data, restore).await?;
+            if at.is_some() {
+                // Otherwise the newest backup has the data that the operator has rejected. A grain without a target
+                // that it can write needs none, so a refusal is ignored.
+                let (grains, target, test, keep) = (vec![grain], None, false, None);
+                drop(
+                    self.commit(BackupCommand::Request { grains, target, test, keep }.into())
+                        .await?,
+                );
+            }
         }
         Ok(())
     }

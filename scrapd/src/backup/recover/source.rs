@@ -69,8 +69,15 @@ pub(super) async fn choose(
     let mut warnings: Vec<String> = others.map(unused).collect();
     warnings.extend(is_older.then(|| "a newer configuration is damaged".to_owned()));
     let backups = backups_of_grains(stored, open.disk.as_ref(), writer.id);
-    let series = catalog(&saved, &backups, open.disk.as_ref());
-    let is_late = |it: &Backup| !it.inherited && it.time > writer.last && body.at.is_none();
+    // The last configuration also describes the grains that were created after the requested time.
+    let last = match body.at {
+        Some(_) => load_last(local, open, &saved_by(stored, writer.id)).await?,
+        None => None,
+    };
+    let (last_time, last) =
+        last.as_ref().map_or((writer.last, &saved), |(it, last)| (it.time, last));
+    let series = catalog(&saved.grains, last.catalog(), &backups, open.disk.as_ref());
+    let is_late = |it: &Backup| !it.inherited && it.time > last_time;
     if backups.iter().any(|(id, it)| is_late(it) && series.iter().all(|known| known.id != *id)) {
         warnings.push("the target has backups of grains that are newer than this configuration; restore their files as in docs/backup.md#without-scrap".to_owned());
     }
@@ -121,12 +128,12 @@ fn configurations(stored: &[Stored], cluster: ClusterId, at: Option<Timestamp>) 
 
 /// Returns the catalog of the target. Of other clusters, it contains only the backups that the saved one lists.
 fn catalog(
-    saved: &Configuration,
+    grains: &[SeriesRecord],
+    known: &[SeriesRecord],
     stored: &[(GrainId, Backup)],
     disk: Option<&Name>,
 ) -> Vec<SeriesRecord> {
-    let known = saved.catalog();
-    let removed = known.iter().filter(|it| saved.grains.iter().all(|grain| grain.id != it.id));
+    let removed = known.iter().filter(|it| grains.iter().all(|grain| grain.id != it.id));
     let with_backups = |record: &SeriesRecord| {
         let before = known.iter().filter(|it| it.id == record.id).flat_map(|it| &it.backups);
         let elsewhere = before.clone().filter(|it| it.disk.is_some() && it.disk.as_ref() != disk);
@@ -140,7 +147,7 @@ fn catalog(
         backups.sort_by_key(Backup::order);
         (!backups.is_empty()).then(|| SeriesRecord { backups, ..record.clone() })
     };
-    saved.grains.iter().chain(removed).filter_map(with_backups).collect()
+    grains.iter().chain(removed).filter_map(with_backups).collect()
 }
 
 /// Returns the nodes of the earlier cluster that answer at their former addresses, with a certificate of its CA.
