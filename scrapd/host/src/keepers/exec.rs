@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
-use std::process::Stdio;
 use std::time::Duration;
 
 use scrap_schema::id::GrainId;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
-use tokio::process::Command;
+use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
 use super::Keepers;
@@ -26,6 +25,17 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) const ANSWER: Duration = Duration::from_secs(10);
 /// Maximum number of bytes of that output.
 const ANSWER_MAX: u64 = 4 << 20;
+
+/// Returns the ends of a pipe for reading and writing. The users of a grain can open it again, as `/dev/stdout` for
+/// example, although it belongs to root of the host. Only a process that has one of its ends can name it.
+fn open_pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
+    let (read, write) = std::io::pipe()?;
+    // The pipes of FreeBSD have no permissions.
+    if cfg!(target_os = "linux") {
+        rustix::fs::fchmod(&read, rustix::fs::Mode::from_raw_mode(0o666))?;
+    }
+    Ok((read.into(), write.into()))
+}
 
 /// Starts a command line with pipes, or as the owner of a new terminal. `set_up` adds environment and working
 /// directory.
@@ -43,8 +53,12 @@ pub(crate) async fn spawn(
         let mut command = run::command(program, arguments);
         set_up(&mut command);
         command.process_group(0);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        return Ok(ExecChild { child: command.spawn()?, terminal: None });
+        let (input, output, messages) = (open_pipe()?, open_pipe()?, open_pipe()?);
+        let mut child = command.stdin(input.0).stdout(output.1).stderr(messages.1).spawn()?;
+        child.stdin = Some(ChildStdin::from_std(input.1.into())?);
+        child.stdout = Some(ChildStdout::from_std(output.0.into())?);
+        child.stderr = Some(ChildStderr::from_std(messages.0.into())?);
+        return Ok(ExecChild { child, terminal: None });
     };
     let (terminal, end) = Terminal::open(window)?;
     let (daemon_socket, child_socket) = std::os::unix::net::UnixStream::pair()?;

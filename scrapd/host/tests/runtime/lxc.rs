@@ -348,7 +348,8 @@ async fn users_are_those_of_the_grain() {
         (Some("33"), "33 34 8 / www"),
         (Some("33:7"), "33 7 / www"),
     ] {
-        let script = "echo $(id -u) $(id -G) $HOME $USER";
+        // Every user can open its pipes again.
+        let script = "echo $(id -u) $(id -G) $HOME $USER >/proc/self/fd/1";
         let order = Exec { user: user.map(str::to_owned), ..exec(&["sh", "-c", script]) };
         let output =
             bench.runtime.exec(order).await.unwrap().child.wait_with_output().await.unwrap();
