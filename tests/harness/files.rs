@@ -182,6 +182,7 @@ impl FileCheck<'_> {
              {}  backup: {{targets: [disk], every: 365d, testEvery: 0s}}\n",
             crate::cluster::grain::policy(1)
         );
+        self.sh("ctl exec box -- ln -s nowhere dangling").await?;
         self.sh("ctl exec box -- ln -s /srv/tree link; ctl snapshot box saved").await?;
         self.api.apply(&manifests).await?;
         self.sh("ctl target wait disk").await?;
@@ -194,6 +195,7 @@ impl FileCheck<'_> {
                 "{script} replaces the link"
             );
         }
+        self.changed_links().await?;
         self.sh("ctl backup restore box --as copy --start").await?;
         let (mut found, original) = (self.in_grain("copy", "srv/tree").await?, self.original()?);
         // Here restic writes the files itself, and version 0.14 creates no holes.
@@ -208,6 +210,20 @@ impl FileCheck<'_> {
             let in_backup = self.sh(&format!("ctl backup ls box {folder} -o json")).await?;
             ensure!(in_backup == in_snapshot, "{folder}: {in_backup}, not {in_snapshot}");
         }
+        Ok(())
+    }
+
+    /// Checks the restore of links that lead elsewhere than in the backup, or nowhere.
+    async fn changed_links(&self) -> anyhow::Result<()> {
+        let change = "mkdir other; echo new >other/letter; ln -sfn other link; rm dangling";
+        self.sh(&format!("ctl exec box -- sh -ec '{change}'")).await?;
+        self.damage().await?;
+        self.enters("ctl backup restore box /link /dangling", "box", "srv/tree").await?;
+        let found = "cat other/letter; readlink link; readlink dangling; rm -r other";
+        let found = self.sh(&format!("ctl exec box -- sh -ec '{found}'")).await?;
+        ensure!(found.split_whitespace().eq(["new", "/srv/tree", "nowhere"]), "{found}");
+        let plan = self.run("ctl backup restore box /srv/missing --dry-run", &[]).await?;
+        ensure!(!plan.status.success(), "the dry run promises a file that the backup lacks");
         Ok(())
     }
 

@@ -66,7 +66,8 @@ pub fn unpack_over(
     let mut target = Target::new(folder, destination, Existing::Replace);
     let (mut first, mut moved) = (None, None::<(PathBuf, Target, PathBuf)>);
     read_entries(input, ArchiveLimits::NONE, |mut item, data| {
-        if first.is_none() && item.attributes.access.is_some() && item.path.iter().count() == 1 {
+        let can_move = item.attributes.access.is_some() && !matches!(item.kind, Kind::Symlink(_));
+        if first.is_none() && can_move && item.path.iter().count() == 1 {
             moved = top(item.path.as_os_str()).map(|(folder, name)| {
                 let other = Target::new(folder, destination, Existing::Replace);
                 (item.path.clone(), other, name.into())

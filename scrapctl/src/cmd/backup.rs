@@ -67,7 +67,7 @@ async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
         );
     };
     let id = choose(ctx, grain, &args.choice).await?.backup.id.to_string();
-    let call = restore::slow(ApiCall::get(&["backups", &id, "files"]).query("path", path));
+    let call = restore::read_call(&id, "files", path);
     let view: FolderView = ctx.client.send_for_json(&call).await?;
     show::list(
         ctx,

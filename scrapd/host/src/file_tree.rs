@@ -56,6 +56,8 @@ pub struct FoundFile {
     mode: u32,
     /// Name in an archive.
     name: OsString,
+    /// Whether an archive contains only the entry `name` of this folder.
+    is_parent: bool,
     ids: FileIds,
     packing: Packing,
 }
@@ -169,7 +171,16 @@ impl FileTree {
         let (file, about) = checked(self.open_path(path, READ, Mode::empty())?)?;
         let name = shown.file_name().unwrap_or(OsStr::new(".")).to_owned();
         let (mode, ids) = (safe_mode(&file)?, self.ids.clone());
-        Ok(FoundFile { file, about, mode, name, ids, packing: self.packing })
+        Ok(FoundFile { file, about, mode, name, is_parent: false, ids, packing: self.packing })
+    }
+
+    /// Finds a symbolic link in a folder, for an archive that contains the link itself.
+    pub(crate) fn find_link(&self, folder: &Path, name: &Path) -> io::Result<FoundFile> {
+        let found = self.find_as(folder, name)?;
+        match look(&found.file, &found.name)?.is_symlink() {
+            true => Ok(FoundFile { is_parent: true, ..found }),
+            false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a symbolic link")),
+        }
     }
 
     /// Returns a path and its attributes. If it does not exist, each `\xNN` in it stands for a byte, as in lists.
@@ -278,6 +289,10 @@ impl FoundFile {
     pub fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
         let (ids, name) = (|id| self.ids.inside(id), Path::new(&self.name));
         let mut archive = Packer::new(out, Some(&ids), self.packing);
+        if self.is_parent {
+            archive.add_entry(&self.file, &self.name, name)?;
+            return archive.finish();
+        }
         archive.add_file(&self.file, name)?;
         if self.is_folder() {
             archive.add_content(&self.file, name)?;

@@ -20,7 +20,7 @@ use super::snapshot_files::{FILES_MAX, file_view, path_error, queued_response};
 use super::state::{Api, json_response};
 use super::stream_guard::StreamGuard;
 use super::{authorization, backups};
-use crate::backup::files::{self, BackupPath, FilesError};
+use crate::backup::files::{self, BackupPath, FilesError, Form};
 
 /// A request that this node handles.
 struct Wanted {
@@ -136,6 +136,7 @@ pub(super) async fn files(State(api): State<Api>, Named(id): Named, request: Req
         ("id" = String, Path, description = "Id of the backup"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
         ("archive" = Option<bool>, Query, description = "Return a file as a tar archive, too, with all its attributes"),
+        ("link" = Option<bool>, Query, description = "The path is a symbolic link. Return it as a tar archive, instead of its target"),
     ),
     responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or `application/x-tar`", body = String, content_type = "application/octet-stream")))]
 pub(super) async fn download(
@@ -144,14 +145,18 @@ pub(super) async fn download(
     closing: StreamGuard,
     request: Request,
 ) -> ApiResult {
-    let query = QueryParams::of(request.uri(), &["path", "archive"])?;
+    let query = QueryParams::of(request.uri(), &["path", "archive", "link"])?;
     let (as_archive, packed) = (query.flag("archive")?, accepts_packed_file(&request));
+    let form = match query.flag("link")? {
+        true => Form::Link,
+        false if as_archive || packed => Form::Archive,
+        false => Form::Plain,
+    };
     let wanted = match locate(&api, &id, &query, request).await? {
         Ok(wanted) => wanted,
         Err(response) => return Ok(response),
     };
-    let download =
-        files::download(api.daemon.local_node(), wanted.path.clone(), as_archive || packed).await;
+    let download = files::download(api.daemon.local_node(), wanted.path.clone(), form).await;
     let download = download.map_err(|error| wanted.failure(error))?;
     let kind = match download.mode.filter(|_| !as_archive) {
         Some(_) if packed => Downloaded::PackedFile,

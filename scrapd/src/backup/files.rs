@@ -81,14 +81,25 @@ pub struct Download {
     pub pieces: mpsc::Receiver<io::Result<Bytes>>,
 }
 
-/// Reads a file, or a folder as a tar archive. With `as_archive`, a file is packed, too.
+/// What a download contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// The content of a file, or a folder as a tar archive.
+    Plain,
+    /// A file or a folder as a tar archive.
+    Archive,
+    /// A tar archive with a symbolic link instead of its target.
+    Link,
+}
+
+/// Reads a path.
 ///
 /// # Errors
 /// Returns an error if there is no such path, or if the target cannot be read.
 pub async fn download(
     local: Arc<LocalNode>,
     wanted: BackupPath,
-    as_archive: bool,
+    form: Form,
 ) -> Result<Download, FilesError> {
     let (begun, download) = oneshot::channel();
     tokio::spawn(async move {
@@ -96,7 +107,7 @@ pub async fn download(
             Ok(open) => open,
             Err(error) => return drop(begun.send(Err(error.into()))),
         };
-        send(&local, &open, &wanted, as_archive, begun).await;
+        send(&local, &open, &wanted, form, begun).await;
         if let Err(error) = open.close(Ok(())).await {
             tracing::warn!(%error, "cannot close a backup target");
         }
@@ -108,19 +119,26 @@ async fn send(
     local: &LocalNode,
     open: &OpenTarget,
     wanted: &BackupPath,
-    as_archive: bool,
+    form: Form,
     mut begun: oneshot::Sender<Result<Download, FilesError>>,
 ) {
     let path = (wanted.path.as_str(), wanted.is_container);
+    let (datasets, location) = (&local.host.datasets, &wanted.location);
+    let find = async {
+        match form {
+            Form::Link => open.target.find_link(datasets, location, path).await,
+            Form::Plain | Form::Archive => open.target.find(datasets, location, path).await,
+        }
+    };
     let found = tokio::select! {
-        found = open.target.find(&local.host.datasets, &wanted.location, path) => found,
+        found = find => found,
         () = begun.closed() => return,
     };
     let (found, files) = match flatten(open, found) {
         Ok(found) => found,
         Err(error) => return drop(begun.send(Err(error))),
     };
-    stream(found, as_archive, begun).await;
+    stream(found, form != Form::Plain, begun).await;
     if let Err(error) = files.remove().await {
         tracing::warn!(%error, "cannot remove the files of a backup");
     }

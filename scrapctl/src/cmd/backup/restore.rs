@@ -1,10 +1,10 @@
 //! Implements `backup restore`: of a whole grain, of files into the grain, and of files onto this machine.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use scrap_schema::api::{
-    BackupRestoreBody, DryRun, GrainState, GrainView, OperationView, SnapshotBody,
+    BackupRestoreBody, DryRun, FolderView, GrainState, GrainView, OperationView, SnapshotBody,
 };
 use scrap_schema::id::Name;
 use scrap_schema::operation::OperationState;
@@ -21,10 +21,17 @@ use crate::render::text::clean;
 
 /// Time limit for a request for which a node reads a target, unless `--timeout` is shorter.
 const READ_LIMIT: Duration = Duration::from_secs(24 * 3600);
+/// Maximum number of symbolic links that are followed from one path.
+const LINKS_MAX: usize = 8;
 
 /// Gives a request the time that a slow target needs.
 pub(super) fn slow(call: ApiCall) -> ApiCall {
     call.with_total_limit(READ_LIMIT).send_at_most_once()
+}
+
+/// Returns the request that lists or downloads a path of a backup.
+pub(super) fn read_call(id: &str, route: &str, path: &str) -> ApiCall {
+    slow(ApiCall::get(&["backups", id, route]).query("path", path))
 }
 
 pub(super) async fn restore(ctx: &Ctx, args: &BackupRestoreArgs) -> Result<(), CommandFailure> {
@@ -76,11 +83,10 @@ async fn download(
     to: Option<&Path>,
 ) -> Result<reqwest::Response, CommandFailure> {
     ctx.print.note(&format!("reading {}", clean(path)));
-    let call = ApiCall::get(&["backups", id, "download"])
+    let call = read_call(id, "download", path)
         .header("accept", to.map_or("application/x-tar".to_owned(), files::accepted_types))
-        .query("path", path)
         .query("archive", to.is_none());
-    ctx.client.open(&slow(call)).await
+    ctx.client.open(&call).await
 }
 
 async fn copy_here(
@@ -90,6 +96,9 @@ async fn copy_here(
     folder: &Path,
 ) -> Result<(), CommandFailure> {
     if args.dry_run {
+        for path in &args.paths {
+            entries_of(ctx, id, path).await?;
+        }
         return show_steps(
             ctx,
             args.paths
@@ -134,18 +143,30 @@ async fn restore_files(
             )),
         });
     }
+    let mut entries = Vec::new();
     for path in &args.paths {
         require_folder(ctx, name, &folder_of(path)).await?;
+        entries.extend(entries_of(ctx, id, path).await?);
+    }
+    // The target of a link can be in another folder.
+    for entry in entries.iter().filter(|entry| !args.paths.contains(&entry.path)) {
+        require_folder(ctx, name, &folder_of(&entry.path)).await?;
     }
     if args.dry_run {
         let keep = format!("keep the current data of grain {name} as a snapshot");
-        let copy = args.paths.iter().map(|path| {
-            format!("copy {path} into the grain, and replace files with the same names")
+        let copy = entries.iter().map(|Entry { path, target }| match target {
+            Some(target) => format!("make {path} a link to {target}"),
+            None => format!("copy {path} into the grain, and replace files with the same names"),
         });
         return show_steps(ctx, [keep].into_iter().chain(copy).collect());
     }
-    for (place, path) in args.paths.iter().enumerate() {
-        let archive = download(ctx, id, path, None).await?;
+    for (place, Entry { path, target }) in entries.iter().enumerate() {
+        let archive = match target {
+            Some(_) => {
+                ctx.client.open(&read_call(id, "download", path).query("link", true)).await?
+            }
+            None => download(ctx, id, path, None).await?,
+        };
         if place == 0 {
             keep_snapshot(ctx, name).await?;
         }
@@ -156,6 +177,49 @@ async fn restore_files(
         ctx.print.note(&format!("{} is restored in grain {name}", clean(path)));
     }
     Ok(())
+}
+
+/// A path of a backup that is restored.
+struct Entry {
+    path: String,
+    /// Its target, if it is a symbolic link.
+    target: Option<String>,
+}
+
+/// Returns what makes a path look as in the backup. For a symbolic link, these are its target in its own place, and
+/// then the link: in the grain, the link may lead to other data by now. Fails if the backup lacks the path.
+async fn entries_of(ctx: &Ctx, id: &str, path: &str) -> Result<Vec<Entry>, CommandFailure> {
+    let (mut entries, mut next) = (Vec::new(), Some(path.to_owned()));
+    while let Some(path) = next.take().filter(|_| entries.len() < LINKS_MAX) {
+        let target = match link_target(ctx, id, &path).await {
+            // The last link leads nowhere.
+            Err(CommandFailure::Problem { problem, .. })
+                if problem.code == Code::NotFound && !entries.is_empty() =>
+            {
+                break;
+            }
+            target => target?,
+        };
+        let folder = PathBuf::from(folder_of(&path));
+        next = target.as_ref().map(|target| folder.join(target).display().to_string());
+        // With `/` or `/.` at its end, the path would name the target of the link.
+        let path = Path::new(&path).components().collect::<PathBuf>().display().to_string();
+        entries.insert(0, Entry { path, target });
+    }
+    Ok(entries)
+}
+
+/// Returns the target of a path in a backup, or `None` if it is no symbolic link.
+async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, CommandFailure> {
+    let Some(name) = Path::new(path).file_name() else { return Ok(None) };
+    let folder: FolderView =
+        ctx.client.send_for_json(&read_call(id, "files", &folder_of(path))).await?;
+    match folder.files.into_iter().find(|file| name == file.name.as_str()) {
+        Some(file) => Ok(file.target),
+        None if folder.more => Ok(None),
+        // Lists escape some names. If the path does not exist, this returns the error of the node.
+        None => ctx.client.open(&read_call(id, "download", path)).await.map(|_| None),
+    }
 }
 
 /// Returns the folder into which the archive of a path is unpacked. After `..`, it has only the content.

@@ -58,6 +58,31 @@ impl Target {
         with_folder(found, files).await
     }
 
+    /// Like [`Self::find`], but provides a symbolic link itself.
+    ///
+    /// # Errors
+    /// Returns an error if the backup cannot be read, or if the storage of this node is full.
+    pub async fn find_link(
+        &self,
+        datasets: &AnyDatasets,
+        location: &str,
+        (path, is_container): (&str, bool),
+    ) -> Result<io::Result<(FoundFile, Scratch)>> {
+        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let folder = match &self.0 {
+            Kind::Pool(_) => Path::new("/").join(folder),
+            Kind::Restic(restic) => match restic.resolve(location, folder, is_container).await? {
+                Ok(resolved) => Path::new("/").join(resolved.real),
+                Err(error) => return Ok(Err(error)),
+            },
+        };
+        let only = path_in_data(&folder.join(name).to_string_lossy(), is_container);
+        let files = self.check_out(datasets, location, Some(&only), &Progress::default()).await?;
+        let found =
+            files.file_tree(is_container).and_then(|it| it.find_link(&folder, name.as_ref()));
+        with_folder(found, files).await
+    }
+
     /// Lists a folder in a backup by name, at most `limit` entries. Also returns whether there are more.
     ///
     /// # Errors
