@@ -64,6 +64,9 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
         TargetErrorKind::Unencrypted => format!(
             "use a pool of OpenZFS 0.8 or later without this dataset, or accept this with `allowPlaintext: true`: {edit}"
         ),
+        TargetErrorKind::NoSuchBackup => format!(
+            "mount the disk that has this backup, or update the list of backups: `scrapctl target init {name}`"
+        ),
         TargetErrorKind::NoSuchPath | TargetErrorKind::Other => return BackupError::new(error.what),
     };
     BackupError::new(error.what).with_hint(hint)

@@ -48,6 +48,8 @@ pub enum TargetErrorKind {
     NewerPool,
     /// The target would store data without encryption.
     Unencrypted,
+    /// The target lacks a backup that the catalog lists.
+    NoSuchBackup,
     /// A path does not exist in a backup.
     NoSuchPath,
     /// Any other error.
@@ -56,7 +58,7 @@ pub enum TargetErrorKind {
 
 /// Parts of the messages of restic, ssh and zfs, in lower case. The first kind with a matching part applies. Exit codes
 /// differ between versions.
-const SYMPTOMS: [(TargetErrorKind, &[&str]); 8] = [
+const SYMPTOMS: [(TargetErrorKind, &[&str]); 9] = [
     (TargetErrorKind::WrongPassword, &["wrong password", "incorrect key provided"]),
     (TargetErrorKind::Locked, &["already locked"]),
     (TargetErrorKind::UnknownHost, &["host key verification failed", "x509: "]),
@@ -92,6 +94,7 @@ const SYMPTOMS: [(TargetErrorKind, &[&str]); 8] = [
             "closed by remote host",
         ],
     ),
+    (TargetErrorKind::NoSuchBackup, &["no matching id found"]),
     (TargetErrorKind::Absent, &["is there a repository at"]),
 ];
 
