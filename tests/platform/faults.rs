@@ -103,7 +103,10 @@ async fn test_missing_lxc_start(lab: &Lab, web: &WebSite, pid: &str) -> anyhow::
     lab.ctl(&["start", "web", "--no-wait"]).await?;
     let named = "the program `/usr/bin/lxc-start` cannot be started";
     let status = lab.wait_for_output(&["status"], named).await?;
-    assert!(status.contains("CRITICAL") && status.contains("grain web does not run"), "{status}");
+    assert!(
+        status.contains("CRITICAL") && status.contains("grain web on ada: its start fails"),
+        "{status}"
+    );
     lab.wait_for_output(&["info", "web"], named).await?;
     check_daemon_is_idle(lab, "ada", pid, "no lxc-start").await?;
     show_programs(lab, "ada", "/usr/bin").await?;
