@@ -35,8 +35,12 @@ fn signal_mask(status: &str, name: &str) -> u64 {
 /// Selects the way for an init from the name of its executable, its own name, and the contents of its
 /// `/proc/<pid>/status`.
 fn select_halt_method(file: &str, name: &str, status: &str) -> HaltMethod {
-    // A program can also block a signal and take it from the queue.
-    let handled = signal_mask(status, "SigCgt") | signal_mask(status, "SigBlk");
+    // A program can also block a signal and take it from the queue. A shell only blocks signals while it starts a
+    // program, and the request would be lost.
+    let is_busybox_init = file == "busybox" && ["init", "linuxrc"].contains(&name);
+    let is_shell = ["busybox", "sh", "dash", "bash"].contains(&file) && !is_busybox_init;
+    let blocked = if is_shell { 0 } else { signal_mask(status, "SigBlk") };
+    let handled = signal_mask(status, "SigCgt") | blocked;
     let handles = |signal: i32| {
         let bit = u32::try_from(signal.saturating_sub(1)).ok();
         bit.and_then(|bit| handled.checked_shr(bit)).is_some_and(|bits| bits & 1 == 1)
@@ -49,7 +53,7 @@ fn select_halt_method(file: &str, name: &str, status: &str) -> HaltMethod {
                 HaltMethod::Unsupported
             };
         }
-        "busybox" if ["init", "linuxrc"].contains(&name) => {
+        "busybox" if is_busybox_init => {
             // While busybox waits for USR2 with `sigtimedwait`, no mask shows it. But it installs its handler for TSTP
             // when it begins to wait.
             let handles_signal = handles(Signal::USR2.as_raw()) || handles(Signal::TSTP.as_raw());
@@ -109,6 +113,7 @@ mod tests {
             ("busybox", "init", caught(Signal::TERM), HaltMethod::Unsupported),
             ("busybox", "sh", nothing.to_owned(), HaltMethod::Unsupported),
             ("busybox", "sh", caught(Signal::TERM), HaltMethod::Signal(Signal::TERM)),
+            ("busybox", "sh", blocked(Signal::TERM), HaltMethod::Unsupported),
             ("init", "init", nothing.to_owned(), HaltMethod::Inside(&["/sbin/telinit", "0"])),
             ("lxc-start", "lxc-start", blocked(Signal::TERM), HaltMethod::Unsupported),
             ("tini", "tini", blocked(Signal::POWER), HaltMethod::Signal(Signal::POWER)),
