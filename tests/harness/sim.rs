@@ -79,7 +79,7 @@ pub struct Sim {
     pub lines: Vec<String>,
     /// Whether lines are added to the log.
     pub verbose: bool,
-    /// Whether `plan_node` is also called with changed facts, and `apply` with forged entries, see [`counterfactuals`]
+    /// Whether `plan_node` is also called with changed facts, and `apply` with forged entries, see `counterfactuals`
     /// and [`forged_entries`].
     pub probes: bool,
     /// Whether clients write.

@@ -111,7 +111,7 @@ pub enum SimFault {
     Purge(usize),
     /// `orphan`: promotes, forks or discards an orphan.
     Orphan(usize, usize),
-    /// The UPS of a node, or of all nodes, reports one of [`UPS_EVENTS`].
+    /// The UPS of a node, or of all nodes, reports one of `UPS_EVENTS`.
     Ups(Option<usize>, usize),
     /// A grain gets another `stop.order`.
     StopOrder(usize, i32),
