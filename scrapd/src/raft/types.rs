@@ -22,7 +22,7 @@ impl fmt::Display for LoggedProposal {
 /// An applied proposal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Committed {
-    /// Log index of its entry. A read that must include the change waits until [`Consensus::applied_index`] has reached
+    /// Log index of its entry. A read that must include the change waits until `Consensus::applied_index` has reached
     /// this index.
     pub index: u64,
     /// The result, or why the entry has no effect.
