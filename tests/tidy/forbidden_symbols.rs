@@ -74,8 +74,9 @@ const TOKEN_OUTPUT: &[&str] = &[
 
 /// Programs that execute their arguments as a script.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "/bin/sh", "/bin/bash"];
-/// Modules with fixed scripts that run in grains.
-const IN_GRAINS: [&str; 6] = [
+/// Modules with fixed scripts that run in grains, and `halt.rs`, which only recognizes a shell that runs in one.
+const IN_GRAINS: [&str; 7] = [
+    "scrapd/host/src/keeper/halt.rs",
     "scrapd/host/src/jail/inside.rs",
     "scrapd/host/src/jail/launcher.rs",
     "scrapd/host/src/jail/services.rs",
