@@ -6,7 +6,7 @@
 //! - The leader forwards it to the node of the copy with the answer to a renewal ([`confirmations`]). The node reports
 //!   it to the next leader.
 //! - The log names each copy that is *behind* (`Grain::pinned_copy_bases`), and no other one. A copy that it does not
-//!   name lacks a bounded time of writes ([`lacks_at_most`]), even after all nodes have lost power.
+//!   name lacks a bounded time of writes (`lacks_at_most`), even after all nodes have lost power.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ pub fn confirmations(
 /// Returns the age at which a copy counts as behind. A healthy copy is never much older than one interval of its
 /// policy.
 ///
-/// Long lease timeouts add more to a reported loss, so a copy counts as behind earlier. Otherwise [`lacks_at_most`]
+/// Long lease timeouts add more to a reported loss, so a copy counts as behind earlier. Otherwise `lacks_at_most`
 /// would exceed the limit of the policy `standard` with the preset `calm`.
 #[must_use]
 pub fn behind_after(policy: &Policy, timing: Timing) -> Span {

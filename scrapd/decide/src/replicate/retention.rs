@@ -18,7 +18,7 @@ const HISTORY_MAX: u64 = 4;
 /// which an epoch started, snapshots of users that no user has removed, and those that the policy keeps. Hours and days
 /// are counted from 1970.
 ///
-/// If there are none, but all snapshots together use more than [`HISTORY_MAX`] times the disk limit of the grain, the
+/// If there are none, but all snapshots together use more than `HISTORY_MAX` times the disk limit of the grain, the
 /// oldest one that only the policy keeps is returned. A grain that rewrites its files must not fill the pool.
 #[must_use]
 pub fn retain(
