@@ -97,7 +97,8 @@ async fn copy_here(
 ) -> Result<(), CommandFailure> {
     if args.dry_run {
         for path in &args.paths {
-            entries_of(ctx, id, path).await?;
+            // The node sends its status only after it has found the path.
+            drop(download(ctx, id, path, Some(folder)).await?);
         }
         return show_steps(
             ctx,
