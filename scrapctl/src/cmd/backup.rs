@@ -128,7 +128,7 @@ async fn request(
     for series in results.iter().filter(|it| keep.is_some() && it.status.failure.is_none()) {
         let view = targets.iter().find(|it| it.metadata.name == series.status.target);
         if let Some((view, backup)) = view.zip(series.backups.last()) {
-            warn_of_foreign_prune(ctx, view, backup);
+            warn_if_append_only(ctx, view, backup);
         }
     }
     let has_failed = |it: &BackupStatus| match test {
@@ -147,7 +147,7 @@ async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFail
 }
 
 /// Prints how to keep a backup on a target that SCRAP does not prune.
-fn warn_of_foreign_prune(ctx: &Ctx, target: &TargetView, backup: &Backup) {
+fn warn_if_append_only(ctx: &Ctx, target: &TargetView, backup: &Backup) {
     if target.spec.append_only {
         let (name, location) = (&target.metadata.name, clean(&backup.location));
         let how = match target.spec.restic {
@@ -157,7 +157,7 @@ fn warn_of_foreign_prune(ctx: &Ctx, target: &TargetView, backup: &Backup) {
             None => format!("run `zfs hold` on {location} there"),
         };
         ctx.print.note(&format!(
-            "warning: the server of target {name} prunes it, and does not see this mark: {how}"
+            "warning: target {name} is pruned by its server, which can delete this backup: {how}"
         ));
     }
 }
@@ -178,7 +178,7 @@ async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
     ctx.print.note(&format!("backup {id} of {time} is kept until {end}"));
     if !args.release {
         let call = ApiCall::get(&["targets", target.as_str()]);
-        warn_of_foreign_prune(ctx, &ctx.client.send_for_json(&call).await?, &backup);
+        warn_if_append_only(ctx, &ctx.client.send_for_json(&call).await?, &backup);
     }
     Ok(())
 }
