@@ -40,6 +40,8 @@ fn kill_ends_the_node_through_every_path_or_fails() -> anyhow::Result<()> {
     std::fs::create_dir(root.join("work"))?;
     symlink("../demo", root.join("work/link"))?;
     demo.run("link", &["--port-base", &ports.next_port()?.to_string(), "up"])?;
+    // A supervisor that has not finished its start would stop all nodes after the first `kill`.
+    assert_eq!(std::fs::read_to_string(dir.join("lock"))?, "ready\n");
     for path in ["../demo", &dir.to_string_lossy(), "./link/"] {
         demo.run(path, &["kill", "ada"])?;
         assert!(!demo.ada_runs(), "{path}");

@@ -19,7 +19,7 @@ use super::layout::{DemoNode, Layout};
 /// Time limit for one request to one node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two requests while it waits for a condition.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
 /// Clients for the API of each node.
 #[derive(Debug, Clone)]

@@ -2,6 +2,7 @@
 //! them at the end. It never restarts a node automatically, because the demo shows failures.
 
 use std::fs::{File, OpenOptions, TryLockError};
+use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use super::api::DemoClient;
+use super::api::{DemoClient, PAUSE};
 use super::layout::{DemoNode, Layout};
 use super::ports;
 use super::process::{self, ProcessRecord};
@@ -33,7 +34,7 @@ const CLUSTER: &str = "demo";
 
 /// Runs the demo until SIGTERM or SIGINT.
 pub(super) async fn foreground(layout: &Layout) -> anyhow::Result<()> {
-    let _lock = lock(layout)?;
+    let mut lock = lock(layout)?;
     let (mut terminate, mut interrupt) =
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut children = JoinSet::new();
@@ -42,6 +43,12 @@ pub(super) async fn foreground(layout: &Layout) -> anyhow::Result<()> {
         _ = terminate.recv() => Ok(false),
         _ = interrupt.recv() => Ok(false),
     };
+    let started = started.and_then(|is_ready| {
+        if is_ready {
+            lock.write_all(b"ready\n").context("cannot write the lock of the demo")?;
+        }
+        Ok(is_ready)
+    });
     if matches!(started, Ok(true)) {
         print_next_steps(layout);
         loop {
@@ -59,7 +66,8 @@ pub(super) async fn foreground(layout: &Layout) -> anyhow::Result<()> {
     started.map(drop).and(stopped)
 }
 
-/// Locks the demo until the file is closed, so that it has one supervisor only.
+/// Locks the demo until the file is closed, so that it has one supervisor only. The file is empty until the start has
+/// succeeded.
 fn lock(layout: &Layout) -> anyhow::Result<File> {
     let path = layout.dir.join("lock");
     let message = || format!("cannot lock `{}`", path.display());
@@ -67,7 +75,7 @@ fn lock(layout: &Layout) -> anyhow::Result<File> {
     let file = OpenOptions::new().create(true).write(true).truncate(false).open(&path);
     let file = file.with_context(message)?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => file.set_len(0).map(|()| file).with_context(message),
         Err(TryLockError::WouldBlock) => {
             let message = format!("the demo in `{}` is already running", layout.dir.display());
             Err(error_with_hint(message, format!("stop it with `{} stop`", layout.command())))
@@ -80,6 +88,20 @@ fn lock(layout: &Layout) -> anyhow::Result<File> {
 pub(super) fn is_locked(layout: &Layout) -> bool {
     let file = File::open(layout.dir.join("lock"));
     file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Waits until all nodes are online, and the supervisor has seen it. Before that, it takes the exit of a node for a
+/// failed start, and stops all nodes.
+pub(super) async fn wait_until_ready(layout: &Layout) -> anyhow::Result<()> {
+    DemoClient::of(layout)?.wait_for_all(layout, READY).await?;
+    let path = layout.dir.join("lock");
+    while std::fs::metadata(&path).is_ok_and(|about| about.len() == 0) {
+        if !is_locked(layout) {
+            bail!("the supervisor of the demo has exited, {}", last_lines(&layout.log()));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 /// A node, and the exit status of its daemon.

@@ -15,7 +15,7 @@ use super::layout::{DemoNode, Layout};
 use super::process::{self, ProcessRecord, RunningProcess};
 use super::supervise::{
     READY, is_locked, kill_node, last_lines, log_tail, must_be_down, print_next_steps, spawn,
-    stop_nodes,
+    stop_nodes, wait_until_ready,
 };
 use crate::failure::error_with_hint;
 use crate::{print_line, programs};
@@ -37,14 +37,13 @@ fn daemon(node: &DemoNode) -> anyhow::Result<Option<RunningProcess>> {
 
 /// Starts the demo in the background. If it runs already, starts only the nodes that are down.
 pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
-    let api = DemoClient::of(layout)?;
     if supervisor(layout)?.is_some() {
         for node in &layout.nodes {
             if daemon(node)?.is_none() {
                 restart(layout, &node.name).await?;
             }
         }
-        api.wait_for_all(layout, READY).await?;
+        DemoClient::of(layout)?.wait_for_all(layout, READY).await?;
         print_next_steps(layout);
         return Ok(());
     }
@@ -59,7 +58,7 @@ pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
     let mut child = programs::start(&mut command)?;
     print_line(format!("starting three nodes, log of their supervisor: `{}`", path.display()));
     tokio::select! {
-        ready = api.wait_for_all(layout, READY) => ready?,
+        ready = wait_until_ready(layout) => ready?,
         _ = child.wait() => bail!("the supervisor of the demo has exited, {}", last_lines(&path)),
     }
     print_next_steps(layout);
