@@ -17,7 +17,7 @@ use crate::runtime::System;
 
 mod limits;
 
-use limits::{add_limits, memory_mounts};
+use limits::{SECRETS_MOUNT, add_limits, memory_mounts};
 pub(super) use limits::{limit_files, replace_limits};
 
 /// Capabilities that affect the whole machine, and that no container needs in its user namespace.
@@ -224,7 +224,7 @@ impl Description<'_> {
         for mount in MOUNTS {
             lines.add("lxc.mount.entry", mount);
         }
-        for mount in memory_mounts(self.memory) {
+        for mount in memory_mounts(self.memory, self.system.secrets.is_some()) {
             lines.add("lxc.mount.entry", mount);
         }
         if self.lxcfs {
@@ -239,10 +239,7 @@ impl Description<'_> {
         }
         if let Some(secrets) = &self.system.secrets {
             let secrets = checked_path(secrets)?;
-            lines.add(
-                "lxc.mount.entry",
-                format_args!("{secrets} run/secrets none bind,ro,create=dir 0 0"),
-            );
+            lines.add("lxc.mount.entry", format_args!("{secrets} {SECRETS_MOUNT}"));
         }
         lines.add("lxc.cap.drop", CAPABILITIES);
         lines.add("lxc.seccomp.profile", checked_path(self.seccomp)?);

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use scrap_host::runtime::{Runtime, Start};
+use scrap_host::runtime::{Runtime, Start, System};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use crate::bench::{Bench, WEB, wait_until};
@@ -171,9 +171,15 @@ async fn links_in_container_change_nothing_outside() {
             .count()
     };
     let up = format!("{}{}", "../".repeat(20), outside.strip_prefix("/").unwrap().display());
-    for name in
-        ["dev", "etc", "proc", "sys", "run", "tmp", "dev/pts", "dev/console", "etc/hostname"]
-    {
+    let secrets = bench.root.path().join("secrets");
+    fs::create_dir(&secrets).unwrap();
+    let order = |script, has_secrets: bool| {
+        let system = System { secrets: has_secrets.then(|| secrets.clone()), ..bench.system() };
+        Start { system: Some(system), ..bench.shell_order(script, 1) }
+    };
+    let names =
+        ["dev", "etc", "proc", "sys", "run", "tmp", "dev/pts", "dev/console", "etc/hostname"];
+    for (name, has_secrets) in names.map(|name| (name, false)).into_iter().chain([("run", true)]) {
         for target in [outside.to_str().unwrap(), up.as_str()] {
             let path = bench.rootfs().join(name);
             let moved_to = bench.rootfs().join("aside");
@@ -181,7 +187,7 @@ async fn links_in_container_change_nothing_outside() {
             symlink(target, &path).unwrap();
             // The start may succeed or fail, but it must not affect anything outside.
             let script = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
-            let started = bench.runtime.start(bench.shell_order(script, 1)).await;
+            let started = bench.runtime.start(order(script, has_secrets)).await;
             if started.is_ok() {
                 let _ = bench.runtime.exec(exec(&["true"])).await;
             }
