@@ -191,3 +191,19 @@ async fn faults_of_a_target_are_reported_and_end() -> anyhow::Result<()> {
     assert_eq!(list.lines().count(), 2, "the last good backup has to stay: {list}");
     cluster.end().await
 }
+
+#[tokio::test]
+async fn link_is_restored_in_a_folder_that_is_larger_than_one_list() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = start_with_target(&directory(&folder.path().join("repository")), "").await?;
+    launch(&cluster, "box").await?;
+    let sh = async |script: &str| {
+        ctl(&cluster, &format!("exec box -- sh -ec {}", script.replace(' ', "\t"))).await
+    };
+    sh("mkdir many; cd many; seq 10000 | xargs touch; echo old >x; ln -s x z").await?;
+    ctl(&cluster, "backup now box").await?;
+    sh("cd many; rm x; echo new >y; ln -sfn y z").await?;
+    ctl(&cluster, "backup restore box /many/z").await?;
+    assert_eq!(sh("cd many; readlink z; cat x y").await?, "x\nold\nnew\n");
+    Ok(())
+}

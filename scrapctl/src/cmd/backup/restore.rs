@@ -217,10 +217,28 @@ async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, 
         ctx.client.send_for_json(&read_call(id, "files", &folder_of(path))).await?;
     match folder.files.into_iter().find(|file| name == file.name.as_str()) {
         Some(file) => Ok(file.target),
-        None if folder.more => Ok(None),
+        None if folder.more => read_link(ctx, id, path).await,
         // Lists escape some names. If the path does not exist, this returns the error of the node.
         None => ctx.client.open(&read_call(id, "download", path)).await.map(|_| None),
     }
+}
+
+/// Like [`link_target`], for a path that the list of a large folder lacks. The node may read all of it for this.
+async fn read_link(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, CommandFailure> {
+    let answer = match ctx.client.open(&read_call(id, "download", path).query("link", true)).await {
+        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::BadRequest => {
+            return Ok(None);
+        }
+        answer => answer?,
+    };
+    let target = |archive: &[u8]| {
+        let mut archive = tar::Archive::new(archive);
+        let link = archive.entries().ok()?.next()?.ok()?;
+        Some(String::from_utf8_lossy(&link.link_name_bytes()?).into_owned())
+    };
+    let target = answer.bytes().await.ok().and_then(|archive| target(&archive));
+    let failure = || CommandFailure::local(format!("cannot read the link {}", clean(path)));
+    target.ok_or_else(failure).map(Some)
 }
 
 /// Returns the folder into which the archive of a path is unpacked. After `..`, it has only the content.
