@@ -57,7 +57,7 @@ pub struct FoundFile {
     /// Name in an archive.
     name: OsString,
     /// Whether an archive contains only the entry `name` of this folder.
-    is_parent: bool,
+    is_link_in_folder: bool,
     ids: FileIds,
     packing: Packing,
 }
@@ -171,14 +171,22 @@ impl FileTree {
         let (file, about) = checked(self.open_path(path, READ, Mode::empty())?)?;
         let name = shown.file_name().unwrap_or(OsStr::new(".")).to_owned();
         let (mode, ids) = (safe_mode(&file)?, self.ids.clone());
-        Ok(FoundFile { file, about, mode, name, is_parent: false, ids, packing: self.packing })
+        Ok(FoundFile {
+            file,
+            about,
+            mode,
+            name,
+            is_link_in_folder: false,
+            ids,
+            packing: self.packing,
+        })
     }
 
     /// Finds a symbolic link in a folder, for an archive that contains the link itself.
     pub(crate) fn find_link(&self, folder: &Path, name: &Path) -> io::Result<FoundFile> {
         let found = self.find_as(folder, name)?;
         match look(&found.file, &found.name)?.is_symlink() {
-            true => Ok(FoundFile { is_parent: true, ..found }),
+            true => Ok(FoundFile { is_link_in_folder: true, ..found }),
             false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a symbolic link")),
         }
     }
@@ -289,7 +297,7 @@ impl FoundFile {
     pub fn write_archive(&self, out: &mut dyn Write) -> io::Result<()> {
         let (ids, name) = (|id| self.ids.inside(id), Path::new(&self.name));
         let mut archive = Packer::new(out, Some(&ids), self.packing);
-        if self.is_parent {
+        if self.is_link_in_folder {
             archive.add_entry(&self.file, &self.name, name)?;
             return archive.finish();
         }
