@@ -222,8 +222,10 @@ impl FileCheck<'_> {
         let found = "cat other/letter; readlink link; readlink dangling; rm -r other";
         let found = self.sh(&format!("ctl exec box -- sh -ec '{found}'")).await?;
         ensure!(found.split_whitespace().eq(["new", "/srv/tree", "nowhere"]), "{found}");
-        let plan = self.run("ctl backup restore box /srv/missing --dry-run", &[]).await?;
-        ensure!(!plan.status.success(), "the dry run promises a file that the backup lacks");
+        for paths in ["/srv/missing", "/dangling --to out"] {
+            let plan = self.run(&format!("ctl backup restore box {paths} --dry-run"), &[]).await?;
+            ensure!(!plan.status.success(), "the dry run promises {paths}");
+        }
         Ok(())
     }
 

@@ -114,7 +114,7 @@ async fn append_only_server_keeps_all_backups_and_its_absence_is_named() -> anyh
     assert_eq!(count(&cluster, "wiki").await?, 2);
     assert!(ctl(&cluster, "backup ls").await?.contains("target failing"));
     apply_target(&cluster, &format!("{target}, appendOnly: true"), "keep-last: 1").await?;
-    ctl(&cluster, "backup now").await?;
+    assert!(ctl(&cluster, "backup now --keep").await?.contains("`restic tag --add keep "));
     assert_eq!(count(&cluster, "wiki").await?, 3);
     assert_fails(&cluster, "backup rm wiki --yes", "appendOnly").await?;
 
