@@ -62,15 +62,15 @@ has_sample() { [ "$(inside "$1" dpkg-query --show sample)" = "sample"$'\t'"$2" ]
 
 has_upgraded_today() { [ -n "$(inside "$1" find /var/lib/apt/periodic/scrap-upgrade -mmin -60)" ]; }
 
-# listeners GRAIN: prints the inodes of the listening sockets, which change when a service restarts.
-listeners() { inside "$1" cat /proc/net/tcp | awk '$4 == "0A" { print $10 }' | sort; }
+# listeners GRAIN: prints the listening sockets with their inodes, which change when a service restarts.
+listeners() { inside "$1" cat /proc/net/tcp | awk '$4 == "0A" { print $2, $10 }' | sort; }
 
 # with_egress ROLE RULES: prints the variables for unattended upgrades in a grain with these rules.
 with_egress() { echo "{scrap_unattended_upgrades: true, $1_manifest: {spec: {policy: seldom, egress: [$2]}}}"; }
 
 # test_updates ROLE: corrects a grain that has only the source of the main suite, and lets it install updates.
 test_updates() {
-  local role=$1 rules='{to: internet, port: 80}, {to: any, port: 53}' before
+  local role=$1 rules='{to: internet, port: 80}, {to: any, port: 53}' before kept
   # shellcheck disable=SC2034 # the files of the roles use it
   ADDRESS=$(status_of "$role" address)
   step "$role: the role adds the missing sources of updates"
@@ -88,7 +88,10 @@ test_updates() {
   play "$role" upgrades --extra-vars "$(with_egress "$role" "$rules")"
   has_sample "$role" 2 || die 'the role has not installed the update'
   expect 'a changed configuration file' edited inside "$role" cat /etc/sample
-  [ -z "$(comm -12 <(echo "$before") <(listeners "$role"))" ] || die "the update has not restarted the services of $role"
+  kept=$(comm -12 <(echo "$before") <(listeners "$role"))
+  # With systemd, only the services of the roles restart. The web server of the lab's template belongs to none.
+  [ "$INIT" = runit ] || [ "$role" = blog ] || kept=$(sed '/:0050 /d' <<<"$kept")
+  [ -z "$kept" ] || die "the update has not restarted the services of $role that listen on $kept"
   play_unchanged "$role" upgrades-again --extra-vars "$(with_egress "$role" "$rules")"
 
   step "$role: the grain installs the next update by itself, although a move interrupts dpkg"
