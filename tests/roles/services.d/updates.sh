@@ -89,7 +89,8 @@ test_updates() {
   has_sample "$role" 2 || die 'the role has not installed the update'
   expect 'a changed configuration file' edited inside "$role" cat /etc/sample
   kept=$(comm -12 <(echo "$before") <(listeners "$role"))
-  # With systemd, only the services of the roles restart. The web server of the lab's template belongs to none.
+  # With systemd, only the services of the roles restart. The lab's template also runs nginx on port 80 (hexadecimal
+  # 0050), which belongs to no role except `blog`.
   [ "$INIT" = runit ] || [ "$role" = blog ] || kept=$(sed '/:0050 /d' <<<"$kept")
   [ -z "$kept" ] || die "the update has not restarted the services of $role that listen on $kept"
   play_unchanged "$role" upgrades-again --extra-vars "$(with_egress "$role" "$rules")"
