@@ -120,13 +120,6 @@ const RULES: &[DependencyRule] = &[
         forbidden: &["openraft", "sqlx"],
     },
     DependencyRule {
-        package: "chrono-tz",
-        workspace: &[],
-        // Nothing but the standard library.
-        external: &["core"],
-        forbidden: &[],
-    },
-    DependencyRule {
         package: "base2histogram",
         workspace: &[],
         // Nothing but the standard library.
