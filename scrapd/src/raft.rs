@@ -18,6 +18,7 @@ mod log;
 mod machine;
 mod members;
 mod membership;
+mod messages;
 mod network;
 mod open;
 mod propose;

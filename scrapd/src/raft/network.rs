@@ -29,6 +29,7 @@ use thiserror::Error;
 use super::addresses::AddressBook;
 use super::generation::Generation;
 use super::machine::Published;
+use super::messages;
 use super::settings::{RaftSettings, Timers};
 use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
@@ -341,7 +342,7 @@ impl Peer {
         &self,
         vote: Vote,
         snapshot: RaftSnapshot,
-    ) -> Result<SnapshotResponse<Types>, CallError> {
+    ) -> Result<messages::SnapshotResponse, CallError> {
         let node = self.node;
         let fail = |source| CallError::Snapshot { node: self.peers.describe(node), source };
         let url = self.peers.url(node, Some(&self.address), wire::SNAPSHOT)?;
@@ -391,7 +392,8 @@ impl RaftNetworkV2<Types> for Peer {
         question: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        self.call(wire::APPEND, &question).await
+        let question = messages::AppendRequest::from(question);
+        self.call(wire::APPEND, &question).await.map(messages::AppendResponse::into)
     }
 
     async fn vote(
@@ -399,7 +401,8 @@ impl RaftNetworkV2<Types> for Peer {
         question: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(wire::VOTE, &question).await
+        let question = messages::VoteRequest::from(question);
+        self.call(wire::VOTE, &question).await.map(messages::VoteResponse::into)
     }
 
     async fn pre_vote(
@@ -407,7 +410,8 @@ impl RaftNetworkV2<Types> for Peer {
         question: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(wire::PRE_VOTE, &question).await
+        let question = messages::VoteRequest::from(question);
+        self.call(wire::PRE_VOTE, &question).await.map(messages::VoteResponse::into)
     }
 
     async fn full_snapshot(
@@ -419,7 +423,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             sent = self.send_snapshot(vote, snapshot) => {
-                sent.map_err(|error| StreamingError::from(unreachable_error(error)))
+                sent.map(Into::into).map_err(|error| StreamingError::from(unreachable_error(error)))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
         }
@@ -430,6 +434,7 @@ impl RaftNetworkV2<Types> for Peer {
         question: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call(wire::TRANSFER, &question).await
+        let question = messages::TransferRequest::from(question);
+        self.call(wire::TRANSFER, &question).await.map(messages::TransferResponse::into)
     }
 }

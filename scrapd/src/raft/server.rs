@@ -16,10 +16,6 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest,
-};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::proposal_policy::authorize_proposal;
 use scrap_host::clock;
@@ -29,8 +25,12 @@ use tokio::io::AsyncWriteExt;
 
 use super::consensus::Consensus;
 use super::generation::text;
+use super::messages::{
+    AppendRequest, AppendResponse, SnapshotResponse, TransferRequest, TransferResponse,
+    VoteRequest, VoteResponse,
+};
 use super::propose::{ProposalAttempt, check_size};
-use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
+use super::types::{RaftSnapshot, RaftSnapshotFile, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
 use crate::store::{create_private, snapshot};
 use crate::trust::Caller;
@@ -120,9 +120,9 @@ async fn guard(State(consensus): State<Consensus>, request: Request, next: Next)
 
 /// Parses bytes as every kind of message between nodes. For tests with malformed input.
 pub fn feed(bytes: &[u8]) {
-    let _ = serde_json::from_slice::<AppendEntriesRequest<Types>>(bytes);
-    let _ = serde_json::from_slice::<VoteRequest<Types>>(bytes);
-    let _ = serde_json::from_slice::<TransferLeaderRequest<Types>>(bytes);
+    let _ = serde_json::from_slice::<AppendRequest>(bytes);
+    let _ = serde_json::from_slice::<VoteRequest>(bytes);
+    let _ = serde_json::from_slice::<TransferRequest>(bytes);
     let _ = serde_json::from_slice::<SnapshotHead>(bytes);
     let _ = serde_json::from_slice::<Proposal>(bytes);
     let _ = serde_json::from_slice::<scrap_schema::node::Renewal>(bytes);
@@ -181,17 +181,18 @@ async fn state_address(
 async fn append(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
-    Json(question): Json<AppendEntriesRequest<Types>>,
+    Json(question): Json<AppendRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     let arrived = clock::boot_time();
     check_vote_sender(&consensus, caller, &question.vote).await?;
     let committed = question.leader_commit.map_or(0, |committed| committed.index);
-    let answer = consensus.inner.raft.append_entries(question).await.map_err(stopped_error)?;
+    let answer = consensus.inner.raft.append_entries(question.into()).await;
+    let answer = AppendResponse::from(answer.map_err(stopped_error)?);
     match &answer {
-        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
+        AppendResponse::Success | AppendResponse::PartialSuccess(_) => {
             consensus.inner.record_leader_message(arrived, committed);
         }
-        AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => (),
+        AppendResponse::Conflict | AppendResponse::HigherVote(_) => (),
     }
     Ok(Json(answer))
 }
@@ -199,28 +200,31 @@ async fn append(
 async fn vote(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
-    Json(question): Json<VoteRequest<Types>>,
+    Json(question): Json<VoteRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     check_vote_sender(&consensus, caller, &question.vote).await?;
-    consensus.inner.raft.vote(question).await.map(Json).map_err(stopped_error)
+    let answer = consensus.inner.raft.vote(question.into()).await;
+    Ok(Json(VoteResponse::from(answer.map_err(stopped_error)?)))
 }
 
 async fn pre_vote(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
-    Json(question): Json<VoteRequest<Types>>,
+    Json(question): Json<VoteRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     check_vote_sender(&consensus, caller, &question.vote).await?;
-    consensus.inner.raft.pre_vote(question).await.map(Json).map_err(stopped_error)
+    let answer = consensus.inner.raft.pre_vote(question.into()).await;
+    Ok(Json(VoteResponse::from(answer.map_err(stopped_error)?)))
 }
 
 async fn transfer(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
-    Json(question): Json<TransferLeaderRequest<Types>>,
+    Json(question): Json<TransferRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
-    check_vote_sender(&consensus, caller, question.from_leader()).await?;
-    consensus.inner.raft.handle_transfer_leader(question).await.map(Json).map_err(stopped_error)
+    check_vote_sender(&consensus, caller, &question.from_leader).await?;
+    let answer = consensus.inner.raft.handle_transfer_leader(question.into()).await;
+    Ok(Json(TransferResponse::from(answer.map_err(stopped_error)?)))
 }
 
 async fn propose(
@@ -259,7 +263,7 @@ async fn receive_snapshot(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
     body: Body,
-) -> Result<Json<SnapshotResponse<Types>>, RequestFailure> {
+) -> Result<Json<SnapshotResponse>, RequestFailure> {
     let task = tokio::spawn(async move {
         let number = INCOMING.fetch_add(1, Ordering::Relaxed);
         let dir = &consensus.inner.settings.dir;
@@ -289,7 +293,7 @@ async fn receive(
     caller: Caller,
     body: BodyDataStream,
     incoming: &IncomingSnapshot,
-) -> Result<SnapshotResponse<Types>, RequestFailure> {
+) -> Result<SnapshotResponse, RequestFailure> {
     let mut body = BodyReader {
         body,
         rest: BytesMut::new(),
@@ -338,7 +342,8 @@ async fn receive(
     }
     let snapshot =
         RaftSnapshot { meta: head.meta, snapshot: RaftSnapshotFile { path: incoming.0.clone() } };
-    consensus.inner.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped_error)
+    let answer = consensus.inner.raft.install_full_snapshot(head.vote, snapshot).await;
+    answer.map(Into::into).map_err(stopped_error)
 }
 
 fn invalid_message(error: impl std::fmt::Display) -> RequestFailure {

@@ -4,6 +4,7 @@
 mod claims;
 mod cluster;
 mod crash;
+mod golden;
 mod lab;
 mod raw;
 mod recover;
