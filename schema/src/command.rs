@@ -20,6 +20,7 @@ use crate::unit::{Bytes, Span};
 mod backup;
 mod causes;
 mod items;
+mod needs;
 mod text;
 
 pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord};

@@ -11,6 +11,7 @@ pub mod backup;
 pub mod command;
 pub mod egress;
 pub mod event;
+pub mod feature;
 pub mod fence;
 pub mod id;
 pub mod manifest;

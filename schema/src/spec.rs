@@ -12,6 +12,7 @@ mod backup;
 mod check;
 mod env;
 mod health;
+pub mod needs;
 mod network;
 mod target;
 mod template;

@@ -21,3 +21,9 @@ impl DaemonVersion {
         Some(Self(parts.next()??, parts.next()??, parts.next()??))
     }
 }
+
+impl std::fmt::Display for DaemonVersion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{}.{}", self.0, self.1, self.2)
+    }
+}

@@ -101,8 +101,7 @@ fn fastest_run(mut work: impl FnMut() -> usize) -> (Duration, usize) {
 }
 
 fn world() -> (Cluster, Observed) {
-    let mut cluster = Cluster::default();
-    cluster.identity = Some(Identity {
+    let identity = Some(Identity {
         recovery_key: None,
         first_id: None,
         origin: None,
@@ -115,6 +114,7 @@ fn world() -> (Cluster, Observed) {
         generation: 0,
         leases: 0,
     });
+    let mut cluster = Cluster { identity, ..Cluster::default() };
     let mut policy = Policy::standard();
     policy.failover.max_data_loss = Span::from_secs(3600);
     cluster.policies.insert(Policy::standard_name(), PolicyState { policy, modified: 1 });

@@ -13,7 +13,8 @@ const FILE_MAX: usize = 800;
 const FUNCTION_MAX: usize = 70;
 
 /// Functions that consist of a list with one line for each variant of an enum.
-const EXEMPT: [(&str, &str); 3] = [
+const EXEMPT: [(&str, &str); 4] = [
+    ("schema/src/command/needs.rs", "fn needs("),
     ("schema/src/command/text.rs", "fn fmt("),
     ("scrapd/decide/src/proposal_policy.rs", "fn may_propose("),
     ("scrapd/decide/src/apply.rs", "fn dispatch("),

@@ -2,36 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::feature::Feature;
 use crate::id::Name;
 use crate::version::DaemonVersion;
-
-/// The functions that a version adds and that need this version on all nodes.
-const FUNCTIONS: &[(&str, &[&str])] = &[
-    (
-        "0.1.1",
-        &[
-            "new names for grains and nodes",
-            "maintenance of grains",
-            "a second network",
-            "more than 65,536 user ids",
-            "health checks with `listen`, `service` or `restart`",
-            "new limits without a restart",
-            "deleting single snapshots",
-            "extended attributes and pipes in copies without ZFS",
-            "push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them",
-        ],
-    ),
-    ("0.1.2", &["`node power`", "`stop.order`", "`node wake` without `--mac`"]),
-    ("0.1.3", &["backups"]),
-    (
-        "0.1.6",
-        &[
-            "`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets",
-            "kept backups, `timeZone`, `appendOnly` and `readOnly`",
-            "verification of targets, `target init` and `scrapd recover --from`",
-        ],
-    ),
-];
 
 /// Functions that wait for the upgrade of some nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -48,13 +21,12 @@ pub struct UpgradeView {
 #[must_use]
 pub fn missing_upgrades(mut versions: Vec<(Name, String)>) -> Vec<UpgradeView> {
     versions.sort();
-    let upgrades = FUNCTIONS.iter().map(|(version, functions)| {
-        let outdated = versions.iter().filter(|(_, present)| is_older(present, version));
-        UpgradeView {
-            version: (*version).to_owned(),
-            nodes: outdated.map(|(name, _)| name.clone()).collect(),
-            functions: functions.iter().map(|function| (*function).to_owned()).collect(),
-        }
+    let upgrades = Feature::ALL.chunk_by(|a, b| a.since() == b.since()).filter_map(|features| {
+        let version = features.first()?.since().to_string();
+        let outdated = versions.iter().filter(|(_, present)| is_older(present, &version));
+        let nodes = outdated.map(|(name, _)| name.clone()).collect();
+        let functions = features.iter().map(|feature| feature.text().to_owned()).collect();
+        Some(UpgradeView { version, nodes, functions })
     });
     upgrades.filter(|upgrade| !upgrade.nodes.is_empty()).collect()
 }

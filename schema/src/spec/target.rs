@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
 use crate::unit::Span;
-use crate::version::DaemonVersion;
 
 /// Storage for backups. Exactly one of `restic`, `removable` and `zfs` must be set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -211,26 +210,6 @@ impl SshLogin {
 }
 
 impl TargetSpec {
-    /// Returns the first version of the daemon that supports all settings.
-    #[must_use]
-    pub fn first_version(&self) -> DaemonVersion {
-        let is_new =
-            |it: &ResticTarget| it.region.is_some() || it.repository.starts_with("sftp://");
-        let is_one_key = |text: &str| {
-            let mut words = text.split_whitespace();
-            !text.trim().contains('\n') && words.nth(1).is_some_and(|key| key.starts_with("AAAA"))
-        };
-        let host_key = self.ssh.as_ref().and_then(|ssh| ssh.host_key.as_deref());
-        let has_new_key = !self.permits_deletion() || self.verify_every.is_some();
-        match has_new_key
-            || self.restic.as_ref().is_some_and(is_new)
-            || !host_key.is_none_or(is_one_key)
-        {
-            true => DaemonVersion::V0_1_6,
-            false => DaemonVersion::V0_1_3,
-        }
-    }
-
     /// Returns whether the cluster may delete backups on the target.
     #[must_use]
     pub fn permits_deletion(&self) -> bool {
@@ -275,6 +254,8 @@ impl TargetSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::feature::Feature;
+    use crate::spec::needs::Needs as _;
 
     #[test]
     fn sftp_location_is_split_like_restic_does() {
@@ -300,21 +281,21 @@ mod tests {
     #[test]
     fn host_keys_are_read_from_key_files_and_from_scans() {
         let (one, two) = (("ssh-ed25519", "AAAAC3"), ("ssh-rsa", "AAAAB3"));
-        for (text, expected, version) in [
-            ("ssh-ed25519 AAAAC3 root@nas\r\n", vec![one], DaemonVersion::V0_1_3),
-            ("[nas]:23 ssh-ed25519 AAAAC3", vec![one], DaemonVersion::V0_1_6),
-            ("|1|c2Fs=|aGFz= ssh-ed25519 AAAAC3", vec![one], DaemonVersion::V0_1_6),
-            ("ssh-ed25519 AAAAC3\nssh-rsa AAAAB3", vec![one, two], DaemonVersion::V0_1_6),
+        for (text, expected, feature) in [
+            ("ssh-ed25519 AAAAC3 root@nas\r\n", vec![one], Feature::Backups),
+            ("[nas]:23 ssh-ed25519 AAAAC3", vec![one], Feature::TargetAddresses),
+            ("|1|c2Fs=|aGFz= ssh-ed25519 AAAAC3", vec![one], Feature::TargetAddresses),
+            ("ssh-ed25519 AAAAC3\nssh-rsa AAAAB3", vec![one, two], Feature::TargetAddresses),
             (
                 "# nas:22 SSH-2.0-OpenSSH_9.2\r\nnas ssh-ed25519 AAAAC3\r\n\r\nnas ssh-rsa AAAAB3\r\n",
                 vec![one, two],
-                DaemonVersion::V0_1_6,
+                Feature::TargetAddresses,
             ),
         ] {
             let login = SshLogin { host_key: Some(text.to_owned()), ..SshLogin::default() };
             assert_eq!(login.host_keys(), Some(expected), "{text}");
             let spec = TargetSpec { ssh: Some(login), ..TargetSpec::default() };
-            assert_eq!(spec.first_version(), version, "{text}");
+            assert_eq!(spec.needs(), Some(feature), "{text}");
         }
     }
 }

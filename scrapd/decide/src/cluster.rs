@@ -10,6 +10,7 @@ use std::sync::Arc;
 use scrap_schema::audit::{AuditEntry, AuditKind};
 use scrap_schema::backup::Origin;
 use scrap_schema::event::Event;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::node::NodeFacts;
 use scrap_schema::operation::Operation;
@@ -108,7 +109,7 @@ pub struct Cluster {
     /// The newest events, by log index and position within the entry.
     pub events: BTreeMap<(u64, u32), Arc<Event>>,
     /// Names of the grains that are not in the trash. Derived from `grains`.
-    pub(crate) names: BTreeMap<Name, GrainId>,
+    pub names: BTreeMap<Name, GrainId>,
 }
 
 /// Identity and settings of the cluster.
@@ -257,7 +258,7 @@ impl Cluster {
     /// fifos and sockets.
     #[must_use]
     pub fn copies_extended_files(&self) -> bool {
-        self.all_run(DaemonVersion::V0_1_1)
+        self.all_run(Feature::ExtendedFiles.since())
     }
 
     /// Returns a member that runs an older version.
@@ -280,7 +281,7 @@ impl Cluster {
         if !self.all_run(DaemonVersion::V0_1_1) {
             facts.second_networks.clear();
         }
-        facts.mac = facts.mac.filter(|_| self.all_run(DaemonVersion::V0_1_2));
+        facts.mac = facts.mac.filter(|_| self.all_run(Feature::WakeWithoutMac.since()));
         facts
     }
 

@@ -4,15 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{ApplyItem, BackupCommand, Command, Proposal};
+use scrap_schema::command::{BackupCommand, Command, Proposal};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::{GrainSpec, Health, Policy, Probe};
+use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::time::Timestamp;
 
-use crate::cluster::{Cluster, DaemonVersion};
+use crate::cluster::Cluster;
 use crate::place::{Unfit, mismatch, template_for};
 use crate::refusal::{IS_OUTDATED, Refusal};
 use crate::rules::{find_backup, node_of_target};
@@ -45,7 +45,7 @@ pub fn is_on_behalf_of_user(command: &Command) -> bool {
 /// # Errors
 /// Returns a refusal with the name of a node whose daemon is too old.
 pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
-    match first_version_with(command).and_then(|version| cluster.outdated_member(version)) {
+    match command.needs().and_then(|feature| cluster.outdated_member(feature.since())) {
         None => Ok(()),
         Some(node) => {
             Err(Refusal::NodeUnfit { node: node.name.to_string(), why: IS_OUTDATED.to_owned() })
@@ -110,83 +110,6 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
             entry.series.record.definition.name
         ),
     })
-}
-
-/// Returns the first version that can decode a command; `None`: every version can.
-#[expect(clippy::wildcard_enum_match_arm, reason = "version 0.1.0 has all other commands")]
-fn first_version_with(command: &Command) -> Option<DaemonVersion> {
-    match command {
-        Command::Backup(command) => Some(first_version_with_backup(command)),
-        Command::PutPolicy { policy, .. } => first_version_with_policy(policy),
-        Command::ReportPower { .. }
-        | Command::SuspendGrain { .. }
-        | Command::ResumeGrain { .. } => Some(DaemonVersion::V0_1_2),
-        Command::SetMaintenance { .. }
-        | Command::RenameNode { .. }
-        | Command::RenameGrain { .. }
-        | Command::RemoveSnapshot { .. } => Some(DaemonVersion::V0_1_1),
-        Command::CreateGrain { text, .. } | Command::StartOperation { text: Some(text), .. } => {
-            first_version_with_spec(&text.spec)
-        }
-        Command::UpdateGrain { spec, .. } => first_version_with_spec(spec),
-        Command::Apply { items, .. } => {
-            let of_item = |item: &ApplyItem| match item {
-                ApplyItem::Grain { text, .. } => first_version_with_spec(&text.spec),
-                ApplyItem::Policy { policy, .. } => first_version_with_policy(policy),
-                ApplyItem::Target { spec, .. } => Some(spec.first_version()),
-                ApplyItem::Node { .. } | ApplyItem::Network { .. } => None,
-            };
-            items.iter().filter_map(of_item).max()
-        }
-        _ => None,
-    }
-}
-
-fn first_version_with_policy(policy: &Policy) -> Option<DaemonVersion> {
-    let has_zone = policy.backup.as_ref()?.time_zone.is_some();
-    Some(if has_zone { DaemonVersion::V0_1_6 } else { DaemonVersion::V0_1_3 })
-}
-
-/// The leader begins a verification, and a node reports new fields, only if all members support this.
-fn first_version_with_backup(command: &BackupCommand) -> DaemonVersion {
-    match command {
-        BackupCommand::PutTarget { spec, .. } | BackupCommand::ImportTarget { spec, .. } => {
-            spec.first_version()
-        }
-        BackupCommand::Request { keep: Some(_), .. }
-        | BackupCommand::Keep { .. }
-        | BackupCommand::Verify { .. }
-        | BackupCommand::Initialize { .. }
-        | BackupCommand::SetOrigin { .. }
-        | BackupCommand::ReportDamage { .. } => DaemonVersion::V0_1_6,
-        BackupCommand::Request { keep: None, .. }
-        | BackupCommand::DeleteTarget { .. }
-        | BackupCommand::SetRecoveryKey { .. }
-        | BackupCommand::Unlock { .. }
-        | BackupCommand::Discard { .. }
-        | BackupCommand::Restore { .. }
-        | BackupCommand::Adopt { .. }
-        | BackupCommand::BeginJob { .. }
-        | BackupCommand::AssignJob { .. }
-        | BackupCommand::EndJob { .. }
-        | BackupCommand::ReportJob { .. }
-        | BackupCommand::ReportDisk { .. } => DaemonVersion::V0_1_3,
-    }
-}
-
-/// Returns the first version that supports all settings of a grain; `None`: every version does.
-fn first_version_with_spec(spec: &GrainSpec) -> Option<DaemonVersion> {
-    if spec.backup.is_some() {
-        return Some(DaemonVersion::V0_1_3);
-    }
-    if spec.stop.order != 0 {
-        return Some(DaemonVersion::V0_1_2);
-    }
-    let mut probes = spec.health.iter().flat_map(Health::each);
-    let is_new = spec.second_network.is_some()
-        || spec.resources.ids.is_some()
-        || probes.any(|probe| matches!(probe, Probe::Listen(_)) || probe.restarts().is_some());
-    is_new.then_some(DaemonVersion::V0_1_1)
 }
 
 /// Returns whether a node that does not vote may propose this command. Every node receives the reports of guards, so a
@@ -308,6 +231,7 @@ mod tests {
     use scrap_schema::command::IdempotencyKey;
     use scrap_schema::id::{BootId, Epoch, Name, OperationId, TemplateId};
     use scrap_schema::snapshot::Guid;
+    use scrap_schema::spec::GrainSpec;
     use scrap_schema::unit::Bytes;
     use serde_json::json;
 

@@ -100,39 +100,50 @@ impl Configuration {
         secrets: SealedSecrets,
         authorities: String,
     ) -> Option<Self> {
-        let addresses =
-            cluster.nodes.values().map(|it| (it.name.clone(), it.addresses.api.clone()));
+        // Without `..`, so that a new part of the state does not compile until its place is stated here.
+        let Cluster {
+            identity,
+            nodes,
+            policies,
+            networks,
+            templates,
+            grains,
+            tokens,
+            targets,
+            series,
+            // The caller has encrypted them with the recovery key.
+            secrets: _,
+            // These describe data and work on the nodes, which a recovery replaces.
+            removed_templates: _,
+            purged: _,
+            orphans: _,
+            operations: _,
+            // These belong to the log, which begins again.
+            index: _,
+            idempotency_cache: _,
+            audit: _,
+            events: _,
+            // Derived from `grains`.
+            names: _,
+        } = cluster;
+        let addresses = nodes.values().map(|it| (it.name.clone(), it.addresses.api.clone()));
         let series = |name: &Name| {
-            let here = cluster.series.iter().filter(|((of, _), _)| of == name);
+            let here = series.iter().filter(|((of, _), _)| of == name);
             here.map(|(_, series)| series.record.clone()).collect()
         };
-        let targets = cluster.targets.iter();
-        let templates = cluster.templates.values().cloned();
-        let grains =
-            cluster.grains.values().filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
-        let tokens = cluster
-            .tokens
-            .iter()
-            .filter(|(_, it)| it.used.is_none() && !it.has_ended(clock::wall()));
+        let networks = networks.iter().map(|(name, it)| (name.clone(), it.network.clone()));
+        let templates = templates.values().cloned();
+        let grains = grains.values().filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
+        let tokens =
+            tokens.iter().filter(|(_, it)| it.used.is_none() && !it.has_ended(clock::wall()));
         Some(Self {
-            cluster: cluster.identity.as_ref()?.name.clone(),
+            cluster: identity.as_ref()?.name.clone(),
             target: target.clone(),
-            nodes: cluster
-                .nodes
-                .values()
-                .map(|node| (node.name.clone(), node.labels.clone()))
-                .collect(),
-            policies: cluster
-                .policies
-                .iter()
-                .map(|(name, it)| (name.clone(), it.policy.clone()))
-                .collect(),
-            networks: cluster
-                .networks
-                .iter()
-                .map(|(name, it)| (name.clone(), it.network.clone()))
-                .collect(),
+            nodes: nodes.values().map(|node| (node.name.clone(), node.labels.clone())).collect(),
+            policies: policies.iter().map(|(name, it)| (name.clone(), it.policy.clone())).collect(),
+            networks: networks.collect(),
             targets: targets
+                .iter()
                 .map(|(name, it)| {
                     (name.clone(), SavedTarget { spec: it.spec.clone(), series: series(name) })
                 })

@@ -280,8 +280,7 @@ mod tests {
     fn every_object_round_trips_through_its_row() {
         let cluster = cluster_with_all_objects();
         let mut kinds = std::collections::BTreeSet::new();
-        let mut back = Cluster::default();
-        back.index = cluster.index;
+        let mut back = Cluster { index: cluster.index, ..Cluster::default() };
         for key in cluster.keys() {
             let name = name_of(&key);
             let body = body_of(&cluster, &key).unwrap().unwrap();

@@ -1,8 +1,9 @@
 //! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
 
+use scrap_schema::feature::Feature;
 use scrap_schema::spec::{GrainSpec, Resources};
 
-use crate::cluster::{Cluster, DaemonVersion, Grain};
+use crate::cluster::{Cluster, Grain};
 
 /// Returns the fields of a new spec that the running program gets only when it is started again, as JSON pointers.
 /// Returns nothing if no program with the present spec can be running.
@@ -38,7 +39,7 @@ pub(crate) fn changes_needing_restart(
     } = new;
     let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
     // Nodes of version 0.1.0 set these limits only when a grain starts.
-    let has_fixed_limits = !cluster.all_run(DaemonVersion::V0_1_1);
+    let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
     let changes = [
         ("/spec/command", old.command != *command),
         ("/spec/env", old.env != *env),

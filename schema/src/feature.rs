@@ -1,0 +1,75 @@
+//! The functions that need a certain version of the daemon on all nodes.
+//!
+//! **Invariant:** the version that rejects a command and the text that `scrapctl cluster` prints come from one row.
+
+use crate::version::DaemonVersion;
+
+macro_rules! features {
+    ($($version:ident { $($feature:ident: $text:literal,)* })*) => {
+        /// A function that the first release lacks. Those of later versions are greater.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Feature {
+            $($(#[doc = $text] $feature,)*)*
+        }
+
+        impl Feature {
+            /// All features, oldest first.
+            pub const ALL: &[Self] = &[$($(Self::$feature,)*)*];
+
+            /// Returns the first version that has it.
+            #[must_use]
+            pub fn since(self) -> DaemonVersion {
+                match self {
+                    $($(Self::$feature)|* => DaemonVersion::$version,)*
+                }
+            }
+
+            /// Returns its name for operators.
+            #[must_use]
+            pub fn text(self) -> &'static str {
+                match self {
+                    $($(Self::$feature => $text,)*)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    V0_1_1 {
+        Rename: "new names for grains and nodes",
+        Maintenance: "maintenance of grains",
+        SecondNetwork: "a second network",
+        MoreUserIds: "more than 65,536 user ids",
+        ServiceChecks: "health checks with `listen`, `service` or `restart`",
+        LiveLimits: "new limits without a restart",
+        RemoveSnapshot: "deleting single snapshots",
+        ExtendedFiles: "extended attributes and pipes in copies without ZFS",
+        FileAccess: "push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them",
+    }
+    V0_1_2 {
+        NodePower: "`node power`",
+        StopOrder: "`stop.order`",
+        WakeWithoutMac: "`node wake` without `--mac`",
+    }
+    V0_1_3 {
+        Backups: "backups",
+    }
+    V0_1_6 {
+        TargetAddresses: "`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets",
+        KeptBackups: "kept backups, `timeZone`, `appendOnly` and `readOnly`",
+        Verification: "verification of targets, `target init` and `scrapd recover --from`",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn features_are_ordered_by_version_and_exist_in_this_one() {
+        let present = DaemonVersion::parse(env!("CARGO_PKG_VERSION"));
+        let versions = Feature::ALL.iter().map(|feature| Some(feature.since()));
+        assert!(versions.chain([present]).is_sorted());
+    }
+}

@@ -1,0 +1,99 @@
+//! States which [`Feature`] a node must have to decode each specification.
+//!
+//! **Invariant:** every pattern here names all fields, so that a new field does not compile until its version is stated.
+
+#![expect(unused_variables, reason = "the patterns must name all fields")]
+
+use super::{
+    BackupPolicy, Check, Egress, ExecCheck, Failover, GrainBackup, GrainNetwork, GrainSpec, Health,
+    HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec, Placement, Policy, PreSnapshot,
+    RemovableDisk, RemovableTarget, Replicate, Resources, ResticTarget, ServiceCheck,
+    SnapshotRetention, SshLogin, Stop, TargetCredentials, TargetSpec, TcpCheck, ZfsTarget,
+};
+use crate::access::{Grant, Invited};
+use crate::feature::Feature;
+use crate::fence::FenceSpec;
+
+/// A part of a log entry.
+pub trait Needs {
+    /// Returns the newest feature that the value uses; `None`: the first release can decode it.
+    fn needs(&self) -> Option<Feature>;
+}
+
+impl<T: Needs> Needs for Option<T> {
+    fn needs(&self) -> Option<Feature> {
+        self.as_ref()?.needs()
+    }
+}
+
+impl<T: Needs> Needs for Vec<T> {
+    fn needs(&self) -> Option<Feature> {
+        self.iter().filter_map(Needs::needs).max()
+    }
+}
+
+/// Implements [`Needs`] for structs. After `uses` come the fields whose own needs count, and after `=>` the features of
+/// this struct, each with the condition under which it is used.
+macro_rules! needs {
+    ($($type:ident { $($field:ident),* } $(uses($($part:ident),*))? $(=> { $($feature:ident if $used:expr),* })?;)*) => {$(
+        impl Needs for $type {
+            fn needs(&self) -> Option<Feature> {
+                let Self { $($field,)* $($($part,)*)? } = self;
+                None $($(.max($part.needs()))*)? $($(.max($used.then_some(Feature::$feature)))*)?
+            }
+        }
+    )*};
+}
+
+needs! {
+    GrainSpec { template, command, env, secrets, policy, running }
+        uses(resources, network, second_network, ingress, egress, health, backup, placement, stop)
+        => { SecondNetwork if second_network.is_some() };
+    Resources { cpu, memory, disk, pids, ids, reserve, record_size } => { MoreUserIds if ids.is_some() };
+    GrainNetwork { name, address, address6 };
+    Ingress { port, ports, protocol, from };
+    Egress { port, ports, protocol, to };
+    Placement { require, prefer, apart_from };
+    Stop { timeout, order } => { StopOrder if *order != 0 };
+    GrainBackup {} uses(pre_snapshot) => { Backups if true };
+    PreSnapshot { command, timeout };
+
+    Health { every, grace, timeout } uses(tcp, http, exec, listen, service, checks);
+    Check {} uses(tcp, http, exec, listen, service);
+    TcpCheck { port, restart } => { ServiceChecks if restart.is_some() };
+    HttpCheck { port, path, restart } => { ServiceChecks if restart.is_some() };
+    ExecCheck { command, restart } => { ServiceChecks if restart.is_some() };
+    ListenCheck { port, restart } => { ServiceChecks if true };
+    ServiceCheck { name } => { ServiceChecks if true };
+
+    Policy {} uses(replicate, failover, snapshots, backup);
+    Replicate { every, copies, spread, alert_after };
+    Failover { mode, after, max_data_loss };
+    SnapshotRetention { keep_last, keep_hourly, keep_daily };
+    BackupPolicy {
+        targets, every, at, time_zone, keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly,
+        test_every, alert_after
+    } => { Backups if true, KeptBackups if time_zone.is_some() };
+
+    TargetSpec { node, allow_plaintext, append_only, read_only, verify_every } uses(restic, removable, zfs, ssh)
+        => { Backups if true, KeptBackups if *append_only || *read_only, Verification if verify_every.is_some() };
+    ResticTarget { repository, shared, certificate, region } uses(credentials)
+        => { TargetAddresses if region.is_some() || repository.starts_with("sftp://") };
+    TargetCredentials { user, secret };
+    RemovableTarget { devices } uses(disks);
+    RemovableDisk { name, guid };
+    ZfsTarget { host, dataset, program };
+    SshLogin { key, host_key, port } => { TargetAddresses if !host_key.as_deref().is_none_or(is_one_key) };
+
+    NodeSpec { cordoned } uses(fence);
+    FenceSpec { program, protocol, timeout };
+    NetworkSpec { v4, v6, exclude };
+    Grant { role, grains, until } uses(node);
+    Invited { role, name, worker };
+}
+
+/// Returns whether a text is one public key of ssh, without the name of a machine.
+fn is_one_key(text: &str) -> bool {
+    let key = text.split_whitespace().nth(1);
+    !text.trim().contains('\n') && key.is_some_and(|key| key.starts_with("AAAA"))
+}
