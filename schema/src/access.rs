@@ -1,4 +1,8 @@
 //! Roles of clients, and the permissions of tokens. The API defines the role that each endpoint requires.
+//!
+//! **Invariant:** tokens are identified by their name.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 use std::str::FromStr;

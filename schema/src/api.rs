@@ -1,6 +1,9 @@
-//! Bodies of the HTTP API `/v1`, for `scrapctl` and other programs. Newer versions only add to them.
+//! Bodies of the HTTP API `/v1`, for `scrapctl` and other programs.
 //!
-//! The server rejects unknown fields in requests. Clients must ignore unknown fields in responses.
+//! **Invariant:** new versions only add to the bodies. Requests with unknown fields are rejected. Clients ignore
+//! unknown fields in responses.
+//!
+//! **Never:** expose internal data by accident. The API returns views, which are types of their own.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! Audit log entries with hash chains, which reveal every entry that was changed or removed later. Pure functions.
+//! Audit log entries with hash chains. Pure functions.
+//!
+//! **Invariant:** a changed or removed entry is detected by every reader who has a later entry of the same chain. No
+//! other node is needed for that.
+//!
+//! **Never:** store entries. `apply` does that.
 
 use serde::{Deserialize, Serialize};
 

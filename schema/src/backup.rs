@@ -1,4 +1,9 @@
-//! Backups, as the catalog in the replicated state describes them.
+//! Backups, as the catalog in the replicated state describes them. Also contains the failures of jobs, the results of
+//! restore tests and verifications, and the origin of a recovered cluster.
+//!
+//! **Invariant:** a backup is identified by the guid of its snapshot.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,5 +1,9 @@
-//! Log commands: every change of the replicated state. Append-only: log entries of all earlier versions must stay
-//! decodable.
+//! Log commands: every change of the replicated state, as it is stored in the log.
+//!
+//! **Invariant:** append-only. Every entry that was ever written can be read forever. A renamed variant keeps its
+//! stored name.
+//!
+//! **Never:** contain a decision. `apply` checks whether a command is allowed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! The packets that a grain has sent although its `egress` does not allow them.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,8 @@
-//! Events: what happened in the cluster. `apply` creates them, so every node has the same ones.
+//! Events for operators: what happened in the cluster.
+//!
+//! **Invariant:** `apply` creates the events, so every node has the same ones.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
-//! Power fencing of nodes, and the confirmations that a node is off.
+//! Settings for the power fencing of nodes, and the confirmations that a node is off.
+//!
+//! **Invariant:** the settings contain the name of a program, never a path.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,5 +1,8 @@
-//! Ids of nodes, grains, templates, operations and clusters, epochs, and names. Objects are identified by id, never by
-//! name.
+//! Ids of nodes, grains, templates, operations and clusters, epochs, and names.
+//!
+//! **Invariant:** texts are checked when they are parsed, so every value is valid. Nodes, grains, templates and
+//! operations are identified by an id, snapshots by a guid. Their names are only for display and search, and paths of
+//! data do not contain them. Policies, networks, targets, secrets and tokens are identified by their name.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,10 @@
 //! Shared data types of SCRAP, with their parsing and their serialized forms.
 //!
-//! The crate contains ids, units, specs, manifests, the log's [`command::Command`], API bodies and problem codes. It
-//! never reads a clock, accesses a file, opens a socket or makes decisions.
+//! The crate contains ids, units, specs, manifests, the log's [`command::Command`], API bodies and problem codes.
+//!
+//! **Invariant:** no code here reads a clock, accesses a file or opens a socket.
+//!
+//! **Never:** make decisions, or choose an HTTP status.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,9 +1,12 @@
 //! Manifests: the YAML 1.2 files in which operators define objects. A file can contain several documents, and can be
 //! JSON.
 //!
-//! All manifests are parsed here, and the parser is strict: it rejects unknown keys and never ignores them. It reports
-//! all errors of a text at once, each with file, line and column. This module reads no files; the caller passes the
-//! text.
+//! All manifests are parsed here. The parser reports as many errors as possible at once, each with file, line, column
+//! and a suggestion.
+//!
+//! **Invariant:** nothing is guessed and nothing is ignored. Unknown keys, duplicate keys and wrong types are errors.
+//!
+//! **Never:** read a file. The caller provides the text.
 
 use std::collections::{BTreeMap, btree_map};
 

@@ -1,4 +1,9 @@
-//! Nodes: their facts, and the reports that they send with every renewal of their lease.
+//! Nodes: their roles and facts, the roles of their datasets, the state of their storage, and the reports that they
+//! send with every renewal of their lease.
+//!
+//! **Invariant:** nodes are identified by an id. Their names are only for display and search.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,9 @@
-//! Operations: long-running tasks that operators start. They are replicated, so they survive the failure of any node.
+//! Operations: long-running tasks that operators start, with their phases, results and data loss. They are replicated,
+//! so they survive the failure of any node.
+//!
+//! **Invariant:** operations are identified by an id.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 

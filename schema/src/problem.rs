@@ -1,6 +1,11 @@
-//! Problems: the error responses of the API (RFC 9457), and the fixed list of their codes.
+//! Problems: the error responses of the API (RFC 9457), and the fixed list of their codes, each with the exit status of
+//! `scrapctl`.
 //!
-//! Programs can rely on [`Code`]. All other fields are for people. The API chooses the HTTP status, never this module.
+//! Programs can rely on [`Code`]. All other fields are for people.
+//!
+//! **Invariant:** new versions only add to the fields and the codes. Clients ignore unknown fields in responses.
+//!
+//! **Never:** expose internal data by accident, or choose the HTTP status. The API chooses it.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,9 @@
-//! Snapshots. The guid identifies a snapshot; the name contains its epoch, order and purpose.
+//! Snapshots, and the format of their names. A name contains the epoch, the order and the purpose
+//! (`docs/decisions/0002-snapshots-are-named-by-epoch-order-and-purpose.md`).
+//!
+//! **Invariant:** snapshots are identified by a guid.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,10 @@
-//! Specs of grains, policies and nodes: the desired state, as manifests and the API contain it.
+//! Specs of grains, policies, networks, nodes and backup targets, with their validation: the desired state, as
+//! manifests and the API contain it.
+//!
+//! **Invariant:** nodes, grains and templates are identified by an id, and their names are only for display and search.
+//! Policies, networks, targets and secrets are identified by their name.
+//!
+//! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::collections::BTreeMap;
 

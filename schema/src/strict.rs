@@ -1,8 +1,12 @@
 //! Strict parser for texts of users and clients. Converts YAML and JSON to typed values, or returns errors with their
 //! line and their JSON pointer.
 //!
-//! Unknown keys, duplicate keys and wrong types are errors. The parser reports as many errors as possible at once.
-//! Types implement [`Validate`] to check the meaning of their values.
+//! The parser reports as many errors as possible at once. Types implement [`Validate`] to check the meaning of their
+//! values.
+//!
+//! **Invariant:** nothing is guessed and nothing is ignored. Unknown keys, duplicate keys and wrong types are errors.
+//!
+//! **Never:** read a file. The caller provides the text.
 
 mod decode;
 mod encoding;

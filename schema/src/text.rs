@@ -1,4 +1,6 @@
-//! Serde and schema implementations for types that are written as one text.
+//! Macros that implement serde and the schema for types that are written as one text.
+//!
+//! **Invariant:** texts are checked when they are parsed, so every deserialized value is valid.
 
 /// Implements serde with `Display` and `FromStr`.
 macro_rules! serde_as_text {

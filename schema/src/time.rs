@@ -1,4 +1,6 @@
-//! Points in time on two clocks: wall time for display, boot time for leases. Separate types prevent mixing them.
+//! Points in time on two clocks.
+//!
+//! **Invariant:** boot time, for leases, and wall time, for people, are different types and cannot be mixed.
 
 use std::fmt;
 use std::ops::{Add, Sub};

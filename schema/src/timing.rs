@@ -1,4 +1,9 @@
-//! The lease timeouts, and the check that a failover is safe with them.
+//! The lease timeouts, their presets, and the check that a failover is safe with them.
+//!
+//! **Invariant:** with timeouts that `Timing::check` accepts, the grains of an unresponsive node are dead before its
+//! countdown ends, even if the two clocks differ by 2 %.
+//!
+//! **Never:** change the timeouts in a running cluster (`docs/decisions/0029-lease-timeouts-are-fixed.md`).
 
 use std::fmt;
 use std::str::FromStr;

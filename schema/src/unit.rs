@@ -1,4 +1,8 @@
-//! Quantities with units, such as `256MiB`, `30s` and `1.5` cores. Sizes and time spans without a unit are rejected.
+//! Quantities with units, such as `256MiB`, `30s` and `1.5` cores.
+//!
+//! **Invariant:** texts are checked when they are parsed, so every value is valid.
+//!
+//! **Never:** accept a size or a time span without a unit.
 
 use std::fmt;
 use std::str::FromStr;

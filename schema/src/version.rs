@@ -1,4 +1,6 @@
 //! Versions of the daemon.
+//!
+//! **Invariant:** texts are checked when they are parsed, so every value is valid.
 
 /// A version of the daemon: major, minor, patch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,8 +1,14 @@
 //! Packs files into tar archives and unpacks them, for nodes and clients. Preserves owners, modes, times, access
-//! control lists, extended attributes, links, pipes and holes. Skips devices and sockets. Never starts a program.
+//! control lists, extended attributes, links, pipes and holes. Skips devices and sockets.
 //!
-//! An archive is not trusted. Each name is resolved component by component, beginning at the descriptor of a folder,
-//! and no component may be a symbolic link. All functions block.
+//! An archive is unpacked into a template, over the files of a grain, only where a grain lacks them, or on the machine
+//! of a user (`docs/decisions/0046-one-package-copies-files.md`). All functions block.
+//!
+//! **Invariant:** an archive is not trusted. Each name is resolved from the descriptor of the target folder, component
+//! by component, and no component may be a symbolic link. A file that loses its ACL gives no user more access than
+//! before.
+//!
+//! **Never:** follow a symbolic link, or start a program.
 
 mod acl;
 mod attributes;

@@ -1,6 +1,13 @@
-//! HTTP clients of SCRAP. They connect to nodes with TLS 1.3, and identify them by the names in their certificates.
+//! HTTP clients for connections to nodes and other servers. They connect to nodes with TLS 1.3, and identify them by
+//! the names in their certificates.
 //!
-//! Only this crate selects the cryptography provider. It defines neither requests nor permissions.
+//! The module `name` encodes the address of a node in a host name, for which its certificate is valid
+//! (`docs/decisions/0035-node-certificates.md`). The module `connection_string` contains tokens, and the connection
+//! string with which a user connects another machine to the cluster.
+//!
+//! **Invariant:** this package alone selects the cryptography for TLS. Debug output contains no secrets.
+//!
+//! **Never:** define requests or permissions.
 #![forbid(unsafe_code)]
 
 mod connection_string;
