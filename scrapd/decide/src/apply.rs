@@ -1,7 +1,12 @@
-//! Changes the replicated state. The same entries in the same order produce the same state on every node.
+//! Changes the replicated state: applies one log entry.
 //!
-//! The function is total and deterministic. It refuses a command that does not match the state, and then changes
-//! nothing. It never panics, reads no clock (`at` is part of the entry) and generates no ids.
+//! The function refuses a command that does not match the state.
+//!
+//! **Invariant:** total and deterministic. The same entries in the same order produce the same state on every node,
+//! byte for byte. A rejected command changes no object. Only its audit entry and the stored response for its
+//! idempotency key remain.
+//!
+//! **Never:** panic, read a clock or create a random id. The time and the ids are part of the entry.
 
 mod allocations;
 mod arm;

@@ -5,6 +5,11 @@
 //! - To disarm a grain, the state first records that it is not armed, so that it does not fail over automatically. Then
 //!   its owner removes the deadline from the running instance.
 //! - To arm a grain, its owner first sets a deadline for the running instance. Only then does the grain count as armed.
+//!
+//! **Invariant:** a running grain gets its deadline before the state records it as armed, and loses its deadline only
+//! after the state records it as not armed.
+//!
+//! **Never:** disarm a grain whose owner is offline.
 
 use scrap_schema::command::Command;
 use scrap_schema::time::Timestamp;

@@ -1,7 +1,14 @@
-//! Decides about backups: which job a target gets next, which node performs it, and which backups are kept.
+//! Decides about backups: which job a target gets next, which node performs it, which backups are kept, whose backups a
+//! recovery uses, and which datasets of a lost cluster are the newest (`docs/decisions/0043-backups.md`).
 //!
-//! A target has one job at a time. Due backups come first, then due restore tests, and then the maintenance and the
-//! verification of the target.
+//! Due backups come first, then due restore tests, and then the maintenance and the verification of the target.
+//!
+//! **Invariant:** a target has at most one job. The last good backup of a grain does not expire, nor does one that is
+//! being restored.
+//!
+//! **Never:** prune a backup on a damaged target. Never prune a backup of another cluster, or one of a grain without a
+//! backup policy, unless an operator has deleted it. Never order backups by their time alone, because a clock can have
+//! been wrong.
 
 mod catalog;
 mod jobs;

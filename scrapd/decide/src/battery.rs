@@ -1,8 +1,14 @@
-//! Decides what the cluster does while nodes run on batteries (`docs/power.md`).
+//! Decides what the cluster does while nodes run on batteries (`docs/power.md`,
+//! `docs/decisions/0042-power-failures.md`).
 //!
 //! A node on battery is drained if another one has mains power. Otherwise the leader suspends all grains before the
-//! first battery is empty, by their `stop.order`, and resumes them in reverse order when power is back. No machine is
-//! switched off here: the software of the UPS does that.
+//! first battery is empty, by their `stop.order`, and resumes them in reverse order when power is back.
+//!
+//! **Invariant:** a suspended grain neither runs nor fails over by itself. Every suspension ends within minutes after a
+//! data node has mains power.
+//!
+//! **Never:** change the spec of a grain, undo a drain of an operator, or switch a machine off. The software of the UPS
+//! switches it off.
 
 use scrap_schema::command::Command;
 use scrap_schema::node::Battery;

@@ -1,5 +1,9 @@
 //! Finds contradictions in the replicated state. Tests run this after every step, and every daemon runs it every half
-//! minute.
+//! minute. A daemon reports a contradiction as an event.
+//!
+//! **Invariant:** the list of contradictions is empty after every log entry.
+//!
+//! **Never:** repair the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,12 @@
-//! The replicated state, which is the same on every node after the same log entry. Only [`crate::apply`] changes it.
+//! The replicated state, which is the same on every node after the same log entry.
 //!
-//! Every object is one row with a key ([`Key`]). The store writes the rows that an entry changed, and the hash of the
-//! state is calculated from the same rows. The state contains nothing that is derived from a clock or from reports.
+//! The store writes the rows ([`Key`]) that an entry changed, and the hash of the state is calculated from the same
+//! rows. The state contains nothing that is derived from a clock or from reports.
+//!
+//! **Invariant:** only `apply` changes the replicated state. Every object is one row with a key, from which the
+//! database and the hash of the state are made.
+//!
+//! **Never:** contain values that change all the time, such as load or lag. Those are in `observed`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

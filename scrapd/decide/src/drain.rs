@@ -1,4 +1,8 @@
-//! Drains a node: all grains that it owns migrate to other nodes without loss, a few at a time.
+//! Drains a node: all grains that it owns migrate to other nodes.
+//!
+//! **Invariant:** each grain moves with an ordinary migration, so no write is lost.
+//!
+//! **Never:** migrate more than two grains of a drained node at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,12 @@
 //! Decides whether a grain whose owner is offline starts on another node, on which one, and what this loses.
 //!
-//! A grain fails over only after it is verified that its owner does not run it, and only from a complete copy, never
-//! from diverged data.
+//! **Invariant:** a copy is promoted only after proof that the old owner does not run the grain: the owner is fenced
+//! and the grain is armed, the owner has shut down cleanly, it is confirmed off, or it has rejected its epoch. An owner
+//! that lacks the chosen snapshot rejects the epoch before anything has begun, and another copy is chosen
+//! (`docs/decisions/0020-owner-rejects-an-epoch.md`).
+//!
+//! **Never:** use an incomplete or diverged copy. If a node is still converting newer data to a copy, the grain waits
+//! for it, at most 30 s longer than a countdown.
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::NodeId;

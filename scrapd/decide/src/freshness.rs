@@ -5,8 +5,13 @@
 //!
 //! - The leader forwards it to the node of the copy with the answer to a renewal ([`confirmations`]). The node reports
 //!   it to the next leader.
-//! - The log names each copy that is *behind* (`Grain::pinned_copy_bases`), and no other one. A copy that it does not
-//!   name lacks a bounded time of writes (`lacks_at_most`), even after all nodes have lost power.
+//! - The log names each copy that is *behind* (`Grain::pinned_copy_bases`), and no other one.
+//!
+//! **Invariant:** a copy that the log does not name lacks at most a bounded time of writes (`lacks_at_most`), even
+//! after a power failure of all nodes (`docs/decisions/0006-loss-is-a-window.md`). This applies to grains that run
+//! under the lease.
+//!
+//! **Never:** write to the log for an idle grain.
 
 use std::collections::BTreeMap;
 

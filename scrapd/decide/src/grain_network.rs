@@ -1,9 +1,11 @@
 //! Decides which grains have an interface on a node, and to which traffic rules they are subject.
 //!
-//! A grain has its address where its owner has the writable dataset of the present epoch, and nowhere else. A node that
-//! has lost a grain removes the interface, even while something of the grain still runs there. While a migrating grain
-//! is verified to be stopped, its target has the interface: it is set up while the last state is still being
-//! transferred.
+//! **Invariant:** a grain has its address only where it runs or is being started, on the node with its writable dataset
+//! of the present epoch. There is one exception: while a migrating grain is verified to be stopped, its target has the
+//! address. So the interface is set up while the last state is still being transferred. If the grain needs the lease,
+//! the target must hold it.
+//!
+//! **Never:** keep the interface on a node that has lost the grain, even if a process of the grain still runs there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,7 +1,12 @@
 //! Decides whether grains, nodes and the cluster are healthy, with a reason for every problem. The API returns the
 //! results.
 //!
-//! They describe the cluster as far as one node knows it. Without the reports of the leader, a condition is unknown.
+//! They describe the cluster as far as one node knows it.
+//!
+//! **Invariant:** a condition that needs reports is unknown on a node that does not have them, and on a new leader
+//! until they arrive.
+//!
+//! **Never:** take part in a plan. The planners decide from the reports themselves.
 
 mod apply_notes;
 mod arm;

@@ -1,4 +1,9 @@
-//! The facts of a host and the actions that it can perform: the input and the output of [`crate::plan_node`].
+//! The facts of a host and the actions that it can perform: the input and the output of [`crate::plan_node`]. The facts
+//! include the last known state of the lease and of the copies on other nodes.
+//!
+//! **Invariant:** two actions with the same lock never run at the same time.
+//!
+//! **Never:** choose an action. `plan_node` does that.
 
 mod actions;
 mod copies;

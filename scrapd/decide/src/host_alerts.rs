@@ -1,4 +1,11 @@
 //! Decides which findings on its host a node reports, when it repeats them, and when it scrubs its storage.
+//!
+//! The scrubs of the nodes are spread over a week. A node also reports datasets of grains that are not copied, because
+//! the replicated state has to contain them when the node fails.
+//!
+//! **Invariant:** the same message is repeated after ten minutes at the earliest.
+//!
+//! **Never:** start a scrub of storage that is not healthy.
 
 use scrap_schema::id::NodeId;
 use scrap_schema::node::{PoolFacts, PoolState};

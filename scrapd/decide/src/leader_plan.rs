@@ -1,5 +1,9 @@
-//! The types of the leader's plan: commands to propose, reasons to wait, and power cuts. Also contains the input of its
-//! planners.
+//! The types of the leader's plan: commands to propose, reasons to wait, and power cuts. Each reason has a text and a
+//! hint for the operator. Also contains the input of its planners.
+//!
+//! **Invariant:** a reason contains names instead of ids, so that it can be shown without the state.
+//!
+//! **Never:** decide what is blocked. The planners do that.
 
 use scrap_schema::command::Command;
 use scrap_schema::fence::FenceSpec;

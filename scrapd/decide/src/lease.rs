@@ -6,6 +6,11 @@
 //! - The leader answers a renewal only after a majority has confirmed its leadership. It asks for this confirmation
 //!   after it has received the renewal. The lease counts from the time at which the node *sent* the renewal.
 //! - The countdown is longer than lease and kill time together ([`scrap_schema::timing::Timing::check`]).
+//!
+//! **Invariant:** whether a node is dead is calculated from boot clocks only. Wall clocks are used for the delay of a
+//! policy and for the reported data loss.
+//!
+//! **Never:** grant a renewal without a majority, or to a node that the leader has decided to suspect.
 
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};

@@ -8,8 +8,12 @@
 //! No other module uses `plan_cluster` and `plan_node`. Below them are the planners and `apply`, then the types of the
 //! plans, and at the bottom the replicated state.
 //!
-//! This crate has no clock, no I/O, no randomness, no hash order and no floats. Time is an argument, order is part of
-//! the output, and a refusal or a wait is a value with a reason.
+//! Time is an argument, order is part of the output, and a refusal or a wait is a value with a reason.
+//!
+//! **Invariant:** a result depends only on the arguments. There is no async code, I/O, clock, randomness, hash order or
+//! floating-point arithmetic, and no panic. Cargo, clippy and `tests/tidy` enforce this.
+//!
+//! **Never:** carry out a decision. `scrapd` does that.
 #![forbid(unsafe_code)]
 #![deny(
     clippy::expect_used,

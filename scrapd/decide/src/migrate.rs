@@ -3,6 +3,11 @@
 //!
 //! If something fails before the assignment, the grain stays on its source unchanged. After the assignment it stays on
 //! the target, or goes back with another migration if it does not answer.
+//!
+//! **Invariant:** the new owner is assigned only when it has the last snapshot, so no write is lost. Until then the
+//! migration can be cancelled, and the grain stays on its node unchanged.
+//!
+//! **Never:** move a grain back more than once.
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{NodeId, OperationId};

@@ -1,6 +1,9 @@
 //! Planted bugs that the simulator must find, because a check that has never failed proves nothing
-//! (`docs/decisions/0019`). They exist only with the feature `mutants`, with which no program of SCRAP is built.
-//! Without it [`is`] returns `false` at compile time.
+//! (`docs/decisions/0019`).
+//!
+//! **Invariant:** without the cargo feature `mutants`, `mutant::is` returns `false` at compile time.
+//!
+//! **Never:** enable this feature in a program that users run. Only the simulator is built with it.
 
 /// A bug that can be planted. Each one breaks a rule of the protocol. The code that implements the rule checks with
 /// [`is`] whether its mutant is planted.

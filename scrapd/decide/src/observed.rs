@@ -1,7 +1,13 @@
 //! Reports that this leader has received, and how long conditions have lasted. They are only in the memory of the
-//! leader, and the next leader starts without them.
+//! leader.
 //!
-//! The leader records when its term began. Time before that never counts as silence of a node.
+//! The leader records when its term began.
+//!
+//! **Invariant:** time before this leader began never counts as silence of a node. So a change of the leader does not
+//! make nodes look dead. Reports that a node sent to an earlier leader are ignored
+//! (`docs/decisions/0022-reports-carry-the-applied-index.md`).
+//!
+//! **Never:** write to the log. The next leader starts without these reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 

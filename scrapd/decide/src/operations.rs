@@ -1,5 +1,9 @@
-//! Ends operations that have reached their goal, and returns why the others wait. `migrate` and `drain` end their own
-//! operations.
+//! Ends operations that have reached their goal, and returns why the others wait. Also ends the creation or the start
+//! of a grain that no node can take.
+//!
+//! **Invariant:** a stalled operation does not fail. `stalled_operations` records what it needs.
+//!
+//! **Never:** end a migration or a drain. Their modules do that.
 
 use scrap_schema::command::Command;
 use scrap_schema::operation::{Operation, Summary, Work};

@@ -1,5 +1,14 @@
-//! Plans the requests of operators for orphans: to promote, fork or discard them. This happens on the node of the
-//! orphan. While this node is offline, the operation waits and reports that.
+//! Plans the requests of operators for orphans: to promote, fork or discard them
+//! (`docs/decisions/0026-orphan-fork-and-promotion.md`).
+//!
+//! **Invariant:** the work is done on the node of the orphan, and waits while this node is offline. The operation
+//! reports this wait. A promotion is a change of owner: it needs the same proof that the grain is stopped, and the
+//! previous data becomes an orphan. A snapshot belongs to the present state of a grain if it is reachable from the
+//! newest epoch backwards. Epochs that a promotion or an older copy has bypassed do not count.
+//!
+//! **Never:** remove an orphan without a request of an operator in the log. An orphan is identified by its grain, node
+//! and epoch, and never gets an epoch that other data on this node needs
+//! (`docs/decisions/0033-orphan-epochs-and-pruning.md`).
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{NodeId, OperationId};

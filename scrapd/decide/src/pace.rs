@@ -1,7 +1,11 @@
-//! Decides how long the control loops pause if nothing wakes them.
+//! Decides how long the loops of the leader and of the agent pause if nothing wakes them.
 //!
 //! Each round wakes a sleeping processor, which is most of what an idle node costs (`docs/decisions/0041`). So the loops
 //! pause longer while nothing is due soon.
+//!
+//! **Invariant:** the pause is short while a lease can end or a node can become suspect within the long one.
+//!
+//! **Never:** delay the reaction to a change of the replicated state, which ends every pause.
 
 use scrap_schema::id::NodeId;
 use scrap_schema::time::BootTime;

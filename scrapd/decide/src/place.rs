@@ -1,9 +1,15 @@
-//! Chooses the node for a grain. The same function serves new grains, suggestions, migrations, drains, failovers, and
-//! the prediction of the effects of a node failure.
+//! Chooses the node for a grain. The same function serves new grains, copies, suggestions, migrations, drains,
+//! failovers, and the prediction of the effects of a node failure.
 //!
-//! The checks run in the order of [`Unfit`]. Every refusal names the node and what it lacks. The other nodes are ranked
-//! by a sum of integers: higher is better, and ties go to the smaller node id. The age of copies does not count here;
-//! `fail_over` compares it.
+//! The checks run in the order of [`Unfit`]. The suitable nodes are ranked by a sum of integers: higher is better, and
+//! ties go to the smaller node id.
+//!
+//! `platform` decides whether a node can run a grain at all, or can only store its copies. Planners, health and the API
+//! use this one rule.
+//!
+//! **Invariant:** the result contains, for each unsuitable node, what it lacks.
+//!
+//! **Never:** compare the age of copies. `fail_over` does that.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,11 @@
-//! Decides for the cluster: which commands the leader should commit next, and why it does not commit others yet.
+//! Decides for the cluster: which commands the leader should commit next, and why it does not commit others yet. The
+//! plan also contains the requests to cut the power of a node.
 //!
-//! After these commands are applied, the next plan is empty unless something else has changed. The order is:
-//! unresponsive nodes, then operations, then each grain. A grain gets at most one command per round.
+//! The order is: unresponsive nodes, then operations, then each grain. A grain gets at most one command per round.
+//!
+//! **Invariant:** after the commands are applied, the next plan contains no commands unless something else has changed.
+//!
+//! **Never:** store a plan. What has to last longer than one round is in the replicated state or in `observed`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,14 @@
 //! Decides for one node: which actions its host should perform so that data and processes match the replicated state.
 //!
-//! The plan depends only on the replicated state and the facts of this host. So the next plan repairs the effects of a
-//! crash at any point. It also stops the grains of this node when its lease runs out. An order of an older epoch cannot
-//! take effect, because the node reads its orders from the replicated state.
+//! The plan contains the actions for datasets, copies, running grains and templates, and the facts to report. The next
+//! plan repairs the effects of a crash at any point. An order of an older epoch cannot take effect, because the node
+//! reads its orders from the replicated state.
+//!
+//! **Invariant:** the only inputs are the replicated state and the facts of this host. A grain runs only if this node
+//! owns its present epoch and has its writable dataset. An armed grain also needs the lease, so a node that is cut off
+//! stops it by itself.
+//!
+//! **Never:** follow orders of another node. There is no message for that.
 
 mod at_rest;
 mod context;

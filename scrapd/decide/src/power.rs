@@ -1,8 +1,12 @@
-//! Decides whether to cut the power of an unresponsive node: only if a grain could then start elsewhere, because the
-//! power cut proves that its owner is off.
+//! Decides whether to cut the power of an unresponsive node (`docs/decisions/0028-leader-runs-power-fencing.md`). The
+//! power cut proves that the node is off.
 //!
-//! The fencing countdown never waits for a power cut. The leader keeps the result of an attempt in memory for as long
-//! as the node is unresponsive.
+//! The leader keeps the result of an attempt in memory for as long as the node is unresponsive.
+//!
+//! **Invariant:** a power cut is requested only if a grain could then start elsewhere.
+//!
+//! **Never:** cut the power of the leader itself, or of any node while more than half of the data nodes are
+//! unresponsive. The countdown never waits for a power cut.
 
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::BootId;

@@ -1,4 +1,12 @@
-//! Previews for dry runs. The functions that make the real decisions calculate them, never separate ones.
+//! Previews for dry runs.
+//!
+//! The expected downtime of a migration is the sum of the last measured stop, snapshot, increment and start of the
+//! grain, the transfer of the remaining data, and a fixed time for the change of owner. If the stop or the start is not
+//! measured, it is at least the downtime of the last migration.
+//!
+//! **Invariant:** the functions that make the real decisions also calculate the preview.
+//!
+//! **Never:** change the state. A preview works on a copy.
 
 use std::fmt;
 

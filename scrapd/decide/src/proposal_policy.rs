@@ -1,6 +1,11 @@
-//! Decides which commands a node that does not vote may propose: reports about its own work, but no decisions of users
-//! or of the leader. Voters are exempt, because a compromised voter could become leader anyway. Also rejects commands
-//! that the daemon of a member is too old to decode, and requests to run a grain on a node of another platform.
+//! Decides which commands a node that does not vote may propose, and which nodes may read the secrets and logs of a
+//! grain. Also rejects commands that the daemon of a member is too old to decode, and requests to run a grain on a node
+//! of another platform.
+//!
+//! **Invariant:** a node that does not vote can report its own work, but cannot propose a decision of a user or of the
+//! leader. Only the owner of a grain gets its secrets and logs.
+//!
+//! **Never:** reject a command because of the voter that proposes it. A compromised voter could become leader anyway.
 
 use std::collections::BTreeSet;
 

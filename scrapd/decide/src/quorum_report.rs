@@ -1,6 +1,6 @@
 //! Describes which voters are needed for changes, and the effects of losing one more node.
 //!
-//! The function that decides about real failovers also calculates the effects on grains.
+//! **Invariant:** the predicted effects on grains come from `fail_over`, which also makes the real decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,6 @@
-//! Reasons for which `apply` rejects a command. A refusal is a value: the log entry stays and changes nothing.
+//! Reasons for which `apply` rejects a command.
+//!
+//! **Invariant:** a refusal is a value: the log entry stays and changes no object.
 
 use scrap_schema::id::{Epoch, Name};
 use scrap_schema::unit::Span;

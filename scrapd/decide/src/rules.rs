@@ -1,5 +1,10 @@
-//! Small rules about the replicated state that `apply` and the planners share. So `apply` accepts what the leader has
-//! decided with the same rule.
+//! Small rules about the replicated state that `apply` and the planners share, such as whether a grain may still run,
+//! which orphans are available, and which operations can be cancelled.
+//!
+//! **Invariant:** the result depends only on the replicated state. So `apply` can check a decision with the same rule
+//! that the leader has used.
+//!
+//! **Never:** use reports or the time.
 
 mod backups;
 mod battery;

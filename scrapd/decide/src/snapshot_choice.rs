@@ -1,4 +1,9 @@
 //! Finds the snapshot that a user means: by its name, by its guid or the first digits of it, or by a time.
+//!
+//! **Invariant:** a text that could mean several snapshots selects none of them. Only a name that was used repeatedly
+//! means the newest one.
+//!
+//! **Never:** decide how long a snapshot stays. `replicate` does that.
 
 use scrap_schema::id::Name;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};

@@ -1,6 +1,11 @@
-//! Reports what an operation needs if it has not advanced for a long time: what is missing, where, and a command for
-//! the operator. Such an operation does not fail. It continues as soon as it can, and its need is reported once, not in
-//! every round.
+//! Reports what an operation needs if it has been in one phase for 15 minutes and no data is being transferred for it:
+//! what is missing, where, and a command for the operator. The owner of a grain reports a start that cannot succeed
+//! (`plan_node`, `OperationStuck`).
+//!
+//! **Invariant:** a stalled operation does not fail, and continues as soon as it can. Its need is recorded once, with a
+//! command that shows more, until the reason changes (`docs/decisions/0027-stalled-operations.md`).
+//!
+//! **Never:** end a migration or a drain. Their modules do that.
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::operation::{Operation, OperationBlocker, Work};

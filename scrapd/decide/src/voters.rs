@@ -1,4 +1,8 @@
-//! Chooses the voters. Their number is always odd, and never falls below three automatically once there were three.
+//! Chooses the voters, and the node that takes over when the leader is drained.
+//!
+//! **Invariant:** the number of voters is odd. It decreases only if an operator removes nodes or recovers the cluster.
+//!
+//! **Never:** make a worker a voter. A worker votes only if the cluster was recovered from it, until another node can.
 
 use std::collections::BTreeSet;
 
