@@ -1,4 +1,9 @@
-//! Limits how much freed memory the C library keeps.
+//! Limits how much freed memory the C library keeps, and returns it to the kernel, because an idle daemon should need
+//! little on a small machine.
+//!
+//! **Invariant:** the limit is set before the daemon starts its threads.
+//!
+//! **Never:** replace the allocator.
 
 /// Limits the number of arenas from which the C library allocates memory. By default there are up to eight for each
 /// processor, and each one keeps memory that its threads have freed. Must be called before other threads start. Does

@@ -1,5 +1,6 @@
-//! Enums over all backends, because the backend is chosen at startup and the async traits cannot be trait objects. They
-//! only forward calls.
+//! Enums over all backends, because the backend is chosen at startup and the async traits cannot be trait objects.
+//!
+//! **Never:** do more than forward a call.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

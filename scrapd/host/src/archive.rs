@@ -1,4 +1,9 @@
-//! Reads the archive of a template, which contains the base system of grains and can be compressed.
+//! Reads the archive of a template, which contains the base system of grains and can be compressed. Decompresses it for
+//! `scrap-archive`.
+//!
+//! **Invariant:** the compression is detected from the content, not from a name.
+//!
+//! **Never:** start a program.
 
 mod compression;
 

@@ -1,5 +1,10 @@
-//! Reads and writes backup targets: repositories of restic, and ZFS datasets on removable disks or other machines.
-//! Never deletes anything that SCRAP has not written.
+//! Reads and writes backup targets: repositories of restic, and ZFS datasets on removable disks or on other machines
+//! behind ssh.
+//!
+//! **Invariant:** a backup on a target states its grain, cluster and time, so the catalog can be rebuilt from the
+//! target. Data stream between programs or through a buffer of fixed size. No secret is in a command line.
+//!
+//! **Never:** force an import or a receive, accept an unknown host key, or delete what SCRAP did not write.
 
 mod error;
 mod files;

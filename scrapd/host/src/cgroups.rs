@@ -1,5 +1,11 @@
 //! Measures, freezes, kills and removes the cgroup of a container in every mounted hierarchy, for cgroup v1 and v2. It
-//! starts no processes and changes only cgroups of SCRAP. [`programs`] limits the grains that are no containers.
+//! sets the limits of all grains on Linux, starts no processes, and changes only cgroups of SCRAP. [`programs`] limits
+//! the grains that are no containers.
+//!
+//! **Invariant:** no program of LXC is needed to kill a container and to verify that it is stopped, because these
+//! programs can hang.
+//!
+//! **Never:** set a memory limit below what a running grain uses.
 
 use std::collections::BTreeSet;
 use std::fs;

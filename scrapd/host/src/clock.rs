@@ -1,4 +1,9 @@
-//! Reads the clocks of the machine. No other module of the daemon does. It makes no decisions.
+//! Reads the boot clock, the wall clock and the processor time of threads, and aligns the pauses of regular loops
+//! (`docs/decisions/0041-idle-nodes-wake-rarely.md`).
+//!
+//! **Invariant:** no other module of the daemon reads these clocks.
+//!
+//! **Never:** make decisions, or change anything on the machine, except that this module forbids a suspend on FreeBSD.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -4,6 +4,11 @@
 //! A dataset has a live *head*, where the grain writes, and a line of snapshots, oldest first. The head of an owner is
 //! writable. The head of a standby is not mounted, and only [`Datasets::receive`] moves it forward. A snapshot is
 //! identified by its guid. No operation but [`Datasets::restore`] overwrites a head that has writes of its own.
+//!
+//! **Invariant:** when a method returns `Ok`, its effect is on stable storage. A crash during a method leaves the last
+//! valid state. Incomplete data never counts as complete.
+//!
+//! **Never:** receive a stream into a copy that it does not continue.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -14,9 +14,15 @@
 //! - A view of a snapshot is a copy without write permissions. A view of a head is the head itself.
 //!
 //! Layout: `root/{grains/<id>,orphans/<id>.<epoch>,templates/<id>,views,tmp}`. A dataset consists of `meta.json`
-//! (authoritative, replaced atomically), `snapshots/<guid>.manifest`, `packs/<random>.pack`, `head/`, and `head.index`,
-//! a cache. `ready/` contains the prepared files of a standby, which `ready.json` describes. Unfinished work is in
-//! `tmp`, which is emptied at the next start. Only one process may open a root at a time.
+//! (replaced atomically), `snapshots/<guid>.manifest`, `packs/<random>.pack`, `head/`, and `head.index`, a cache.
+//! `ready/` contains the prepared files of a standby, which `ready.json` describes. Only one process may open a root at
+//! a time.
+//!
+//! **Invariant:** `meta.json` of a dataset is authoritative. Unfinished work is in `tmp`, which is emptied at the next
+//! start. Prepared files are used only while `ready.json` names the snapshot that they contain; this file is removed
+//! before they change.
+//!
+//! **Never:** follow a symbolic link inside the files of a grain.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

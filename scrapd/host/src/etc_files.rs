@@ -1,5 +1,9 @@
-//! Writes the host name, the name servers and a setting for `/tmp` into `/etc` of a container or jail before every start.
-//! Never overwrites what the administrator of the grain has changed, and never follows a link.
+//! Writes the host name, the name servers and a setting for `/tmp` into `/etc` of a container or jail before every
+//! start.
+//!
+//! **Invariant:** a file that was changed inside the grain stays as it is.
+//!
+//! **Never:** follow a symbolic link.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,9 +1,12 @@
 //! Cuts the power of another node, with a fence agent of ClusterLabs or with a hook of the operator.
 //!
-//! No shell is used. The replicated state provides only the name of the program and that of the node; the configuration
-//! of this node names the directories. Programs and settings are used only if no user except for root and that of the
-//! daemon could have written them. Everything but a clear confirmation that the node is off is a failure, including a
-//! missing answer.
+//! No shell is used. The configuration of this node names the directories of the programs and of their settings.
+//!
+//! **Invariant:** only a clear confirmation that the node is off is a success. A missing answer is a failure. Fence
+//! agents that only block the access to storage or network are refused. The replicated state provides the names of the
+//! program and of the node, the protocol and the timeout, but no path, no argument and no setting.
+//!
+//! **Never:** start a program, or use settings, that other users than root and that of the daemon could have written.
 
 mod run;
 mod trust;

@@ -1,8 +1,14 @@
 //! Copies files between a client and a running grain, with `scrap-keeper` as a process of the grain. So the copy ends
-//! with the grain, reaches only its files, and needs none of its programs.
+//! with the grain, before its data are handed over. It reaches only its files, and needs none of its programs.
 //!
 //! In a container or a jail, the process has the rights of the root there. For an ordinary program, it resolves each
-//! path with the data of the grain as the root. It can also copy files while such a grain does not run.
+//! path with the data of the grain as the root. It can also copy files while such a grain does not run. Meanwhile,
+//! `api` of the daemon reserves its data, so that no other node takes them over.
+//!
+//! **Invariant:** names and links come from the grain and are not trusted. Each path is resolved with the files of the
+//! grain as the root, so no link leads out of them.
+//!
+//! **Never:** access the files of a running container with the rights of the host.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;

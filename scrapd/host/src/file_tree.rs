@@ -1,8 +1,10 @@
-//! Reads files of a grain that are outside of it, such as those of a snapshot. Never writes, and never starts a
-//! program.
+//! Reads files of a grain that are outside of it, such as those of a snapshot: lists folders, packs them into archives,
+//! and finds the files that only an orphan has.
 //!
-//! The grain chose the names and links, so they are not trusted. A path is resolved as inside the grain, so that no
-//! link leads out of its files.
+//! **Invariant:** names and links come from the grain and are not trusted. Each path is resolved with the files of the
+//! grain as the root, so no link leads out of them.
+//!
+//! **Never:** write, start a program, or open a device or a pipe of a snapshot.
 
 mod changes;
 mod resolver;

@@ -1,12 +1,18 @@
-//! `scrap-guard`: one small process per node that stops grains whose lease has expired.
+//! `scrap-guard`: one small process per node that stops grains whose lease has expired. It supervises all keepers of
+//! the node (`docs/decisions/0032-one-guard-per-node.md`).
 //!
 //! It outlives the daemon and works even if a keeper, the daemon or both hang. It kills a grain if its keeper did not
 //! stop it, feeds the hardware watchdog only while no grain has outlived its lease, and notifies other nodes when
 //! nothing runs under the lease any more.
 //!
-//! It makes no decisions: keepers ([`crate::keeper`]) write the deadlines, which they receive from the daemon. It has
-//! one thread and does not use tokio. While it watches, it allocates no memory and does not access the disk. Daemon,
-//! keepers and guard communicate through a `SharedState`.
+//! Keepers ([`crate::keeper`]) write the deadlines, which they receive from the daemon. The guard has one thread and
+//! does not use tokio. Daemon, keepers and guard communicate through a `SharedState`.
+//!
+//! **Invariant:** while it watches, the guard allocates no memory, accesses no disk and never blocks. It reports the
+//! end of a registration only after it has closed it. Then nothing that needs the lease can start under this
+//! registration.
+//!
+//! **Never:** make decisions, or change a deadline.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

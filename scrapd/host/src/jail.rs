@@ -1,12 +1,19 @@
-//! Runs grains as full FreeBSD systems in jails. Each jail has its own network stack, limits, and a few devices.
+//! Runs grains as full FreeBSD systems in jails (`docs/decisions/0044-jails.md`). Each jail has its own network stack,
+//! limits, and a few devices.
 //!
 //! The keeper of a grain ([`crate::keeper`]) starts a launcher, which is `scrap-keeper` again. The launcher creates the
 //! jail, runs `/etc/rc` and `/etc/rc.shutdown` in it, and ends when the jail has no processes. Keeper, guard and daemon
 //! need no program to end a jail: they remove it with a system call, and then verify in the process table that it is
-//! empty. The daemon removes its mounts and limits afterwards.
+//! empty.
 //!
 //! Files besides those of every keeper: `<run>/<grain>/{jail.json,jail-start.json}`. Name of the jail:
 //! `scrap-<run directory>-<grain>`.
+//!
+//! **Invariant:** a jail counts as stopped only if it was removed, and the process table then has no process in a jail
+//! with its name. The daemon removes its mounts and limits afterwards, also if a keeper or the guard has ended it.
+//!
+//! **Never:** mount on a symbolic link, start a jail that sees other devices than those of its list, or run an emulated
+//! jail for a user.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -9,7 +9,9 @@
 //! | `has_name(id, name)` | returns whether the jail with this id has this name, also while it is dying |
 //! | `list()` | returns all jails of the machine, also the dying ones |
 //!
-//! On FreeBSD, `remove` and `has_name` allocate no memory, because `scrap-guard` calls them.
+//! **Invariant:** on FreeBSD, `remove` and `has_name` allocate no memory, because `scrap-guard` calls them.
+//!
+//! **Never:** run an emulated jail for a user.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,11 +1,16 @@
-//! The keeper: one small process for each running grain.
+//! The keeper, `scrap-keeper`: one small process for each running grain.
 //!
 //! It starts the grain's program, restarts it, and writes its log. It stops the grain on request or when its lease has
-//! expired, even if the daemon is gone. It never extends the deadline itself, and it ends only after all processes of
-//! the grain.
+//! expired, even if the daemon is gone. It asks the init of a container to halt in the way that this init supports. If
+//! the init has just started and does not handle the request yet, the keeper repeats it.
 //!
-//! The main thread never waits for the disk; a second thread does all writes. It does not use tokio, and it writes
-//! nothing while nothing changes.
+//! The main thread never waits for the disk; a second thread does all writes. So a disk that stalls does not delay a
+//! deadline. The keeper does not use tokio, and it writes nothing while nothing changes.
+//!
+//! **Invariant:** a keeper holds a lock in the folder of its grain until it ends, and it ends after all processes of
+//! the grain. So a grain never has two keepers.
+//!
+//! **Never:** extend its own deadline.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -2,6 +2,9 @@
 //! it was killed. The runtimes that use this module define the program. It makes no decisions.
 //!
 //! Files: `<run>/<grain>/{keeper.json,lock,sock,log.<offset>,times.<offset>}`.
+//!
+//! **Invariant:** a grain never has two keepers, because a keeper holds the lock in the folder of its grain until it
+//! ends.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

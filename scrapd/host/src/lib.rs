@@ -1,9 +1,11 @@
 //! Host backends: storage, runtimes, network and fencing of one node.
 //!
 //! [`datasets::Datasets`] stores the data of grains and [`runtime::Runtime`] runs their programs. Each trait has real
-//! backends and an in-memory implementation, and one contract test suite runs against all of them. This crate makes no
-//! decisions: it contains no policies, no cluster state and no scheduling. It is the only crate that starts programs
-//! for grains.
+//! backends and an in-memory implementation, and one contract test suite runs against all of them.
+//!
+//! **Invariant:** only this package starts programs for grains.
+//!
+//! **Never:** make decisions, or read policies or the state of the cluster.
 
 pub mod allocator;
 pub mod any;

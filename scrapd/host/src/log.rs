@@ -1,8 +1,12 @@
 //! Logs of grains and of the daemon. A log consists of a few files of limited size, named by the offset of their first
-//! byte. The oldest file is deleted when a new one begins. Offsets count from the first byte ever written, so that a
-//! reader can continue after a rotation.
+//! byte. The oldest file is deleted when a new one begins.
 //!
-//! The text is stored as the program wrote it. For grains, a second file beside each one contains the times.
+//! For grains, a second file beside each one contains when and in which epoch the text was written.
+//!
+//! **Invariant:** offsets count from the first byte ever written, so a reader can continue after the oldest file was
+//! deleted.
+//!
+//! **Never:** change the text of a program.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

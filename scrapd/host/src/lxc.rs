@@ -1,13 +1,24 @@
-//! Runs grains as full systems in LXC containers. Each grain has its own users, cgroups with limits, and a view of the
-//! machine that shows nothing of the host.
+//! Runs grains as full systems in unprivileged LXC containers. Each grain has its own users, cgroups with limits, and a
+//! view of the machine that shows nothing of the host.
 //!
 //! One keeper ([`crate::keeper`]) per running grain starts `lxc-start` and outlives the daemon. It kills processes, and
-//! verifies that none are left, by the grain's cgroup and users. It uses none of LXC's programs for that, because they
-//! may hang or be missing.
+//! verifies that none are left, by the grain's cgroup and users.
 //!
 //! Files besides those of every keeper: `<run>/lxc/<grain>/{config,seccomp}`, which only root can read. Their folders
 //! must be traversable, because LXC accesses them as the grain's root. The same holds for the folders above a grain's
 //! data. Cgroups: `scrap-<run directory>-<grain>/{monitor,system}` in every hierarchy.
+//!
+//! The runtime changes the limits of a running container in its cgroup, and in the configuration with which the keeper
+//! starts it again. It assigns as many processors to a container as its limit needs. It connects to the ports of a
+//! container from inside its network.
+//!
+//! **Invariant:** only the keeper starts a container. The daemon starts additional programs inside it (`exec`,
+//! consoles). No program of LXC is needed to kill a container and to verify that it is stopped, because these programs
+//! can hang or be missing. Each value in the configuration of a container is fixed or checked, so a grain cannot add a
+//! line.
+//!
+//! **Never:** follow a symbolic link inside the files of a grain on the host, or set a memory limit below what a
+//! running grain uses.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

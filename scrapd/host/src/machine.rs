@@ -1,4 +1,6 @@
 //! Reads the size and the load of this machine, its batteries, and its network interfaces.
+//!
+//! **Never:** change anything on the machine.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};

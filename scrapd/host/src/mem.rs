@@ -1,6 +1,10 @@
-//! In-memory implementations of `Datasets` and `Runtime` for tests and witnesses. They keep the contract of the real
-//! backends and have helpers to write data, inspect it and inject failures. They never access a disk and start no
-//! programs except for `exec`.
+//! In-memory implementations of `Datasets` and `Runtime` for tests and witnesses. They have helpers to write data,
+//! inspect it and inject failures.
+//!
+//! **Invariant:** the in-memory backends pass the same contract tests as the real ones, so they reject what a real
+//! backend rejects.
+//!
+//! **Never:** access a disk, or start a program except for `exec` and `copy`.
 
 mod datasets;
 mod runtime;

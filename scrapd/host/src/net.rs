@@ -2,8 +2,9 @@
 //! it. All other connections are possible only if its manifest allows them.
 //!
 //! A grain is connected to its node by a pair of virtual interfaces. Its packets are routed, never bridged. The node
-//! answers on its LAN for the addresses of its grains. Both backends enforce the decisions of `policy`.
-//! [`pf`] describes the one for FreeBSD. On Linux, two mechanisms together enforce which packets pass:
+//! answers on its LAN for the addresses of its grains. `AnyNet::open` selects the backend of the platform: `host` on
+//! Linux, [`pf`] on FreeBSD. Both enforce the decisions of `policy`. On Linux, two mechanisms together enforce which
+//! packets pass (`docs/decisions/0013-grain-traffic-needs-an-nftables-mark.md`):
 //!
 //! 1. A table of nftables ([`rules`]) marks every packet that is allowed.
 //! 2. XFRM policies (`host::xfrm`) block every packet from an address of a grain, or to one, that has no mark. A filter
@@ -17,8 +18,18 @@
 //!
 //! All rules use the *name* of the grain's interface, which stays the same when the runtime creates the interface again
 //! at a restart. The runtime installs the filter then, and the daemon restores some settings of the interface. This
-//! module does not decide which connections are allowed. It only adds queries to the name servers of the node where a
-//! rule allows the internet.
+//! module adds queries to the name servers of the node where a rule allows the internet.
+//!
+//! `pf` uses an anchor and two routing tables (`docs/decisions/0045-pf-selects-the-routing-table.md`). It changes the
+//! machine only through the trait `System`, so its tests run on Linux against a model. It creates the epair of a grain,
+//! and the runtime connects the jail with the commands of `jail`.
+//!
+//! **Invariant:** without the table, grains have no connections, except TCP connections that their own node has opened
+//! to them. On FreeBSD without the anchor, a grain can also send packets to its own node, but cannot connect to it. The
+//! rules for a grain exist before its interface does.
+//!
+//! **Never:** decide which connections are allowed, or change the rules of other firewalls. If one drops packets of
+//! grains, the module reports it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

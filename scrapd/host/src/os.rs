@@ -1,8 +1,12 @@
-//! The functions in which Linux and FreeBSD differ, with one interface. The modules `linux` and `freebsd` have the same
-//! items. A function that cannot determine its result returns an error.
+//! The functions in which Linux and FreeBSD differ: extended attributes, paths below a root, syncs, random bytes,
+//! priorities, measurements of the machine, single processes, and default paths.
 //!
 //! The module `portable` implements functions that FreeBSD lacks with system calls that both systems have, so that its
-//! tests also run on Linux.
+//! tests also run on Linux. They compare its resolution of paths with `openat2`.
+//!
+//! **Invariant:** `os::linux` and `os::freebsd` have the same interface, so their callers need no `cfg` attribute.
+//!
+//! **Never:** return an empty list or a zero in place of an error.
 
 #[cfg(target_os = "freebsd")]
 mod freebsd;

@@ -1,4 +1,9 @@
-//! Gives consensus, leases and keepers priority over other programs for processor and disk.
+//! Gives consensus, leases and keepers priority over other programs for processor and disk (`docs/lease.md`).
+//!
+//! **Invariant:** a consensus thread that needs more than a quarter of a processor has ordinary priority until it needs
+//! less.
+//!
+//! **Never:** give priority to the program of a grain.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

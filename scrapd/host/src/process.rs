@@ -1,7 +1,8 @@
 //! Runtime that runs grains as process groups without isolation. It is the default.
 //!
-//! A grain's program runs as the user of the daemon and has access to the machine. Its memory, processor time and number
-//! of processes are limited with cgroups, if this daemon may create them (`cgroups::programs`).
+//! A grain's program runs as the user of the daemon and has access to the machine. Its memory, processor time and
+//! number of processes are limited with cgroups, if its spec limits them and this daemon may create cgroups
+//! (`cgroups::programs`).
 //!
 //! Each running grain has a keeper process ([`crate::keeper`]), which outlives the daemon. `keepers` starts it, finds
 //! it after a restart of the daemon, and cleans up if it was killed. So a service manager must not kill the whole
@@ -9,6 +10,10 @@
 //!
 //! Known gap: a process escapes if it leaves its session, clears its environment and loses its parent, and its keeper
 //! is then killed.
+//!
+//! **Invariant:** a process is identified by its pid and its start time, so a reused pid never matches.
+//!
+//! **Never:** use the cgroup of a program to find or to kill its processes, because not every machine has one.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

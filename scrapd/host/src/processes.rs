@@ -1,8 +1,11 @@
-//! Processes of grains: identifies, finds and measures them.
+//! Processes of grains: identifies, finds, measures and kills them, and finds the sockets on which they listen.
 //!
-//! A process is identified by its pid and its start time, so that a reused pid never matches. Each kernel has a module
-//! with the same items: `linux` reads `/proc`, `freebsd` reads the sysctl `kern.proc`. Both return an error if they
-//! cannot determine an answer, never an empty list.
+//! Each kernel has a module with the same items: `linux` reads `/proc`, `freebsd` reads the sysctl `kern.proc`.
+//!
+//! **Invariant:** a process is identified by its pid and its start time, so a reused pid never matches. A process table
+//! that cannot be read is an error, never an empty list.
+//!
+//! **Never:** use the cgroup of a program to find or to kill its processes, because not every machine has one.
 
 use std::io;
 

@@ -1,5 +1,8 @@
-//! Creates all commands of the daemon. Never uses a shell and never splits a string into arguments. The caller adds
-//! environment and pipes.
+//! Creates all commands of the daemon. The caller adds environment and pipes.
+//!
+//! **Invariant:** arguments are lists. A program inherits only `PATH` from the environment of the daemon.
+//!
+//! **Never:** pass a command line to a shell of the host, or split a string into arguments.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,10 @@
 //! The interface of the runtimes. A runtime starts and stops the programs of grains, and verifies that a stopped grain
 //! has no processes left.
+//!
+//! **Invariant:** "stopped" means that no process of the grain was found, not that a signal was sent. A grain whose
+//! state cannot be determined counts as running.
+//!
+//! **Never:** start a grain if a newer epoch of it runs, or if its deadline has passed.
 
 use std::collections::BTreeMap;
 use std::future::Future;

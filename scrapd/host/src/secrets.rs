@@ -1,4 +1,9 @@
 //! Stores the secrets of grains as files in memory. Each grain can read only its own. The contents are never printed.
+//!
+//! **Invariant:** the files exist only while the grain runs or is being started, and reach no disk except for swap
+//! space.
+//!
+//! **Never:** pass a secret as an argument or an environment variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

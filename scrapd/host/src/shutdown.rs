@@ -1,5 +1,7 @@
 //! Detects whether this machine is shutting down. The daemon checks this once when it is asked to end. If only the
 //! daemon restarts, its grains continue to run. A shutdown of the machine would kill them.
+//!
+//! **Never:** change anything on the machine.
 
 use std::ffi::OsStr;
 use std::path::Path;

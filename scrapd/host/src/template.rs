@@ -1,8 +1,12 @@
 //! Turns an archive into the files of a template, and detects its operating system and architecture. The archive can
-//! contain a system, an OCI image, or the folder of a Bastille or iocage jail.
+//! contain a system, an OCI image, or the folder of a Bastille or iocage jail. The module finds the system in it,
+//! applies the layers of an image, and completes a thin jail with its release.
 //!
-//! The archive is not trusted. Its symbolic links are never followed out of the template, and none of its programs is
-//! started.
+//! **Invariant:** the archive is not trusted. A path in the unpacked archive is used only after its parents were found
+//! to be folders, or its links were resolved inside the template. The result does not depend on the operating system of
+//! the node.
+//!
+//! **Never:** start a program of the archive, or apply file flags such as `schg`.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Cursor, Read};

@@ -1,4 +1,4 @@
-//! Pseudoterminals for interactive programs.
+//! Pseudoterminals for interactive programs inside grains.
 
 use std::fs::File;
 use std::io;

@@ -1,5 +1,6 @@
-//! Finds directories in memory file systems. Their contents do not reach a disk, except for swap space, and are gone
-//! after a reboot.
+//! Finds directories in memory file systems.
+//!
+//! **Invariant:** the files in these directories reach no disk except for swap space, and are gone after a reboot.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,6 @@
 //! Looks up users and groups in the databases of this machine.
+//!
+//! **Never:** change anything on the machine.
 
 use std::ffi::CString;
 

@@ -1,4 +1,8 @@
 //! Wake-on-LAN: finds the address under which this machine can be woken, and wakes other machines.
+//!
+//! **Invariant:** a packet is broadcast on one interface: that of the node's address, or of the default route.
+//!
+//! **Never:** report that a machine has received the packet.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};

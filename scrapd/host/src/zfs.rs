@@ -1,5 +1,6 @@
 //! Datasets in a ZFS pool, through the programs `zfs` and `zpool`. Needs OpenZFS 0.8 or later for all features.
-//! `probe::Capabilities` lists what happens with other versions.
+//! `probe::Capabilities` lists what happens with other versions. Every feature that may be missing has a fallback. With
+//! the cargo feature `libzfs`, and if `/dev/zfs` is available, `libzfs_core` does some of the work.
 //!
 //! Layout below the root dataset: `grains/<id>`, `orphans/<id>.<epoch>`, `templates/<id>`. New datasets are created in
 //! `incoming` and appear by a rename. `views` contains temporary clones for people, and `trash` datasets that are being
@@ -7,14 +8,27 @@
 //!
 //! - An owner is writable and mounted below the mount root. All other datasets are read-only and have no mountpoint,
 //!   except a template that is being unpacked.
-//! - This backend never rolls a dataset back, forces a receive, or removes what it did not create. Snapshots of other
-//!   programs do not disturb copies, as long as nothing else has changed. A removed dataset with such snapshots, or
-//!   with datasets below it, stays in `trash` until these are gone.
+//! - Snapshots of other programs do not disturb copies, as long as nothing else has changed. A removed dataset with
+//!   such snapshots, or with datasets below it, stays in `trash` until these are gone.
 //! - A clone of a template shares its blocks. A clone of a grain or orphan is a copy, made by a local stream, which
 //!   shares what the source shares with its template. So no grain depends on another one.
 //! - An orphan shares the snapshots before its base with its grain. If one is pruned there, the orphan loses it, too.
 //!   The base stays.
 //! - Holds are stored as properties. A `zfs hold` on each held snapshot also protects it from operators.
+//!
+//! Datasets that administrators have created below those of grains are reported, but not copied (`docs/storage.md`).
+//!
+//! Descriptions of datasets are cached to save commands. The description of one dataset is passed on with its lock, for
+//! 30 s at most, and never after a failure. The relations between datasets (clones, snapshots of templates) are cached
+//! until a command of SCRAP changes them or the regular scan reads them again.
+//!
+//! **Invariant:** every command has a time limit. For a stream this is the longest time without progress. Nothing is
+//! destroyed because of cached data: the pool is read again, and it rejects the removal of data that is still in use.
+//! Values are read from the output for programs, and from `zpool status` only where there is none. The cause of an
+//! error is recognized by its message, because exit codes differ between versions.
+//!
+//! **Never:** roll a dataset back, force a receive, or remove a dataset or snapshot that SCRAP did not create. Only
+//! views and incomplete datasets are removed with all their snapshots, because they contain no data of their own.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
