@@ -3,8 +3,16 @@
 //!
 //! The facts are in one [`AgentState`](crate::agent_state::AgentState) behind a mutex that is never held across an
 //! await. Each action runs in its own task and returns updates of the facts. Until then its [`ActionLock`] is taken.
-//! The agent plans nothing before this start of the daemon is registered and the registration is applied here, so an
-//! outdated state never starts anything (`docs/decisions/0004`).
+//!
+//! The agent also renews the lease, checks the health of grains, scans the storage each 30 s for manual changes,
+//! prepares copies for their promotion, measures how long grains take to stop and start, and reports problems of its
+//! host as events.
+//!
+//! **Invariant:** the agent plans nothing before this start of the daemon is registered and the registration is applied
+//! here, so an outdated state never starts anything (`docs/decisions/0004-no-actions-before-registration.md`). A clean
+//! shutdown is committed only if all grains are verified to be stopped, and the lease is renewed until then.
+//!
+//! **Never:** take over the lease of an earlier daemon (`docs/decisions/0034-no-lease-is-inherited.md`).
 mod actions;
 mod battery;
 mod child_datasets;

@@ -1,5 +1,10 @@
 //! The agent's state: the facts that `plan_node` decides on, and measurements for the reports. Changes only through
-//! [`Update`]s.
+//! [`Update`]s. The agent, the listeners and the streams share one handle to it. Actions and streams apply their
+//! updates without the loop of the agent.
+//!
+//! **Invariant:** the lock of the facts is never held across an await.
+//!
+//! **Never:** access the host, except to read its clocks.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,9 +1,17 @@
 //! The HTTP API `/v1`: parses requests strictly, proposes changes to the consensus and returns views. One file for each
 //! kind of object.
 //!
-//! It makes no decisions about grains or nodes and keeps no cluster state. Only `error` maps problems to HTTP statuses.
-//! **Invariant:** a change is one log entry, so a broken connection never leaves half of it. Only the purge of a grain
-//! that is not in the trash or has orphans needs several entries; it continues without its client.
+//! `authentication` identifies clients, and `authorization` checks their role (`docs/decisions/0036-roles.md`,
+//! `docs/decisions/0037-tokens.md`). The API makes no decisions about grains or nodes. Only `error` maps problems to
+//! HTTP statuses.
+//!
+//! **Invariant:** every endpoint states the role that it requires, or that it is public. The role is checked before the
+//! body is read and before the request is forwarded. A client that is limited to some grains sees no others. A change
+//! is one log entry, so a broken connection never leaves half of it. Only the purge of a grain that is not in the trash
+//! or has orphans needs several, and continues without its client.
+//!
+//! **Never:** keep state of the cluster, or use the threads of consensus, leases and grains. So requests cannot delay
+//! them.
 
 mod apply;
 mod arm;

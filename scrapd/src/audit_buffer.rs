@@ -1,8 +1,9 @@
 //! Collects audit entries for actions that do not change the replicated state: rejected requests, and sessions inside
 //! grains. Reports them to the cluster.
 //!
-//! **Invariant:** no request waits for an entry. Repeated requests are merged, so any number of them becomes only a few
-//! entries of the log.
+//! **Invariant:** no request waits for its audit entry. Repeated entries are merged, so clients cannot fill the log.
+//!
+//! **Never:** record changes. `apply` does that.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

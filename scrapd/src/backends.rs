@@ -1,9 +1,15 @@
-//! Opens the host backends that the configuration names, and reads once what is on this host.
+//! Opens the host backends that the configuration names, and reads once what is on this host, however long this takes.
+//! A witness uses the in-memory backends and never gets a grain.
 //!
-//! If the storage is missing, exported or hangs, or if programs are missing, the daemon continues: it votes, answers
-//! every request with the reason, reports it to the leader, and retries. Meanwhile it does not lead, is not registered
-//! and plans no actions. To the cluster the node is unresponsive, and its grains start elsewhere when its lease has
-//! expired.
+//! If the storage is missing, exported or hangs, or if programs are missing, the daemon continues. To the cluster the
+//! node is unresponsive, and its grains start elsewhere when its lease has expired.
+//!
+//! **Invariant:** while the backends cannot be opened, the node votes, avoids leadership, answers requests with the
+//! reason, and reports it to the leader. It registers, and acts on its grains, only when it has read what is on its
+//! host.
+//!
+//! **Never:** end the daemon because storage is missing or hangs. It retries, and ends only if an operator has to
+//! change the configuration or the installation.
 
 use std::net::TcpListener as StdListener;
 use std::os::unix::net::UnixListener as StdUnixListener;

@@ -1,5 +1,12 @@
-//! The work of this node on backup targets: the jobs that the leader has assigned to it, the search for removable disks,
-//! restores, and the recovery of a lost cluster. `scrap_decide::backup` makes the decisions.
+//! The work of this node on backup targets: the jobs that the leader has assigned to it, the search for removable
+//! disks, restores, and the recovery of a lost cluster. Also stores a description of its grain with each dataset.
+//! `scrap_decide::backup` makes the decisions.
+//!
+//! **Invariant:** the data of an existing grain are replaced only after the whole backup has arrived. A recovery can be
+//! repeated, and replaces nothing that an operator has created.
+//!
+//! **Never:** remove a lock of restic because of its age, or create a repository where one has existed, unless an
+//! operator requests it.
 
 pub mod access;
 mod configuration;

@@ -1,8 +1,13 @@
-//! Keeps the certificate of this node valid, and the CA key on the nodes that must be able to sign certificates.
+//! Keeps the certificate of this node valid, and the CA key on the nodes that must be able to sign certificates
+//! (`docs/decisions/0035-node-certificates.md`).
 //!
 //! Starts before the host backends are open, because a node whose storage needs an operator still votes. Open
-//! connections are not affected by a new certificate. A node that was off for longer than its certificate is valid gets
-//! a new one for the same key.
+//! connections are not affected by a new certificate.
+//!
+//! **Invariant:** a new voter gets the CA key before it votes. The last node with the CA key does not delete it. A
+//! member that has its own key can renew its certificate even after the certificate has expired.
+//!
+//! **Never:** send a private key to another machine, except the CA key to nodes that must be able to sign.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

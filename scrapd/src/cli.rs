@@ -1,5 +1,7 @@
 //! Runs the commands of `scrapd`: reads the configuration, calls the module that does the work, and prints the result
-//! or the error. Makes no decisions about clusters.
+//! or the error. `init` and `join` create a missing configuration.
+//!
+//! **Never:** make decisions about clusters.
 
 mod addresses;
 mod first_config;

@@ -1,7 +1,10 @@
 //! The configuration of a node: reads a TOML file and returns checked values.
 //!
-//! All errors of a file are reported together, with their lines. This module opens no sockets, resolves no host names
-//! and changes no files.
+//! All errors of a file are reported together, with their lines.
+//!
+//! **Invariant:** unknown keys in the configuration are errors.
+//!
+//! **Never:** resolve a host name from the configuration, open a socket, or change a file.
 
 mod fault;
 mod host;

@@ -1,5 +1,8 @@
-//! The data folder of a node: locks it, lists its content, and writes files atomically. Never removes anything that
-//! `scrapd` has not created.
+//! The data folder of a node: locks it, lists its content, and writes files.
+//!
+//! **Invariant:** files are written atomically.
+//!
+//! **Never:** remove anything that `scrapd` has not created.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};

@@ -1,5 +1,7 @@
 //! Reads and changes datasets, and returns the facts that result. The agent, the actions and the streams use these
 //! functions.
+//!
+//! **Never:** decide which step is due. `scrap-decide` does that.
 
 pub(crate) mod rescan;
 

@@ -1,5 +1,8 @@
-//! Carries out the actions that `plan_node` returned: one match over [`HostAction`]. Makes no decisions. Every action
-//! can be repeated safely.
+//! Carries out the actions that `plan_node` returned: one match over [`HostAction`].
+//!
+//! **Invariant:** every action can be repeated safely.
+//!
+//! **Never:** decide whether an action is useful.
 
 mod run;
 

@@ -1,5 +1,7 @@
 //! Reads the log of a grain on this node. The owner of a grain also requests the logs of earlier owners, and merges
 //! them.
+//!
+//! **Invariant:** only the owner of a grain gets its logs from other nodes.
 
 mod merge;
 

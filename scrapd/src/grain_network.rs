@@ -1,5 +1,9 @@
 //! Configures the network of this node's grains: translates the replicated state for the host backend, and checks the
-//! result regularly.
+//! result regularly. Also checks that the addresses of grains are free, and announces them.
+//!
+//! **Invariant:** the firewall rules of a grain are set before its interface exists.
+//!
+//! **Never:** decide which step is due. `scrap-decide` does that.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

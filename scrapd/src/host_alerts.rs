@@ -1,7 +1,11 @@
 //! Reports findings about this host to the cluster, which records them as events. A finding is a problem with a part of
 //! the host, such as the storage or the network, or the end of one.
 //!
-//! The agent's state contains the last reports. A finding is reported again only if it has changed, or after a while.
+//! The agent's state contains the last reports.
+//!
+//! **Invariant:** a finding is reported again only if it has changed, or after a while.
+//!
+//! **Never:** decide which step is due. `scrap-decide` does that.
 
 use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::clock;

@@ -1,5 +1,8 @@
-//! The identity of this node: one file in the data folder. `init`, `join` and `recover` write it as their last step. It
-//! is never guessed.
+//! The identity of this node: one file in the data folder.
+//!
+//! **Invariant:** `init`, `join` and `recover` write the identity as their last step.
+//!
+//! **Never:** guess an identity.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,9 @@
 //! Stores when the daemon ended cleanly, and how complete the copies on this node were then. The next start reports
-//! this to the leader. If all nodes were off and one does not return, the leader uses it to limit the reported data
-//! loss.
+//! this to the leader. If all nodes were off and one does not return, the leader derives from it when that node can
+//! have written last, which limits the reported data loss.
+//!
+//! **Invariant:** `last-run.json` is removed before the node takes part in the consensus, and its time is ignored if
+//! the log has changed since, so it always describes the previous run.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;

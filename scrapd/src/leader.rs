@@ -1,8 +1,13 @@
 //! The leader's loop: reads the state, calls `plan_cluster`, and proposes the commands that it returns. Runs on every
-//! node, but does nothing while another node leads.
+//! node, but does nothing while another node leads. Also answers renewals, changes the voters and runs fence agents.
 //!
-//! Reads the clock once per round. Makes no decisions: `scrap_decide::plan_cluster` returns the commands, and
-//! `scrap_decide::voters` chooses the voters.
+//! Makes no decisions: `scrap_decide::plan_cluster` returns the commands, and `scrap_decide::voters` chooses the
+//! voters.
+//!
+//! **Invariant:** each plan uses one reading of the clocks. The reports of the nodes are discarded when the leadership
+//! ends.
+//!
+//! **Never:** pass its own decisions on to another leader. The next leader may have newer information.
 
 mod power;
 mod state;

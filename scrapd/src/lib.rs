@@ -1,4 +1,4 @@
-//! The daemon `scrapd`, which runs on every node.
+//! The daemon `scrapd`, which runs on every node: its loops, listeners and databases.
 //!
 //! | task | reads | writes |
 //! |---|---|---|
@@ -12,6 +12,11 @@
 //! The consensus, the leases and the `peer` listener run on their own runtime, so that load on the API cannot cause an
 //! election (`docs/decisions/0007`). [`run`] starts all tasks. `scrap-decide` makes the decisions, and `scrap-host`
 //! carries out the actions.
+//!
+//! **Invariant:** the daemon makes no decisions about nodes and grains. A condition on the state of the cluster belongs
+//! in `scrap-decide`.
+//!
+//! **Never:** start a program directly, except in `demo`. `scrap-host` does that.
 #![forbid(unsafe_code)]
 
 pub mod agent;

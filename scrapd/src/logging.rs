@@ -1,4 +1,8 @@
-//! Sets up the daemon's log and its panic report. Never writes to stdout.
+//! Sets up the daemon's log and its panic report, and stores a copy of the log that the API can show.
+//!
+//! **Invariant:** a panic in any thread ends the process.
+//!
+//! **Never:** write to stdout.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::panic;

@@ -1,8 +1,9 @@
-//! Identifies users with an identity provider (OpenID Connect). Does not grant access; the caller does that.
+//! Identifies users with an identity provider (OpenID Connect, `docs/decisions/0039-logins.md`).
 //!
-//! **Invariant:** nothing is stored between the two requests of a login, so that another leader can complete it.
-//! Statements of the client are not trusted. Only data that the provider has signed for this cluster, or returned to
-//! it, counts.
+//! **Invariant:** nothing is stored between the two requests of a login, so that another leader can complete it. Only
+//! data that the provider has signed for this cluster, or returned to it, counts.
+//!
+//! **Never:** grant a role, or trust statements of the client. The caller grants access.
 
 mod error;
 mod http;

@@ -1,4 +1,4 @@
-//! The limit for open files of the daemon.
+//! Raises the limit for open files of the daemon.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;

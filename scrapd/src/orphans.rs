@@ -1,4 +1,6 @@
-//! Reads the content of orphans for users: the differences, a view, and single files. Never changes an orphan.
+//! Reads the content of orphans for users: the differences, a view, and single files.
+//!
+//! **Never:** change an orphan while showing it, or delay a start or a move of the grain for that.
 
 use std::io;
 use std::path::PathBuf;

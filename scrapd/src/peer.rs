@@ -1,8 +1,14 @@
-//! Communication between nodes: lease renewals, queries about copies, and streams. Contains the client and the
-//! messages. [`peer_routes`](crate::peer_routes) answers the calls.
+//! Communication between nodes: lease renewals, queries about copies, streams, secrets, logs and certificates, and the
+//! reason why a node is not ready. `peer::client` sends the calls, and `peer::messages` contains their bodies.
+//! [`peer_routes`](crate::peer_routes) answers them. `peer::relocation` moves a connection off the thread of the
+//! consensus, unless it is for the consensus or a lease.
 //!
 //! HTTP/1.1 over TLS, with the certificates of both nodes. Each stream has its own connection; streams are never
-//! multiplexed. Statements of a call about its sender count only if the sender's certificate confirms them.
+//! multiplexed.
+//!
+//! **Invariant:** the certificate of a node identifies it.
+//!
+//! **Never:** trust what a call states about its sender, unless the certificate confirms it.
 
 pub mod client;
 pub mod messages;

@@ -1,4 +1,10 @@
-//! The routes for lease renewals, queries about copies, streams, templates and secrets.
+//! The routes for lease renewals, queries about copies, streams, templates, secrets, logs and certificates, and for the
+//! reason why a node is not ready. The bodies are in `peer::messages`.
+//!
+//! **Invariant:** a node can renew only its own lease and send only streams of grains that it owns. Its certificate
+//! identifies it.
+//!
+//! **Never:** trust what a call states about its sender.
 
 mod backups;
 pub mod trust;

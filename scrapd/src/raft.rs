@@ -1,11 +1,19 @@
-//! Consensus: the replicated log and the state that results from it. Only this module uses `openraft`.
+//! Consensus: the replicated log and the state that results from it.
 //!
 //! Other modules use [`Consensus`] to propose changes, to read the state, to confirm leadership and to change the
 //! members. This module contains no SQL (that is in `store`), no decisions about grains or nodes (`scrap-decide`) and
 //! no HTTP status of the API.
 //!
-//! **Invariant:** a proposal is acknowledged only after its entry is on disk on a majority of the voters and applied
-//! here.
+//! The module also reads the log of a node whose cluster has lost its majority, and makes this node the only voter.
+//! While there is no leader, `raft::search` finds nodes whose addresses have changed.
+//!
+//! **Invariant:** a successful proposal is on disk on a majority of the voters and applied on the leader. Nodes
+//! communicate only within one cluster and one generation. A node that learns of a newer generation stops confirming
+//! anything (`docs/decisions/0023-recovery-without-a-majority.md`).
+//!
+//! **Never:** accept a leader that is not a voter. There is one exception: while no other node leads and at least half
+//! of the known voters do not answer, these voters may have been replaced (`docs/decisions/0035-node-certificates.md`).
+//! No other module uses `openraft`.
 
 mod addresses;
 mod confirm;

@@ -1,5 +1,7 @@
-//! Determines why the daemon has started, and counts the restarts of grains that no operator has requested. Both are
-//! only for reports, and never influence a decision.
+//! Determines why the daemon has started, and counts the restarts of grains that no operator has requested. For the
+//! former, it stores the boot of the machine and whether the daemon has ended cleanly.
+//!
+//! **Invariant:** both results are only for reports. No decision depends on them.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,5 +1,10 @@
-//! Delivers secrets to grains. A node with the CA key decrypts them and sends them to the owner of the grain only. The
-//! owner writes them to files in memory.
+//! Delivers secrets to grains (`docs/decisions/0038-audit-secrets-limits.md`). A node with the CA key decrypts them and
+//! sends them to the owner of the grain. The owner writes them to files in memory.
+//!
+//! **Invariant:** this module sends a secret only to the owner of a grain that uses it. `backup::access` sends the
+//! secrets of a backup target to the nodes that work on it.
+//!
+//! **Never:** start a grain without its secrets.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,10 @@
-//! Makes this machine a node: creates a cluster, joins one, or recovers one that has lost its majority. Each command
-//! writes the identity as its last step and can be repeated until then. Never changes a folder that contains files of
-//! other programs.
+//! Makes this machine a node: creates a cluster, joins one, or recovers one that has lost its majority for good
+//! (`docs/reference/the-majority-is-gone.md`).
+//!
+//! **Invariant:** the identity is written as the last step, and each command can be repeated until then. The identity
+//! and databases of an earlier node are moved to another folder, not removed.
+//!
+//! **Never:** guess an identity, or change a folder that contains files of other programs.
 
 mod join;
 mod new_node;

@@ -1,4 +1,7 @@
-//! Ends the daemon in the order that is safe for its grains. Never commits a clean shutdown while one may still run.
+//! Ends the daemon in the order that is safe for its grains.
+//!
+//! **Invariant:** a clean shutdown is committed only if all grains are verified to be stopped, and the lease is renewed
+//! until then.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! The snapshots of grains on this node, for users: lists them, keeps them while they are needed, and reads their
-//! files. Never changes the data of a grain.
+//! files.
+//!
+//! **Invariant:** a snapshot that a user has chosen is not pruned before the operation that needs it has begun.
+//!
+//! **Never:** change a snapshot or the data of a grain while showing them, or delay a start or a move of the grain for
+//! that.
 
 use std::collections::BTreeMap;
 use std::io;

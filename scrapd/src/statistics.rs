@@ -1,4 +1,9 @@
-//! Counts what has happened since the start of the daemon, for the metrics. Nothing here is stored or replicated.
+//! Counts elections, commits, fences and failovers for the metrics. Nothing here is stored or replicated.
+//!
+//! **Invariant:** the counters begin with each start of the daemon. Entries that it applies again during its start are
+//! not counted.
+//!
+//! **Never:** influence a decision.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,14 @@
-//! The databases. All SQL statements are in this module; it accepts rows and returns values.
+//! The databases. The module accepts rows and returns values.
 //!
 //! `raft.db` contains the log; every commit is on disk before it counts. `state.db` contains the replicated state; a
 //! power failure can lose its last commits, and they are restored from the log. One task owns the writing connection of
-//! each database. The module contains nothing about elections or HTTP.
+//! each database.
 //!
-//! **Invariant:** after a failed write the task stops. Nothing is written or retried after that.
+//! **Invariant:** all SQL statements are here. After a failed write or sync, nothing more is written or retried, and
+//! the daemon ends. The next start first writes everything that it finds in the WAL to the database file, if the disk
+//! has room for it.
+//!
+//! **Never:** contain anything about elections or HTTP.
 
 mod batch;
 pub(crate) mod crash;

@@ -1,6 +1,10 @@
 //! Limits the number of concurrent streams. Each one needs some MiB of memory and a share of the disk's bandwidth, and
 //! a node can have copies of hundreds of grains. Full streams and increments have separate limits, so that a long full
 //! stream does not delay increments.
+//!
+//! **Invariant:** in each direction, a node handles at most two full streams and four increments at the same time. Only
+//! the last state of a stopped grain does not wait for others. Templates that a node fetches before it needs them do
+//! not count, because the node limits their transfer rate.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Reports to systemd that the node is ready, that it is alive, and that it ends. This requires `Type=notify` and
-//! `WatchdogSec=` in the unit. Without systemd it does nothing.
+//! Reports to systemd that the node is ready or still waits, that it is alive, and that it ends. This requires
+//! `Type=notify` and `WatchdogSec=` in the unit. Without systemd it does nothing.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Templates on this node: imported from an archive, or fetched from another node. `plan_node` decides which templates
 //! a node needs.
 //!
-//! **Invariant:** a template without a sealed snapshot does not count. Files of an archive are written below one folder
-//! only.
+//! **Invariant:** a template counts only when it is sealed. A failed import is removed, unless the cluster did not
+//! answer and may have added the template. Files of an archive are written below one folder only.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Opens terminals inside grains: for a program, or for the console of a container.
 //!
-//! **Invariant:** no shell of the machine is involved. The program ends when its session is dropped.
+//! **Invariant:** no shell of the machine is involved. A terminal session ends with its connection, and the program
+//! ends when its session is dropped.
 
 use std::collections::BTreeMap;
 

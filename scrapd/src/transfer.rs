@@ -1,9 +1,14 @@
 //! Streams of snapshots between nodes, with backpressure, and with a byte count and a BLAKE3 hash at the end.
 //!
 //! A stream consists of frames: the length of the frame (4 bytes, big-endian), then its data. A length of zero begins
-//! the trailer: the number of bytes in the stream (8 bytes, big-endian) and their BLAKE3 hash (32 bytes). A stream
-//! without a valid trailer is rejected, so the receiver holds the last bytes back until it has checked the trailer.
-//! `scrap_decide::replicate` decides whether a node may send a stream.
+//! the trailer: the number of bytes in the stream (8 bytes, big-endian) and their BLAKE3 hash (32 bytes). The receiver
+//! holds the last bytes back until it has checked the trailer. `scrap_decide::replicate` decides whether a node may
+//! send a stream.
+//!
+//! **Invariant:** a stream without a valid trailer has no effect. `replicate` is asked before a stream is received, and
+//! again after each change of the state while it is received.
+//!
+//! **Never:** wait forever. A stream without progress ends after a minute.
 
 mod frames;
 mod receive;

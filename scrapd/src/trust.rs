@@ -1,8 +1,13 @@
-//! Authenticates nodes: the cluster's certificate authority (CA), the certificate of this node, and TLS 1.3 with both.
+//! Authenticates nodes: the cluster's certificate authority (CA), the keys and certificates of this node, and TLS 1.3
+//! with both (`docs/decisions/0035-node-certificates.md`).
 //!
 //! Trusts only the cluster's own root certificates. Identifies callers; other modules decide what a caller may do.
-//! **Invariant:** no private key leaves its machine, except the CA key, which is sent only to nodes that must be able to
-//! sign certificates.
+//!
+//! **Invariant:** a node is identified by its certificate. A certificate that is not valid yet is accepted, because the
+//! clock of this machine can be slow.
+//!
+//! **Never:** send a private key to another machine, except the CA key to nodes that must be able to sign. No key is in
+//! the log.
 
 mod authority;
 mod caller;
