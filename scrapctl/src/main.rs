@@ -1,6 +1,15 @@
-//! The command-line client of SCRAP. Sends requests to the HTTP API of the cluster and prints the responses.
-//! Uses the API types of `scrap-schema` and nothing of the daemon. Leaves every decision about the cluster to the
-//! cluster.
+//! The command-line client of SCRAP. Sends requests to the HTTP API of the cluster and prints the responses. Uses the
+//! API types of `scrap-schema`.
+//!
+//! `cli` defines the commands, `settings` combines flags, environment and configuration file, and `client` sends
+//! requests to any node that answers. `cmd` has one function for each command. `render` converts values to text,
+//! `progress` shows running operations, and `print` writes the output. `failure` defines the exit status, and
+//! `complete` provides names for shell completion.
+//!
+//! **Invariant:** stdout contains only results, and messages go to stderr. `print` is the only module that writes to
+//! them.
+//!
+//! **Never:** use types of the daemon, or make decisions about the cluster.
 #![forbid(unsafe_code)]
 
 mod cli;

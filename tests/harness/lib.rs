@@ -1,4 +1,12 @@
-//! Code that the test suites share: simulated and real clusters, and their checks. Never part of the product.
+//! Code that the test suites share: simulated and real clusters, and their checks.
+//!
+//! The simulator runs the real `plan_cluster`, `apply`, `plan_node` and `check_invariants` on virtual clocks. Its
+//! checks do not use the code that decides (`docs/decisions/0021-simulator-coverage.md`).
+//!
+//! **Invariant:** tests wait for conditions, not for a fixed time. No suite asserts how long something takes. A test
+//! that cannot run is listed as skipped (`CONTRIBUTING.md`), and never counts as passed.
+//!
+//! **Never:** become part of the product.
 
 #[cfg(target_os = "linux")]
 pub mod chaos;

@@ -1,5 +1,9 @@
-//! Runs a cluster of three nodes on one machine, to try out features and failures. It signals only processes of the
-//! demo, and communicates with its nodes only through their API.
+//! Runs a cluster of three nodes on one machine, to try out features and failures. A tour compares the reports of the
+//! cluster with the measurements of a client. `scrap-guestbook` is the web site that runs there as a grain.
+//!
+//! **Invariant:** the demo communicates with its nodes only through their public API.
+//!
+//! **Never:** signal a process that it has not identified as its own.
 #![forbid(unsafe_code)]
 
 mod api;

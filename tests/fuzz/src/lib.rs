@@ -1,8 +1,10 @@
-//! Fuzz targets for all code that parses data from untrusted sources. No input may cause a panic or use much more
-//! memory than its size justifies. Accepted input must be written again in the same way.
+//! Fuzz targets for all code that parses data from untrusted sources.
 //!
-//! `tests/fuzz/run` searches for inputs that violate this, without a time limit. In every run of the test suite, the
-//! targets get the files in `corpus` and a few thousand variations of them.
+//! `tests/fuzz/run` searches for inputs that violate the invariant, without a time limit. In every run of the test
+//! suite, the targets get the files in `corpus` and a few thousand variations of them.
+//!
+//! **Invariant:** no input causes a panic or uses much more memory than its size justifies. Accepted input is written
+//! again in the same way.
 
 use std::sync::LazyLock;
 
