@@ -1,5 +1,5 @@
 //! Checks documents, scenarios and expected outputs: they are complete and used, and refer to nothing outside of the
-//! repository.
+//! repository. Also checks that module comments state an invariant.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -10,6 +10,36 @@ use crate::{assert_no_violations, root};
 const SCENARIO: [&str; 4] = ["README", "expect.log", "script", "world.toml"];
 /// Folders of expected outputs.
 const GOLDENS: [&str; 4] = ["golden", "goldens", "malformed", "wellformed"];
+/// Folders of the libraries whose root and top-level modules each state an invariant.
+const LIBRARIES: [&str; 4] = ["schema/src", "scrapd/decide/src", "scrapd/host/src", "scrapd/src"];
+/// Roots of the other packages, which each state an invariant.
+const OTHER_PACKAGES: [&str; 6] = [
+    "schema/archive/src/lib.rs",
+    "schema/wire/src/lib.rs",
+    "scrapctl/src/main.rs",
+    "scrapd/demo/src/main.rs",
+    "tests/fuzz/src/lib.rs",
+    "tests/harness/lib.rs",
+];
+/// Modules that have no invariant of their own.
+const WITHOUT_INVARIANT: [&str; 16] = [
+    "schema/src/egress.rs",
+    "scrapd/host/src/any.rs",
+    "scrapd/host/src/machine.rs",
+    "scrapd/host/src/shutdown.rs",
+    "scrapd/host/src/terminal.rs",
+    "scrapd/host/src/users.rs",
+    "scrapd/src/args.rs",
+    "scrapd/src/cli.rs",
+    "scrapd/src/datasets.rs",
+    "scrapd/src/demo.rs",
+    "scrapd/src/facts.rs",
+    "scrapd/src/local_node.rs",
+    "scrapd/src/open_files.rs",
+    "scrapd/src/orphans.rs",
+    "scrapd/src/stdout.rs",
+    "scrapd/src/systemd_notify.rs",
+];
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_default()
@@ -28,58 +58,46 @@ fn modules(library: &str) -> Vec<String> {
     found
 }
 
-/// Returns the modules without a heading in the document, and the headings without an invariant. A heading names
-/// modules in backticks.
-fn missing_descriptions(document: &str, modules: &[String]) -> Vec<String> {
-    let mut sections: Vec<(&str, bool)> = Vec::new();
-    for line in document.lines() {
-        if line.starts_with('#') && line.contains('`') {
-            sections.push((line, false));
-        } else if line.starts_with("**Invariant:**")
-            && let Some((_, has)) = sections.last_mut()
-        {
-            *has = true;
-        }
+/// Returns whether a paragraph of the comment at the top of a source begins with `**Invariant:**`.
+fn has_invariant(source: &str) -> bool {
+    let comment: Vec<&str> = source.lines().take_while(|line| line.starts_with("//!")).collect();
+    comment.join("\n").contains("\n//!\n//! **Invariant:** ")
+}
+
+/// Returns a violation if a source has no invariant, or if it has one although it is listed as an exception.
+fn check_invariant(path: &str, source: &str) -> Option<String> {
+    match (has_invariant(source), WITHOUT_INVARIANT.contains(&path)) {
+        (false, false) => Some(format!("{path}: the module comment has no `**Invariant:**`")),
+        (true, true) => Some(format!("{path}: has an invariant, but is in `WITHOUT_INVARIANT`")),
+        (true, false) | (false, true) => None,
     }
-    let unnamed = modules
-        .iter()
-        .filter(|module| !sections.iter().any(|(line, _)| line.contains(&format!("`{module}`"))));
-    let unnamed =
-        unnamed.map(|module| format!("docs/ARCHITECTURE.md has no heading with `{module}`"));
-    let bare = sections.iter().filter(|(_, has)| !has);
-    let bare =
-        bare.map(|(line, _)| format!("docs/ARCHITECTURE.md: no **Invariant:** under `{line}`"));
-    unnamed.chain(bare).collect()
 }
 
 #[test]
-fn architecture_describes_every_module_with_an_invariant() {
-    let bad = missing_descriptions(
-        "## `a`\ntext\n### `b` · `c`\n**Invariant:** no x.\n",
-        &["a".into(), "c".into(), "d".into()],
-    );
-    assert_eq!(bad.len(), 2, "{bad:?}");
-    let packages = [
-        "scrap-schema",
-        "scrap-decide",
-        "scrap-host",
-        "scrapd",
-        "scrap-demo",
-        "scrapctl",
-        "scrap-tests",
-    ];
-    let mut names: Vec<String> = packages.map(ToOwned::to_owned).into();
-    for library in [
-        "schema/src/lib.rs",
-        "scrapd/decide/src/lib.rs",
-        "scrapd/host/src/lib.rs",
-        "scrapd/src/lib.rs",
+fn every_module_comment_states_an_invariant() {
+    let valid = "//! Text.\n//!\n//! **Invariant:** no x.\n";
+    assert_eq!(check_invariant("a.rs", valid), None);
+    assert!(check_invariant(WITHOUT_INVARIANT[0], valid).is_some());
+    for wrong in [
+        "//! Text.\n",
+        "//! Text.\n//! **Invariant:** no x.\n",
+        "//! Text.\nmod a {\n//!\n//! **Invariant:** no x.\n}\n",
     ] {
-        let found = modules(&read(library));
-        assert!(found.len() > 5, "{library}");
-        names.extend(found);
+        assert!(check_invariant("a.rs", wrong).is_some(), "{wrong}");
     }
-    assert_no_violations(missing_descriptions(&read("docs/ARCHITECTURE.md"), &names));
+    let mut paths: Vec<String> = OTHER_PACKAGES.map(ToOwned::to_owned).into();
+    for folder in LIBRARIES {
+        let library = format!("{folder}/lib.rs");
+        let found = modules(&read(&library));
+        assert!(found.len() > 5, "{library}");
+        paths.push(library);
+        paths.extend(found.iter().map(|module| format!("{folder}/{module}.rs")));
+    }
+    for exception in WITHOUT_INVARIANT {
+        assert!(paths.iter().any(|path| path == exception), "{exception} is not a module");
+    }
+    let found = paths.iter().filter_map(|path| check_invariant(path, &read(path)));
+    assert_no_violations(found.collect());
 }
 
 fn incomplete_scenarios(paths: &[String]) -> Vec<String> {
