@@ -34,7 +34,7 @@ use std::time::Duration;
 use scrap_decide::cluster::Cluster;
 use scrap_decide::pace::listing_interval;
 use scrap_decide::plan_node::{ActionLock, HostAction};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;

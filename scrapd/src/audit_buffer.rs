@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::audit::Note;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;

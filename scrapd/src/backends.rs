@@ -17,17 +17,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use scrap_host::any::{AnyDatasets, AnyRuntime};
 use scrap_host::backup::BackupDirs;
-use scrap_host::datasets::{Cause, DatasetError, Datasets as _};
-use scrap_host::dir::DirDatasets;
-use scrap_host::guard::{AnyGuard, Guard, GuardError, Settings};
-use scrap_host::jail::JailRuntime;
-use scrap_host::mem::{MemDatasets, MemRuntime};
 use scrap_host::net::{AnyNet, NetSettings};
-use scrap_host::process::{OpenError, ProcessRuntime};
-use scrap_host::secrets::SecretsDir;
-use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::runtime::any::AnyRuntime;
+use scrap_host::runtime::guard::{AnyGuard, Guard, GuardError, Settings};
+use scrap_host::runtime::jail::JailRuntime;
+use scrap_host::runtime::mem::MemRuntime;
+use scrap_host::runtime::process::{OpenError, ProcessRuntime};
+use scrap_host::runtime::secrets::SecretsDir;
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
+use scrap_host::storage::dir::DirDatasets;
+use scrap_host::storage::mem::MemDatasets;
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
 use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
@@ -35,7 +37,6 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use crate::agent;
 use crate::agent_state::handle::Handle;
 use crate::api::{self, ApiListener, ConnectionLimits};
 use crate::audit_buffer::AuditBuffer;
@@ -43,9 +44,9 @@ use crate::certificates::CertificateManager;
 use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::local_node::Host;
 use crate::logging::chain;
-use crate::peer_routes;
 use crate::raft::Consensus;
 use crate::trust::ClusterTlsAcceptor;
+use crate::{agent, peer_routes};
 
 /// Pause between two attempts.
 const RETRY: Duration = Duration::from_secs(2);

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use scrap_decide::backup::node_of_target;
 use scrap_decide::cluster::{Cluster, Job, Task};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::{BackupCommand, JobResult, Proposal};
 use scrap_schema::id::Name;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use scrap_host::os::advice::{LIST_INTERFACES, LIST_PORTS, SHOW_MOUNT, START_COMMAND};
+use scrap_host::os::sys::advice::{LIST_INTERFACES, LIST_PORTS, SHOW_MOUNT, START_COMMAND};
 use scrap_schema::problem::Exit;
 use scrap_schema::timing::Preset;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
@@ -45,7 +45,7 @@ pub fn main(cli: Cli) -> ExitCode {
         DaemonCommand::Join(args) => block_on(join(args)),
         DaemonCommand::Recover(args) => block_on(recover(args)),
         DaemonCommand::Run(args) => {
-            scrap_host::allocator::limit_arenas();
+            scrap_host::os::allocator::limit_arenas();
             block_on(daemon(args))
         }
         DaemonCommand::Completion { shell } => manual::completion(shell),

@@ -30,7 +30,7 @@ pub use types::{
 pub use crate::logging::{LogConfig, LogFormat};
 
 /// The path of the configuration if none is given.
-pub const DEFAULT_PATH: &str = scrap_host::os::paths::CONFIG;
+pub const DEFAULT_PATH: &str = scrap_host::os::sys::paths::CONFIG;
 
 impl Config {
     /// Reads and checks a configuration file.

@@ -7,9 +7,9 @@ pub(crate) mod rescan;
 
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::{OrphanFacts, hold_tag};
-use scrap_host::clock;
-use scrap_host::datasets::{Dataset, DatasetId, DatasetRole, Datasets};
-use scrap_host::runtime::IdRange;
+use scrap_host::os::clock;
+use scrap_host::os::ids::IdRange;
+use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::snapshot::{Guid, SnapshotName};

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use scrap_decide::plan_node::{Dirty, HostAction};
 use scrap_decide::replicate::stream_priority;
-use scrap_host::clock;
-use scrap_host::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};
+use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
+use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, SnapshotName};

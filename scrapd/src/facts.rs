@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use scrap_host::template::architecture_name;
-use scrap_host::{machine, wake};
+use scrap_host::image::architecture_name;
+use scrap_host::os::{machine, wake};
 use scrap_schema::node::{NodeFacts, NodeRole, RuntimeKind};
 use scrap_schema::unit::{Bytes, MilliCpu};
 

@@ -13,11 +13,11 @@ use std::time::Duration;
 use scrap_decide::grain_network::{
     GrainInterface, grain_interface, grain_interfaces, reserved_addresses,
 };
-use scrap_host::clock;
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
     NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
 };
+use scrap_host::os::clock;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec;
 use scrap_schema::unit::Span;

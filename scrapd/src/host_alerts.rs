@@ -8,7 +8,7 @@
 //! **Never:** decide which step is due. `scrap-decide` does that.
 
 use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;

@@ -70,8 +70,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use scrap_host::priority::{self, Priority};
-use scrap_host::{clock, machine};
+use scrap_host::os::priority::{self, Priority};
+use scrap_host::os::{clock, machine};
 use scrap_schema::node::{NodeFacts, NodeRole};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -250,7 +250,7 @@ async fn consensus_failure(consensus: &Consensus, core: &Handle) -> String {
 
 /// Continues after a failure, because a daemon without root cannot forbid a suspend.
 fn protect_lease_clock() {
-    if let Err(error) = scrap_host::clock::keep_boot_time_running() {
+    if let Err(error) = scrap_host::os::clock::keep_boot_time_running() {
         tracing::warn!(%error, "grains can outlive their lease if this machine is suspended");
     }
 }

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_host::any::{AnyDatasets, AnyRuntime};
 use scrap_host::backup::BackupDirs;
-use scrap_host::guard::AnyGuard;
 use scrap_host::net::AnyNet;
-use scrap_host::secrets::SecretsDir;
+use scrap_host::runtime::any::AnyRuntime;
+use scrap_host::runtime::guard::AnyGuard;
+use scrap_host::runtime::secrets::SecretsDir;
+use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::{GrainId, Name, NodeId};
 
 use crate::agent_state::handle::Handle;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use scrap_host::log::LogWriter;
+use scrap_host::runtime::log::LogWriter;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use scrap_host::datasets::{self, Cause, DatasetError, DatasetId, Datasets};
-use scrap_host::file_tree::{self, FileTree, exact_view};
+use scrap_host::storage::datasets::{self, Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::storage::file_tree::{self, FileTree, exact_view};
 use scrap_schema::api::{ChangeKind, OrphanChange};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;

@@ -13,7 +13,7 @@ mod refusal;
 mod rejoin;
 
 use scrap_decide::cluster::Outcome;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{ClusterId, Name, NodeId};
 use uuid::Uuid;

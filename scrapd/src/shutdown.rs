@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use scrap_decide::cluster::Cluster;
-use scrap_host::{clock, shutdown};
+use scrap_host::os::{clock, shutdown};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::node::NodeRole;
 use scrap_schema::time::Timestamp;

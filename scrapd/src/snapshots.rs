@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use scrap_decide::plan_node::{ActionLock, DatasetRole};
-use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
-use scrap_host::file_tree::{FileTree, exact_view};
+use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::storage::file_tree::{FileTree, exact_view};
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Bytes as Size;
@@ -270,8 +270,8 @@ impl io::Write for Download {
 
 #[cfg(test)]
 mod tests {
-    use scrap_host::datasets::DatasetOptions;
-    use scrap_host::mem::MemDatasets;
+    use scrap_host::storage::datasets::DatasetOptions;
+    use scrap_host::storage::mem::MemDatasets;
     use scrap_schema::id::Epoch;
     use scrap_schema::snapshot::{Purpose, SnapshotName};
     use scrap_schema::time::Timestamp;

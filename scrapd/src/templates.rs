@@ -11,11 +11,11 @@ use std::time::Duration;
 use axum::body::BodyDataStream;
 use scrap_decide::plan_node::{ActionLock, needs_template};
 use scrap_decide::refusal::Refusal;
-use scrap_host::archive::ArchiveError;
-use scrap_host::clock;
-use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::image::archive::ArchiveError;
+use scrap_host::image::{self, Platform, SYSTEM, TemplateError, architecture_name};
+use scrap_host::os::clock;
 use scrap_host::runtime::{Runtime, RuntimeCause};
-use scrap_host::template::{self, Platform, SYSTEM, TemplateError, architecture_name};
+use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Name, NodeId, TemplateId};
 use scrap_schema::snapshot::Guid;
@@ -186,7 +186,7 @@ pub(crate) async fn seal_and_add(
         let (guid, ()) = seal(local, template, written).await?;
         // Backups do not state the operating system. Templates of earlier versions are for Linux.
         let tree = datasets.view(id, Some(guid)).await?.join(SYSTEM);
-        let found = tokio::task::spawn_blocking(move || template::detect(&tree)).await;
+        let found = tokio::task::spawn_blocking(move || image::detect(&tree)).await;
         datasets.unmount_views(id).await?;
         let os = found.ok().and_then(|found| found.os).unwrap_or_else(|| LINUX.to_owned());
         Ok((guid, Target { os, arch: import.arch.clone().unwrap_or_else(facts::architecture) }))
@@ -281,7 +281,7 @@ async fn unpack(
     });
     let stream = Box::pin(stream);
     let input = SyncIoBridge::new(StreamReader::new(stream));
-    let work = tokio::task::spawn_blocking(move || template::unpack(input, &folder, &arch));
+    let work = tokio::task::spawn_blocking(move || image::unpack(input, &folder, &arch));
     let unpacked = work.await.map_err(|error| ImportError::Failed { source: error.into() })?;
     Ok(unpacked?)
 }

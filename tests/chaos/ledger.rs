@@ -18,7 +18,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use scrap_host::clock;
+use scrap_host::os::clock;
 
 /// Number of updates of the trace for each update of the data.
 const UPDATES_PER_HEARTBEAT: u32 = 10;

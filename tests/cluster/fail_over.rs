@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context;
-use scrap_host::datasets::{DatasetOptions, DatasetRole, Datasets};
-use scrap_host::dir::DirDatasets;
+use scrap_host::storage::datasets::{DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::dir::DirDatasets;
 use scrap_schema::api::{GrainState, NodeState, OperationView, OrphanView};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::operation::OperationState;

@@ -35,6 +35,30 @@ struct DependencyRule {
     forbidden: &'static [&'static str],
 }
 
+/// External packages that the host backends may use.
+const HOST_CRATES: &[&str] = &[
+    "base64",
+    "blake3",
+    "flate2",
+    "futures-util",
+    "libc",
+    "liblzma",
+    "nix",
+    // Only with the feature `libzfs`.
+    "nvpair-sys",
+    // Checks the digests of OCI images.
+    "ring",
+    "rustix",
+    "serde",
+    "serde_json",
+    "tar",
+    "thiserror",
+    "tokio",
+    "tracing",
+    "zfs-core-sys",
+    "zstd",
+];
+
 const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-schema",
@@ -81,30 +105,59 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
-        package: "scrap-host",
+        package: "scrap-host-os",
         workspace: &["scrap-schema", "scrap-archive"],
-        external: &[
-            "base64",
-            "blake3",
-            "flate2",
-            "futures-util",
-            "libc",
-            "liblzma",
-            "nix",
-            // Only with the feature `libzfs`.
-            "nvpair-sys",
-            // Checks the digests of OCI images.
-            "ring",
-            "rustix",
-            "serde",
-            "serde_json",
-            "tar",
-            "thiserror",
-            "tokio",
-            "tracing",
-            "zfs-core-sys",
-            "zstd",
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host-storage",
+        workspace: &["scrap-schema", "scrap-archive", "scrap-host-os"],
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host-image",
+        workspace: &["scrap-schema", "scrap-archive"],
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host-net",
+        workspace: &["scrap-schema", "scrap-host-os"],
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host-runtime",
+        workspace: &[
+            "scrap-schema",
+            "scrap-archive",
+            "scrap-host-os",
+            "scrap-host-storage",
+            "scrap-host-net",
         ],
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host-backup",
+        workspace: &["scrap-schema", "scrap-host-os", "scrap-host-storage"],
+        external: HOST_CRATES,
+        forbidden: &[],
+    },
+    DependencyRule {
+        package: "scrap-host",
+        workspace: &[
+            "scrap-schema",
+            "scrap-host-os",
+            "scrap-host-storage",
+            "scrap-host-image",
+            "scrap-host-net",
+            "scrap-host-runtime",
+            "scrap-host-backup",
+        ],
+        external: HOST_CRATES,
         forbidden: &[],
     },
     DependencyRule {

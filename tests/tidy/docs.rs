@@ -11,24 +11,39 @@ const SCENARIO: [&str; 4] = ["README", "expect.log", "script", "world.toml"];
 /// Folders of expected outputs.
 const GOLDENS: [&str; 4] = ["golden", "goldens", "malformed", "wellformed"];
 /// Folders of the libraries whose root and top-level modules each state an invariant.
-const LIBRARIES: [&str; 4] = ["schema/src", "scrapd/decide/src", "scrapd/host/src", "scrapd/src"];
+const LIBRARIES: [&str; 6] = [
+    "schema/src",
+    "scrapd/decide/src",
+    "scrapd/host/os/src",
+    "scrapd/host/runtime/src",
+    "scrapd/host/storage/src",
+    "scrapd/src",
+];
 /// Roots of the other packages, which each state an invariant.
-const OTHER_PACKAGES: [&str; 6] = [
+const OTHER_PACKAGES: [&str; 10] = [
     "schema/archive/src/lib.rs",
     "schema/wire/src/lib.rs",
     "scrapctl/src/main.rs",
     "scrapd/demo/src/main.rs",
+    "scrapd/host/backup/src/lib.rs",
+    "scrapd/host/image/src/lib.rs",
+    "scrapd/host/net/src/lib.rs",
+    "scrapd/host/src/lib.rs",
     "tests/fuzz/src/lib.rs",
     "tests/harness/lib.rs",
 ];
 /// Modules that have no invariant of their own.
-const WITHOUT_INVARIANT: [&str; 16] = [
+const WITHOUT_INVARIANT: &[&str] = &[
     "schema/src/egress.rs",
-    "scrapd/host/src/any.rs",
-    "scrapd/host/src/machine.rs",
-    "scrapd/host/src/shutdown.rs",
-    "scrapd/host/src/terminal.rs",
-    "scrapd/host/src/users.rs",
+    "scrapd/host/os/src/forward.rs",
+    "scrapd/host/os/src/ids.rs",
+    "scrapd/host/os/src/machine.rs",
+    "scrapd/host/os/src/shutdown.rs",
+    "scrapd/host/os/src/users.rs",
+    "scrapd/host/runtime/src/any.rs",
+    "scrapd/host/runtime/src/error.rs",
+    "scrapd/host/runtime/src/terminal.rs",
+    "scrapd/host/storage/src/any.rs",
     "scrapd/src/args.rs",
     "scrapd/src/cli.rs",
     "scrapd/src/datasets.rs",
@@ -93,7 +108,7 @@ fn every_module_comment_states_an_invariant() {
         paths.push(library);
         paths.extend(found.iter().map(|module| format!("{folder}/{module}.rs")));
     }
-    for exception in WITHOUT_INVARIANT {
+    for &exception in WITHOUT_INVARIANT {
         assert!(paths.iter().any(|path| path == exception), "{exception} is not a module");
     }
     let found = paths.iter().filter_map(|path| check_invariant(path, &read(path)));

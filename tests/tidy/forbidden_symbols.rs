@@ -39,7 +39,7 @@ const HTTP_SERVERS: &[&str] = &[
     "scrapd/src/raft/server.rs",
     "scrapd/demo/src/bin/scrap-guestbook/",
 ];
-const CLOCKS: &[&str] = &["scrapd/host/src/clock.rs"];
+const CLOCKS: &[&str] = &["scrapd/host/os/src/clock.rs"];
 const WITHOUT_SIDE_EFFECTS: &[&str] = &["schema/src/", "scrapd/decide/src/"];
 
 const RULES: &[Rule] = &[
@@ -76,12 +76,12 @@ const TOKEN_OUTPUT: &[&str] = &[
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "/bin/sh", "/bin/bash"];
 /// Modules with fixed scripts that run in grains, and `halt.rs`, which only recognizes a shell that runs in one.
 const IN_GRAINS: [&str; 7] = [
-    "scrapd/host/src/keeper/halt.rs",
-    "scrapd/host/src/jail/inside.rs",
-    "scrapd/host/src/jail/launcher.rs",
-    "scrapd/host/src/jail/services.rs",
-    "scrapd/host/src/lxc/user.rs",
-    "scrapd/host/src/lxc/services.rs",
+    "scrapd/host/runtime/src/keeper/halt.rs",
+    "scrapd/host/runtime/src/jail/inside.rs",
+    "scrapd/host/runtime/src/jail/launcher.rs",
+    "scrapd/host/runtime/src/jail/services.rs",
+    "scrapd/host/runtime/src/lxc/user.rs",
+    "scrapd/host/runtime/src/lxc/services.rs",
     "scrapctl/src/cmd/exec.rs",
 ];
 
@@ -109,7 +109,7 @@ fn check_shells(source: &SourceFile) -> Vec<String> {
 #[test]
 fn no_code_builds_shell_commands() {
     let shell = "fn f() { Command::new(\"sh\").arg(\"-c\").arg(format!(\"zfs list {name}\")) }";
-    assert_eq!(check_shells(&SourceFile::new("scrapd/host/src/zfs.rs", shell)).len(), 1);
+    assert_eq!(check_shells(&SourceFile::new("scrapd/host/storage/src/zfs.rs", shell)).len(), 1);
     let words = "fn f() { push(\"bash is a shell\"); // \"sh\"\n }";
     assert_eq!(check_shells(&SourceFile::new("scrapd/src/agent.rs", words)), Vec::<String>::new());
     check_every_source(check_shells);

@@ -134,10 +134,10 @@ impl Layout {
     pub(super) fn purge(&self) -> anyhow::Result<()> {
         for node in &self.nodes {
             // Both are in memory. Only links in the run directory lead to them.
-            scrap_host::secrets::SecretsDir::of(&node.run_dir).remove_all().with_context(|| {
-                format!("cannot remove the secrets of `{}`", node.run_dir.display())
-            })?;
-            scrap_host::guard::remove_shared_state(&node.run_dir)
+            scrap_host::runtime::secrets::SecretsDir::of(&node.run_dir).remove_all().with_context(
+                || format!("cannot remove the secrets of `{}`", node.run_dir.display()),
+            )?;
+            scrap_host::runtime::guard::remove_shared_state(&node.run_dir)
                 .with_context(|| format!("cannot remove `{}/guard`", node.run_dir.display()))?;
             remove_dir(&node.run_dir)?;
             remove_dir(&node.dir)?;
@@ -355,7 +355,7 @@ mod tests {
         let run_dir = &layout.nodes[0].run_dir;
         std::fs::create_dir_all(run_dir).unwrap();
         std::os::unix::fs::symlink(&memory, run_dir.join("guard")).unwrap();
-        let owned = scrap_host::secrets::SecretsDir::of(run_dir);
+        let owned = scrap_host::runtime::secrets::SecretsDir::of(run_dir);
         let secrets =
             owned.write_grain(scrap_schema::id::GrainId(1), None, &Default::default()).unwrap();
         layout.purge().unwrap();

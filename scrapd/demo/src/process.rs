@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal};
-use scrap_host::os::process as system;
+use scrap_host::os::sys::process as system;
 use serde::{Deserialize, Serialize};
 
 /// A process at the time of its start.

@@ -8,7 +8,7 @@ mod visitor;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{
     ApplyView, ClusterView, DryRun, FailoverView, GrainState, GrainView, MigrateBody, NodeState,
     NodeView, OperationView, OrphanView,

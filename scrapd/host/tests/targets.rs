@@ -8,13 +8,13 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use scrap_host::any::AnyDatasets;
 use scrap_host::backup::{
     BackupDirs, Label, Progress, Result, Saved, Source, Subject, Target, TargetAccess, TargetError,
     TargetErrorKind, TargetSecrets, find_disks,
 };
-use scrap_host::datasets::{DatasetId, DatasetOptions, Datasets as _};
-use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets as _};
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
 use scrap_schema::id::{ClusterId, Epoch, GrainId, Name};
 use scrap_schema::snapshot::{Purpose, SnapshotName};
 use scrap_schema::spec::TargetSpec;

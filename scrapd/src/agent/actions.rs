@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use scrap_decide::pace::{LONG_PAUSE, agent_pause};
 use scrap_decide::plan_node::{ActionFailure, ActionLock, HostAction, plan_node};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::host_alerts::HostAlert;
-use scrap_host::machine;
+use scrap_host::os::machine;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
 use tokio_util::sync::CancellationToken;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::host_alerts::child_dataset_reports;
-use scrap_host::clock;
-use scrap_host::datasets::{DatasetError, Datasets as _};
+use scrap_host::os::clock;
+use scrap_host::storage::datasets::{DatasetError, Datasets as _};
 use scrap_schema::command::Proposal;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::ChildDatasets;

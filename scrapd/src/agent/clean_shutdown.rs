@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use scrap_decide::pace::SHORT_PAUSE;
 use scrap_decide::plan_node::{HostAction, last_states, only_here, stop_duration, unsaved};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::{InstanceState, Runtime};
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use scrap_decide::cluster::Grain;
-use scrap_host::clock;
-use scrap_host::datasets::Datasets as _;
+use scrap_host::os::clock;
+use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::GrainId;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::lease;
-use scrap_host::clock;
-use scrap_host::guard::{AnyGuard, Attestation, LENGTH};
-use scrap_host::os::advice::LIST_PORTS;
+use scrap_host::os::clock;
+use scrap_host::os::sys::advice::LIST_PORTS;
+use scrap_host::runtime::guard::{AnyGuard, Attestation, LENGTH};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::time::BootTime;
 use tokio::net::UdpSocket;

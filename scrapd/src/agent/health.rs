@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use scrap_decide::plan_node::RunFacts;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::{Activity, Runtime, ServiceState};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Health;

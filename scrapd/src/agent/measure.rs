@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use scrap_decide::host_alerts::is_disk_full;
 use scrap_decide::plan_node::StopReason;
-use scrap_host::any::AnyDatasets;
-use scrap_host::datasets::{DatasetError, Datasets, Space};
+use scrap_host::os::{allocator, clock, machine};
 use scrap_host::runtime::{Listing, Runtime};
-use scrap_host::{allocator, clock, machine};
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{DatasetError, Datasets, Space};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::Bytes;

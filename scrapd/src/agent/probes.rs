@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use scrap_host::any::AnyRuntime;
+use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::{Activity, Exec, Listener, Runtime, ServiceState};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::{Health, Probe};
@@ -314,8 +314,8 @@ async fn http_status(
 mod tests {
     use std::net::Ipv6Addr;
 
-    use scrap_host::mem::MemRuntime;
     use scrap_host::runtime::Start;
+    use scrap_host::runtime::mem::MemRuntime;
     use scrap_schema::id::Epoch;
     use scrap_schema::spec::{Check, HttpCheck, ServiceCheck, TcpCheck};
     use scrap_schema::unit::{Bytes, MilliCpu};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::refusal::Refusal;
-use scrap_host::clock;
-use scrap_host::guard::Token;
+use scrap_host::os::clock;
+use scrap_host::runtime::guard::Token;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{BootId, GrainId, NodeId};
 use scrap_schema::node::{

@@ -7,7 +7,7 @@ use scrap_decide::plan_node::{
     ActionFailure, ActionLock, DataFacts, DatasetRole, HostFacts, copy_of, has_failed_after_move,
     hold_tag,
 };
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::{CopyReport, DataReport, GrainReport, MigrationFacts, RunReport};
 use scrap_schema::snapshot::{Guid, Snapshot};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::host_alerts::{HostAlert, scrub_before};
-use scrap_host::clock;
-use scrap_host::datasets::Datasets as _;
+use scrap_host::os::clock;
+use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;

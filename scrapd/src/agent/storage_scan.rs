@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use scrap_decide::plan_node::ActionLock;
 use scrap_decide::proposal_policy::needs_secrets;
-use scrap_host::datasets::{Dataset, DatasetId, Datasets as _};
+use scrap_host::storage::datasets::{Dataset, DatasetId, Datasets as _};
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot};
 use tokio_util::sync::CancellationToken;
@@ -226,8 +226,8 @@ fn changed_grains(state: &AgentState, list: &[Dataset]) -> Vec<GrainId> {
 #[cfg(test)]
 mod tests {
     use scrap_decide::plan_node::OrphanFacts;
-    use scrap_host::datasets::{DatasetOptions, Datasets as _};
-    use scrap_host::mem::MemDatasets;
+    use scrap_host::storage::datasets::{DatasetOptions, Datasets as _};
+    use scrap_host::storage::mem::MemDatasets;
     use scrap_schema::snapshot::{Purpose, SnapshotName};
     use scrap_schema::time::Timestamp;
     use scrap_schema::unit::Bytes;

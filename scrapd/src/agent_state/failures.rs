@@ -2,7 +2,7 @@
 
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{ActionFailure, ActionLock};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::{Epoch, OperationId};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use scrap_decide::plan_node::{ActionLock, RunFacts, StopReason};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::{Instance, InstanceState, Listing, RuntimeError, StopOutcome};
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::spec::Limits;

@@ -3,10 +3,10 @@
 use scrap_decide::apply::apply;
 use scrap_decide::cluster::PolicyState;
 use scrap_decide::plan_node::StopReason;
-use scrap_host::datasets::DatasetId;
 use scrap_host::runtime::{
     Instance, InstanceState, Listing, RuntimeCause, RuntimeError, StopOutcome,
 };
+use scrap_host::storage::datasets::DatasetId;
 use scrap_schema::command::{Command, GrainDefinition, Proposal};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::{RenewalAnswer, RenewalStatus};

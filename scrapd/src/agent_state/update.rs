@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_decide::plan_node::{Dirty, OrphanFacts, StopReason};
-use scrap_host::datasets::Dataset;
-use scrap_host::runtime::{Listing, StopOutcome, Usage};
+use scrap_host::os::processes::Usage;
+use scrap_host::runtime::{Listing, StopOutcome};
+use scrap_host::storage::datasets::Dataset;
 use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{Epoch, GrainId, NodeId, TemplateId};
 use scrap_schema::node::{PoolFacts, RenewalAnswer};

@@ -7,7 +7,7 @@ use scrap_decide::cluster::{Cluster, Outcome};
 use scrap_decide::health::apply_notes;
 use scrap_decide::preview;
 use scrap_decide::refusal::Refusal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::access::Role;
 use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange, TRASH_KEPT};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition, Proposal};

@@ -2,7 +2,7 @@
 //! again.
 
 use axum::extract::State;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{ArmBody, ClusterView, DisarmBody};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Name, NodeId};

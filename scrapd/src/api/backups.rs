@@ -8,7 +8,7 @@ use scrap_decide::cluster::Cluster;
 use scrap_decide::health::backup_series;
 use scrap_decide::preview::state_after;
 use scrap_decide::proposal_policy::require_platform;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
     OperationView, SimulationView,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::extract::State;
-use scrap_host::wake;
+use scrap_host::os::wake;
 use scrap_schema::api::{NodeView, PowerBody, WakeBody, WakeView};
 use scrap_schema::command::Command;
 use scrap_schema::node::PowerSupply;

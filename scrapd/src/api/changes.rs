@@ -9,7 +9,7 @@ use scrap_decide::apply::cancellable;
 use scrap_decide::cluster::{Cluster, Outcome};
 use scrap_decide::proposal_policy::{require_platform, require_versions};
 use scrap_decide::refusal::Refusal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::OperationView;
 use scrap_schema::command::{Command, IdempotencyKey, Proposal};
 use scrap_schema::id::OperationId;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use scrap_host::fence::FenceDirs;
+use scrap_host::os::fence::FenceDirs;
 use scrap_schema::id::{ClusterId, Name, NodeId};
 use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::time::BootTime;

@@ -11,9 +11,11 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
-use scrap_host::file_copy::{COPIED, CopyTarget, FileCopy, IS_FILE, IS_FOLDER, IS_PACKED_FILE};
-use scrap_host::file_tree::FoundFile;
 use scrap_host::runtime::Runtime;
+use scrap_host::runtime::file_copy::{
+    COPIED, CopyTarget, FileCopy, IS_FILE, IS_FOLDER, IS_PACKED_FILE,
+};
+use scrap_host::storage::file_tree::FoundFile;
 use scrap_schema::api::{MissingFiles, PACKED_FILE, file_mode, file_type};
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::preview::data_missing_in_grain;
 use scrap_decide::refusal::Refusal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{DryRun, GrainView, OperationView, TRASH_KEPT};
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::GrainId;

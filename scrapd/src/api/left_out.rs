@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use scrap_decide::cluster::{Cluster, Grain};
-use scrap_host::datasets::Datasets as _;
+use scrap_host::storage::datasets::Datasets as _;
 
 use super::state::Api;
 use crate::logging::chain;

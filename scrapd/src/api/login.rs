@@ -139,7 +139,7 @@ fn grant_for(login: &Login, person: &Person) -> ApiResult<Grant> {
                 .hint("the label `owner` of a grain contains the name of the user: use a simpler name at the identity provider, or another `name_claim`"));
         }
     }
-    let until = scrap_host::clock::wall() + login.config().lifetime;
+    let until = scrap_host::os::clock::wall() + login.config().lifetime;
     Ok(Grant { role, grains, node: None, until })
 }
 

@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/maintenance`: begins and ends the maintenance of a grain.
 
 use axum::extract::State;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{GrainView, MaintenanceBody};
 use scrap_schema::command::Command;
 use scrap_schema::problem::Code;

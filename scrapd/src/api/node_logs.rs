@@ -7,8 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::stream::unfold;
-use scrap_host::log;
-use scrap_host::runtime::LogChunk;
+use scrap_host::runtime::{LogChunk, log};
 use scrap_schema::problem::Code;
 
 use super::error::{ApiError, ApiResult};

@@ -6,7 +6,7 @@ use axum::response::IntoResponse;
 use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
 use scrap_decide::cluster::{Cluster, Node, Outcome};
 use scrap_decide::preview;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{
     DrainBody, DryRun, InvitationView, JoinBody, Joined, NodeView, OperationView, is_older,
 };

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use scrap_decide::preview;
-use scrap_host::{clock, fence};
+use scrap_host::os::{clock, fence};
 use scrap_schema::api::{ConfirmOffBody, DryRun, FenceTest};
 use scrap_schema::command::Command;
 use scrap_schema::fence::ConfirmedBy;

@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use futures_util::stream::unfold;
 use scrap_decide::snapshot_choice::choose;
-use scrap_host::file_tree::FolderEntry;
+use scrap_host::storage::file_tree::FolderEntry;
 use scrap_schema::api::{FileView, FolderView};
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;

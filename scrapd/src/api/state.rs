@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Grain};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{HEADER_INDEX, TRASH_KEPT};
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::problem::Code;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::cluster::Cluster;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::time::Timestamp;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

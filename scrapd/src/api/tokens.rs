@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Node, TokenState};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::access::{Grant, Role};
 use scrap_schema::api::{TokenBody, TokenMade, TokenView};
 use scrap_schema::command::Command;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::proposal_policy::require_versions;
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::{BackupCommand, Command, Proposal};
 use scrap_schema::id::{Name, NodeId};

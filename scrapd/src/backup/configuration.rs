@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use scrap_decide::backup::{describe_grain, is_trial, origin};
 use scrap_decide::cluster::Cluster;
 use scrap_host::backup::{Label, Progress, Scratch, Source, Stored, Subject, TargetErrorKind};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::backup::{Backup, BackupError, Origin};
 use scrap_schema::command::{CatalogChanges, SeriesRecord};
 use scrap_schema::id::{ClusterId, Name, TemplateId};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_host::backup::{device_list, find_disks};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::{BackupCommand, Proposal};
 use scrap_schema::id::Name;
 use scrap_schema::spec::TargetSpec;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use scrap_host::file_tree::{FolderEntry, FoundFile};
+use scrap_host::storage::file_tree::{FolderEntry, FoundFile};
 use scrap_schema::backup::BackupError;
 use scrap_schema::id::Name;
 use tokio::sync::{mpsc, oneshot};

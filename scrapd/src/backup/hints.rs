@@ -1,7 +1,7 @@
 //! Advice for operators about the errors of backup targets.
 
 use scrap_host::backup::{TargetError, TargetErrorKind};
-use scrap_host::os::advice::INSTALL_RESTIC;
+use scrap_host::os::sys::advice::INSTALL_RESTIC;
 use scrap_schema::backup::BackupError;
 use scrap_schema::id::Name;
 use scrap_schema::spec::TargetSpec;

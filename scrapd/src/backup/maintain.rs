@@ -5,8 +5,8 @@ use scrap_decide::backup::{Content, is_trial, kept, needs_description, reconcile
 use scrap_decide::cluster::TargetState;
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::backup::{Label, Source, Stored, Subject};
-use scrap_host::clock;
-use scrap_host::datasets::{DatasetId, Datasets as _};
+use scrap_host::os::clock;
+use scrap_host::storage::datasets::{DatasetId, Datasets as _};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{CatalogChanges, JobResult};
 use scrap_schema::id::{ClusterId, GrainId, Name};

@@ -11,7 +11,7 @@ use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::preview::without_room;
 use scrap_decide::proposal_policy::require_versions;
 use scrap_decide::refusal::Refusal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{RecoveredGrain, RecoveryView};
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::{Command, Proposal};

@@ -8,9 +8,9 @@ use scrap_decide::backup::{is_trial, series_id, snapshot_name};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::backup::{Label, Source, Subject, base_key};
-use scrap_host::clock;
-use scrap_host::datasets::{DatasetId, Datasets as _};
+use scrap_host::os::clock;
 use scrap_host::runtime::{Exec, Runtime as _};
+use scrap_host::storage::datasets::{DatasetId, Datasets as _};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::JobResult;
 use scrap_schema::id::{GrainId, Name};
@@ -70,7 +70,7 @@ pub(super) async fn take_snapshot(
         let dataset = local.host.datasets.get(DatasetId::Grain(grain)).await?;
         local.agent.update(vec![Update::Data(grain, dataset)]);
         drop(lock);
-        Ok::<_, scrap_host::datasets::DatasetError>(snapshot)
+        Ok::<_, scrap_host::storage::datasets::DatasetError>(snapshot)
     });
     let snapshot = taken.await.map_err(local_error)?.map_err(local_error)?;
     Ok(JobResult::Snapshot { snapshot, warning })

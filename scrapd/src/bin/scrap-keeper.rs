@@ -1,8 +1,8 @@
-//! The process `scrap-keeper`; see [`scrap_host::keeper`]. It is started only by the daemon.
+//! The process `scrap-keeper`; see [`scrap_host::runtime::keeper`]. It is started only by the daemon.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    scrap_host::jail::main().unwrap_or_else(scrap_host::keeper::main)
+    scrap_host::runtime::jail::main().unwrap_or_else(scrap_host::runtime::keeper::main)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use scrap_host::clock;
-use scrap_host::machine::ipv4_addresses;
+use scrap_host::os::clock;
+use scrap_host::os::machine::ipv4_addresses;
 use tracing::error;
 
 use super::FAILED;

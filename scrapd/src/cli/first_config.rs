@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use scrap_host::os::advice::{ENABLE_ZFS, LIST_INTERFACES};
-use scrap_host::os::paths::DISKS;
-use scrap_host::os::paths::{DATA_DIR, RUN_DIR};
-use scrap_host::{machine, zfs};
+use scrap_host::os::machine;
+use scrap_host::os::sys::advice::{ENABLE_ZFS, LIST_INTERFACES};
+use scrap_host::os::sys::paths::{DATA_DIR, DISKS, RUN_DIR};
+use scrap_host::storage::zfs;
 use scrap_schema::api::InvitationView;
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;

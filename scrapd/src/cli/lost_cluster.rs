@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use scrap_host::clock;
-use scrap_host::os::advice::START_COMMAND;
+use scrap_host::os::clock;
+use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::api::{
     OperationView, RecoverBody, RecoverPoolsBody, RecoveredGrain, RecoveryView,
 };

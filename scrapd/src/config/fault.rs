@@ -1,8 +1,7 @@
 //! The errors of a configuration, as operators read them. Each one contains the line and a hint.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use scrap_schema::strict::{InvalidEncoding, SAVE_AS_UTF8};
 use thiserror::Error;
@@ -71,7 +70,7 @@ pub(super) fn unreadable_file(error: &io::Error) -> ConfigFault {
     let hint = match error.kind() {
         io::ErrorKind::NotFound => &format!(
             "`scrapd init` and `scrapd join` create `{}`; for another file, pass its path",
-            scrap_host::os::paths::CONFIG
+            scrap_host::os::sys::paths::CONFIG
         ),
         _ => "the user that runs `scrapd` must be able to read it",
     };

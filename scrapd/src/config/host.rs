@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use scrap_host::fence::FenceDirs;
-use scrap_host::jail::IS_EMULATED;
-use scrap_host::zfs::bad_root;
+use scrap_host::os::fence::FenceDirs;
+use scrap_host::runtime::jail::IS_EMULATED;
+use scrap_host::storage::zfs::bad_root;
 use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 
@@ -134,7 +134,7 @@ fn interface_name(
             line,
             key,
             message,
-            &format!("`{}` lists them", scrap_host::os::advice::LIST_INTERFACES),
+            &format!("`{}` lists them", scrap_host::os::sys::advice::LIST_INTERFACES),
         );
     }
     is_valid.then_some(value)

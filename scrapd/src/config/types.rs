@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use scrap_host::fence::FenceDirs;
+use scrap_host::os::fence::FenceDirs;
 use scrap_schema::access::Role;
 use scrap_schema::id::Name;
 use scrap_schema::node::{Addresses, NodeRole};

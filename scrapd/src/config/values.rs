@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 
-use scrap_host::machine::ipv4_addresses;
+use scrap_host::os::machine::ipv4_addresses;
 use scrap_schema::api::{API_PORT, PEER_PORT};
 use scrap_schema::node::{Addresses, NodeRole};
 use scrap_schema::spec::{Labels, validate_labels};

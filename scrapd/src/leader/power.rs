@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use scrap_decide::power::FencingRequest;
-use scrap_host::clock;
-use scrap_host::fence::{self, FenceDirs, FenceError};
+use scrap_host::os::clock;
+use scrap_host::os::fence::{self, FenceDirs, FenceError};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::NodeId;

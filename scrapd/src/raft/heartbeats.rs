@@ -7,7 +7,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use openraft::ServerState;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use scrap_decide::voters::may_have_changed;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;

@@ -8,15 +8,14 @@
 //! Never trusts an announcement: it only causes a call.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::str::FromStr;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures_util::future::join_all;
-use scrap_host::clock;
 use scrap_host::net::{bind_broadcast, send_broadcast};
+use scrap_host::os::clock;
 use scrap_schema::id::{ClusterId, NodeId};
 use tokio_util::sync::CancellationToken;
 

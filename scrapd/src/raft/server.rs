@@ -18,7 +18,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use scrap_decide::cluster::Cluster;
 use scrap_decide::proposal_policy::authorize_proposal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::Proposal;
 use scrap_schema::id::NodeId;
 use tokio::io::AsyncWriteExt;

@@ -4,7 +4,7 @@ use std::sync::Weak;
 
 use axum::http::{HeaderMap, HeaderValue};
 use futures_util::future::join_all;
-use scrap_host::clock;
+use scrap_host::os::clock;
 
 use super::consensus::{Consensus, ConsensusInner};
 use super::wire;

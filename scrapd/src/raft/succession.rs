@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::BootTime;
 

@@ -1,7 +1,7 @@
 //! Prepares this machine to become a new node: its data folder, and its description for the cluster.
 
 use anyhow::Context as _;
-use scrap_host::os::advice::START_COMMAND;
+use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::NewNode;
 
 use super::refusal::refusal;

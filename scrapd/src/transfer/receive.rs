@@ -9,8 +9,8 @@ use scrap_decide::plan_node::{ActionLock, OrphanAction};
 use scrap_decide::replicate::{
     Admitted, NotAdmitted, StreamPriority, admit, still_wanted, stream_priority,
 };
-use scrap_host::any::AnyDatasets;
-use scrap_host::datasets::{
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetRole, Datasets, Incoming,
 };
 use scrap_schema::id::GrainId;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use scrap_decide::plan_node::ActionLock;
 use scrap_decide::replicate::{StreamPriority, stream_priority};
-use scrap_host::any::AnyDatasets;
-use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Bytes;

@@ -8,7 +8,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use scrap_decide::replicate::StreamPriority;
-use scrap_host::datasets::{Cause, DatasetError, DatasetId, Datasets};
+use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::id::TemplateId;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use tokio::sync::mpsc;

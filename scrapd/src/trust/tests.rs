@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::routing::get;
 use axum::{Extension, Router};
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::{ClusterId, NodeId};
 use scrap_schema::time::Timestamp;
 use tokio::net::TcpListener;

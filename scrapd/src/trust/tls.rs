@@ -59,7 +59,7 @@ impl std::fmt::Debug for CertificateClock {
 
 impl TimeProvider for CertificateClock {
     fn current_time(&self) -> Option<UnixTime> {
-        let now = since_1970(scrap_host::clock::wall());
+        let now = since_1970(scrap_host::os::clock::wall());
         let (from, until) = validity(&self.certified_key.load()).unwrap_or_default();
         let now = if now < from { self.last_recorded.clamp(from, until.max(from)) } else { now };
         Some(UnixTime::since_unix_epoch(now))

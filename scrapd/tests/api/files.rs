@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use scrap_decide::plan_node::ActionLock;
-use scrap_host::clock;
-use scrap_host::datasets::{DatasetId, DatasetOptions, Datasets};
+use scrap_host::os::clock;
+use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::unit::Span;
 use scrapd::agent_state::update::Update;

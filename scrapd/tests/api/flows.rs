@@ -1,7 +1,7 @@
 //! Tests sequences of requests: repetitions, ETags, waiting, the trash, several manifests, nodes, policies.
 
 use scrap_decide::cluster::Outcome;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::spec::FailoverMode;

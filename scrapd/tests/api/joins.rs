@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::Request;
 use futures_util::future::join_all;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::unit::Span;
 use scrapd::trust::{Caller, NodeKey};
 use serde_json::{Value, json};

@@ -11,11 +11,13 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
 use scrap_decide::cluster::Outcome;
-use scrap_host::any::{AnyDatasets, AnyRuntime};
-use scrap_host::clock;
-use scrap_host::mem::{MemDatasets, MemRuntime};
 use scrap_host::net::AnyNet;
-use scrap_host::secrets::SecretsDir;
+use scrap_host::os::clock;
+use scrap_host::runtime::any::AnyRuntime;
+use scrap_host::runtime::mem::MemRuntime;
+use scrap_host::runtime::secrets::SecretsDir;
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::mem::MemDatasets;
 use scrap_schema::command::{AssignCause, Command, NewNode, Proposal};
 use scrap_schema::id::{ClusterId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{Addresses, NodeFacts, NodeRole, RuntimeKind};
@@ -23,8 +25,7 @@ use scrap_schema::operation::Summary;
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
-use scrapd::api::Daemon;
-use scrapd::api::{ApiListener, ConnectionLimits, RateLimits};
+use scrapd::api::{ApiListener, ConnectionLimits, Daemon, RateLimits};
 use scrapd::certificates::CertificateManager;
 use scrapd::local_node::Host;
 use scrapd::peer::client::PeerClient;
@@ -257,7 +258,7 @@ fn memory_host(dir: &std::path::Path, number: u64) -> Host {
     Host {
         secrets: SecretsDir::of(dir),
         backups: scrap_host::backup::BackupDirs::of(dir, dir),
-        guard: scrap_host::guard::AnyGuard::Off,
+        guard: scrap_host::runtime::guard::AnyGuard::Off,
         datasets: AnyDatasets::Mem(MemDatasets::new(number)),
         runtime: AnyRuntime::Mem(
             MemRuntime::new().with_keeper(env!("CARGO_BIN_EXE_scrap-keeper").into()),

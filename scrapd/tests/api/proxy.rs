@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_host::log::LogWriter;
+use scrap_host::runtime::log::LogWriter;
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use serde_json::json;

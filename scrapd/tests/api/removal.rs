@@ -1,6 +1,6 @@
 //! Tests what the removal and the move of a grain leave behind: orphans, and datasets that SCRAP does not copy.
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::node::ChildDatasets;

@@ -1,8 +1,8 @@
 //! Tests when the agent retries a failed action.
 
 use scrap_decide::plan_node::ActionLock;
-use scrap_host::datasets::{DatasetOptions, Datasets};
 use scrap_host::runtime::{InstanceState, Runtime, Start};
+use scrap_host::storage::datasets::{DatasetOptions, Datasets};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};

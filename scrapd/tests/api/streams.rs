@@ -306,7 +306,8 @@ async fn exec_ends_when_client_disconnects() {
     let first = tokio::time::timeout(LIMIT, body.next()).await.unwrap().unwrap().unwrap();
     let pid = String::from_utf8(first[5..].to_vec()).unwrap();
     let pid = pid.trim().parse().unwrap();
-    let is_running = || scrap_host::os::process::status(pid).is_ok_and(|status| !status.has_ended);
+    let is_running =
+        || scrap_host::os::sys::process::status(pid).is_ok_and(|status| !status.has_ended);
     assert!(is_running());
     drop(body);
     wait_for("the end of the program", async || !is_running()).await;

@@ -1,13 +1,13 @@
 //! Tests replication streams whose other side stops responding, over real connections.
 
-use axum::Extension;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::http::Request;
 use scrap_decide::plan_node::ActionLock;
 use scrap_decide::replicate::StreamPriority;
-use scrap_host::datasets::{DatasetId, DatasetOptions, Datasets};
+use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::Work;

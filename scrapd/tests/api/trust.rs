@@ -143,7 +143,7 @@ async fn node_renews_certificate_and_gets_ca_key_as_voter() {
     let daemon = lab.nodes[2].daemon.clone();
     let (files, trust) = (daemon.keeper.files.clone(), daemon.consensus.trust().clone());
     let authority = files.authority_key().unwrap().unwrap();
-    let long_ago = Timestamp(scrap_host::clock::wall().0 - 60 * 24 * 3_600_000);
+    let long_ago = Timestamp(scrap_host::os::clock::wall().0 - 60 * 24 * 3_600_000);
     let subject = subject(&daemon);
     let signer = Authority::open(&files.roots().unwrap(), &authority).unwrap();
     let old = files.key().unwrap().signed(&signer, &subject, long_ago).unwrap();
@@ -191,7 +191,7 @@ async fn certificate_renewal_breaks_no_connection() {
     let signer = files.authority().unwrap().unwrap();
     let subject = subject(&daemon);
     for days in [25, 26, 27] {
-        let aged = Timestamp(scrap_host::clock::wall().0 - days * 24 * 3_600_000);
+        let aged = Timestamp(scrap_host::os::clock::wall().0 - days * 24 * 3_600_000);
         let old = files.key().unwrap().signed(&signer, &subject, aged).unwrap();
         files.renew(&trust, &old, aged).unwrap();
         let (_, until) = trust.validity().unwrap();

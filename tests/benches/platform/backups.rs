@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::Context as _;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::EventsView;
 use scrap_schema::time::Timestamp;
 use scrap_tests::platform::Lab;

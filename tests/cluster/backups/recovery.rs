@@ -121,7 +121,7 @@ async fn recovery_of_an_earlier_time_lists_later_grains_and_is_backed_up() -> an
     let lost = start_with_target(&directory(&repository), "keep-last: 9").await?;
     launch(&lost, "wiki").await?;
     back_up(&lost, "wiki", "good", "").await?;
-    let at = scrap_host::clock::wall().to_string();
+    let at = scrap_host::os::clock::wall().to_string();
     back_up(&lost, "wiki", "encrypted", "").await?;
     launch(&lost, "later").await?;
     std::fs::write(repository.with_extension("key"), ctl(&lost, "backup key").await?)?;

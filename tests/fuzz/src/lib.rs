@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 
 use scrap_decide::apply::apply;
 use scrap_decide::cluster::Cluster;
-use scrap_host::datasets::Datasets;
-use scrap_host::dir::DirDatasets;
+use scrap_host::storage::datasets::Datasets;
+use scrap_host::storage::dir::DirDatasets;
 use scrap_schema::access::Role;
 use scrap_schema::api;
 use scrap_schema::command::Proposal;
@@ -35,9 +35,9 @@ pub const TARGETS: [FuzzTarget; if cfg!(target_os = "linux") { 10 } else { 9 }] 
     FuzzTarget { name: "token", feed: token },
     FuzzTarget { name: "manifest", feed: manifest },
     FuzzTarget { name: "body", feed: body },
-    FuzzTarget { name: "zfs", feed: scrap_host::zfs::parse_output },
+    FuzzTarget { name: "zfs", feed: scrap_host::storage::zfs::parse_output },
     #[cfg(target_os = "linux")]
-    FuzzTarget { name: "services", feed: scrap_host::lxc::parse_output },
+    FuzzTarget { name: "services", feed: scrap_host::runtime::lxc::parse_output },
     FuzzTarget { name: "stream", feed: stream },
     FuzzTarget { name: "dataset", feed: dataset },
     FuzzTarget { name: "peer", feed: scrapd::raft::feed },
@@ -102,7 +102,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 fn stream(bytes: &[u8]) {
     RUNTIME.block_on(async {
         scrapd::transfer::feed(bytes).await;
-        scrap_host::zfs::parse_stream(bytes).await;
+        scrap_host::storage::zfs::parse_stream(bytes).await;
     });
 }
 

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use scrap_host::datasets::{DatasetId, Datasets};
-use scrap_host::dir::DirDatasets;
+use scrap_host::storage::datasets::{DatasetId, Datasets};
+use scrap_host::storage::dir::DirDatasets;
 use scrap_schema::id::TemplateId;
 use scrap_schema::time::Timestamp;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::api::{GrainState, NodeState, NodeView, OperationView};
 use scrap_schema::operation::OperationState;
 use serde_json::json;
@@ -18,10 +18,9 @@ use tokio::time::sleep;
 
 use super::environment::{ChaosEnvironment, Timeouts};
 use super::machines::{self, Machines};
-use crate::cluster::PermanentError;
 use crate::cluster::api::{ApiRequest, ClusterApi};
 use crate::cluster::processes::ProcessIdentity;
-use crate::cluster::wait_for;
+use crate::cluster::{PermanentError, wait_for};
 use crate::platform::{Lab, LabSpec};
 
 /// Interval at which the supervisor checks the daemons.

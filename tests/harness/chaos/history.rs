@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Mutex, PoisonError};
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 
 use super::linear::{self, ClientOperation, SearchResult, TimedOperation};
 

@@ -5,8 +5,8 @@
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
-use scrap_host::guard::remove_shared_state;
-use scrap_host::secrets::SecretsDir;
+use scrap_host::runtime::guard::remove_shared_state;
+use scrap_host::runtime::secrets::SecretsDir;
 use scrap_tests::cluster::{disk, processes};
 
 fn main() -> std::io::Result<()> {

@@ -2,14 +2,13 @@
 //! its working directory or an environment variable is a path in the folder, or if it is a keeper or a guard whose
 //! files are there. Never relies on the name of a program alone.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use rustix::process::{Pid, Signal};
-use scrap_host::os::process as system;
+use scrap_host::os::sys::process as system;
 
 /// A process. Another process that gets the same pid later is not equal to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

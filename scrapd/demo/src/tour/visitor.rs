@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use reqwest::Client;
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::time::BootTime;
 use serde::Deserialize;
 use tokio::task::JoinHandle;

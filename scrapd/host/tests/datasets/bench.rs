@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use scrap_host::datasets::Datasets;
-use scrap_host::dir::DirDatasets;
-use scrap_host::mem::MemDatasets;
+use scrap_host::storage::datasets::Datasets;
+use scrap_host::storage::dir::DirDatasets;
+use scrap_host::storage::mem::MemDatasets;
 use scrap_schema::id::{GrainId, TemplateId};
 
 /// Returns random bytes, which cannot be compressed.

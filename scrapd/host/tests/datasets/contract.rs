@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_host::datasets::{
+use scrap_host::storage::datasets::{
     CLONE_TAG, Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets,
     Incoming,
 };

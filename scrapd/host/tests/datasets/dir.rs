@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rustix::fs::{FileType, Mode};
 use rustix::io::Errno;
-use scrap_host::datasets::{Cause, DatasetOptions, DatasetRole, Datasets, Incoming};
-use scrap_host::os::{files, xattr};
+use scrap_host::os::sys::{files, xattr};
+use scrap_host::storage::datasets::{Cause, DatasetOptions, DatasetRole, Datasets, Incoming};
 use scrap_schema::id::Epoch;
 use scrap_schema::unit::Bytes;
 
@@ -216,7 +216,7 @@ async fn change_within_same_clock_tick_is_detected() {
         d.clone_from(ID, guid, COPY, Epoch(1), DatasetOptions::default()).await.unwrap();
         let seen = bench.read(COPY, "a").unwrap();
         assert_eq!(seen, format!("{:03}", 500 + round).as_bytes());
-        d.destroy(scrap_host::datasets::DatasetId::Grain(COPY)).await.unwrap();
+        d.destroy(scrap_host::storage::datasets::DatasetId::Grain(COPY)).await.unwrap();
     }
 }
 

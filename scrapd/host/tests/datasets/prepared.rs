@@ -5,8 +5,8 @@ use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
 
 use rustix::io::Errno;
-use scrap_host::datasets::{DatasetRole, Datasets};
-use scrap_host::os::xattr;
+use scrap_host::os::sys::xattr;
+use scrap_host::storage::datasets::{DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 use scrap_schema::unit::Bytes;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use proptest::prelude::*;
-use scrap_host::datasets::{
+use scrap_host::storage::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Incoming,
 };
 use scrap_schema::id::{Epoch, GrainId};

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use scrap_host::datasets::Datasets;
-use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::storage::datasets::Datasets;
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
 
 use crate::bench::Bench;
 

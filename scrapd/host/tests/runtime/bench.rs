@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use scrap_host::clock;
-use scrap_host::mem::MemRuntime;
-use scrap_host::process::ProcessRuntime;
+use scrap_host::os::clock;
+use scrap_host::runtime::mem::MemRuntime;
+use scrap_host::runtime::process::ProcessRuntime;
 use scrap_host::runtime::{Instance, InstanceState, Listener, Runtime, Start};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;
@@ -272,7 +272,7 @@ pub(crate) fn live_pids(condition: impl Fn(&Path) -> bool) -> Vec<i32> {
 
 /// Copies a folder out of the running grain, and unpacks it into another folder there.
 pub(crate) async fn copy_folder(runtime: &impl Runtime, from: &str, to: &str) {
-    use scrap_host::file_copy::{CopyTarget, FileCopy};
+    use scrap_host::runtime::file_copy::{CopyTarget, FileCopy};
     use tokio::io::AsyncWriteExt as _;
     let read = FileCopy::Read { path: from.to_owned(), packed: false };
     let output = runtime.copy(WEB, &read).await.unwrap().child.wait_with_output().await.unwrap();

@@ -7,8 +7,9 @@ use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use scrap_host::lxc::LxcRuntime;
-use scrap_host::runtime::{Exec, IdRange, Listener, Runtime, Start, System};
+use scrap_host::os::ids::IdRange;
+use scrap_host::runtime::lxc::LxcRuntime;
+use scrap_host::runtime::{Exec, Listener, Runtime, Start, System};
 
 use crate::bench::{Bench, SYSTEM_PROGRAM, WEB, keeper_pid, kill, kill_keeper, record, start};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_host::runtime::{
     Exec, InstanceState, Listener, LogMark, Runtime, RuntimeCause, RuntimeError, StopOutcome,
     Window,

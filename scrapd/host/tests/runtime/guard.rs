@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
-use scrap_host::clock;
-use scrap_host::guard::{Attestation, Guard, LENGTH, Settings, SharedState, Token};
+use scrap_host::os::clock;
+use scrap_host::runtime::guard::{Attestation, Guard, LENGTH, Settings, SharedState, Token};
 use scrap_host::runtime::{InstanceState, Runtime, Start};
 use scrap_schema::id::{BootId, GrainId, NodeId};
 use scrap_schema::time::BootTime;

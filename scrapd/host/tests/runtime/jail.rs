@@ -5,8 +5,9 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use scrap_host::jail::{IS_EMULATED, JailRuntime};
-use scrap_host::runtime::{Exec, IdRange, Listener, Runtime, Start, System};
+use scrap_host::os::ids::IdRange;
+use scrap_host::runtime::jail::{IS_EMULATED, JailRuntime};
+use scrap_host::runtime::{Exec, Listener, Runtime, Start, System};
 use scrap_schema::unit::Span;
 
 use crate::bench::{

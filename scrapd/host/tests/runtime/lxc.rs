@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, Signal, kill_process};
-use scrap_host::file_copy::{CopyTarget, FileCopy};
+use scrap_host::runtime::file_copy::{CopyTarget, FileCopy};
 use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome, Window};
 use scrap_schema::unit::Span;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -204,7 +204,7 @@ async fn start_reports_missing_init_without_retry() {
 async fn start_needs_prepared_root_fs() {
     let bench = LxcBench::new().await;
     let system = scrap_host::runtime::System {
-        ids: scrap_host::runtime::IdRange { base: 70_000, count: 65_536 },
+        ids: scrap_host::os::ids::IdRange { base: 70_000, count: 65_536 },
         ..bench.system()
     };
     let order = Start { system: Some(system), ..bench.order(1) };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use scrap_host::process::{OpenError, ProcessRuntime};
+use scrap_host::runtime::process::{OpenError, ProcessRuntime};
 use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome};
 use scrap_schema::unit::Span;
 

@@ -1,6 +1,6 @@
 //! The metrics of this node: its part in the consensus, its storage, and the grains that run here.
 
-use scrap_host::clock;
+use scrap_host::os::clock;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::Bytes;

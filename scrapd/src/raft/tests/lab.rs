@@ -48,7 +48,7 @@ pub(super) fn settings(dir: PathBuf, node: NodeId) -> RaftSettings {
 /// Returns the certificates of a node. The same authority has signed all of them.
 pub(super) fn trust(node: NodeId, generation: u64) -> Trust {
     static AUTHORITY: OnceLock<(String, String)> = OnceLock::new();
-    let now = scrap_host::clock::wall();
+    let now = scrap_host::os::clock::wall();
     let name: Name = "lab".parse().unwrap();
     let (roots, key) = AUTHORITY.get_or_init(|| Authority::generate(&name).unwrap());
     let subject =

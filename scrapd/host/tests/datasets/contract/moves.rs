@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_host::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;

@@ -3,8 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use scrap_host::datasets::{Cause, DatasetId, DatasetRole, Datasets, FileChangeKind, PoolState};
-use scrap_host::file_tree::FileTree;
+use scrap_host::storage::datasets::{
+    Cause, DatasetId, DatasetRole, Datasets, FileChangeKind, PoolState,
+};
+use scrap_host::storage::file_tree::FileTree;
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_host::datasets::{Cause, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{Cause, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;

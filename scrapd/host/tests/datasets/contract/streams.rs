@@ -1,6 +1,6 @@
 //! Tests the contract of streams: what they contain, and when a pool rejects them.
 
-use scrap_host::datasets::{Cause, Dataset, DatasetRole, Datasets, Incoming};
+use scrap_host::storage::datasets::{Cause, Dataset, DatasetRole, Datasets, Incoming};
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;

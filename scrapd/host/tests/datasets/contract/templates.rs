@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_host::datasets::{
+use scrap_host::storage::datasets::{
     Cause, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Incoming, ORIGIN_TAG,
 };
 use scrap_schema::id::{Epoch, TemplateId};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use scrap_host::datasets::{DatasetRole, Datasets};
+use scrap_host::storage::datasets::{DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
 use super::{ZfsBench, run_until_not_busy};

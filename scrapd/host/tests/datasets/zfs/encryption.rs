@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use scrap_host::datasets::{Cause, DatasetOptions, Datasets, PoolState};
-use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::storage::datasets::{Cause, DatasetOptions, Datasets, PoolState};
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
 
 use super::{ZfsBench, new_settings, run_program, run_until_not_busy};
 use crate::bench::Bench;

@@ -1,6 +1,6 @@
 //! Tests disk space: what clones share, quotas, and full pools.
 
-use scrap_host::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use scrap_host::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
-use scrap_host::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::storage::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;

@@ -1,6 +1,6 @@
 //! Tests a copy whose promotion is expected: it has the properties of an owner, but stays an unmounted copy.
 
-use scrap_host::datasets::{DatasetRole, Datasets};
+use scrap_host::storage::datasets::{DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
 use super::{ZfsBench, run_until_not_busy};

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use scrap_host::datasets::{Cause, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{Cause, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::Epoch;
 
 use super::PlainZfsBench;

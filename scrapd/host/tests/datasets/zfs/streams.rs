@@ -1,6 +1,8 @@
 //! Tests streams that hang, break off and are resumed.
 
-use scrap_host::datasets::{Cause, Dataset, DatasetError, DatasetRole, Datasets, Incoming};
+use scrap_host::storage::datasets::{
+    Cause, Dataset, DatasetError, DatasetRole, Datasets, Incoming,
+};
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use tokio::io::{AsyncWriteExt, DuplexStream};

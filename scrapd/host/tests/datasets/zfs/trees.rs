@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use scrap_host::datasets::Datasets;
+use scrap_host::storage::datasets::Datasets;
 
 use super::ZfsBench;
 use crate::bench::{Bench, random_bytes};

@@ -9,12 +9,13 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use scrap_host::jail::JailRuntime;
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
     NetSettings,
 };
-use scrap_host::runtime::{IdRange, Runtime as _, Start, System};
+use scrap_host::os::ids::IdRange;
+use scrap_host::runtime::jail::JailRuntime;
+use scrap_host::runtime::{Runtime as _, Start, System};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 

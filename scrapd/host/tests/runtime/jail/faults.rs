@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use rustix::process::{Pid, Signal, kill_process};
-use scrap_host::guard::{Guard, Settings};
+use scrap_host::runtime::guard::{Guard, Settings};
 use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome};
 use scrap_schema::unit::Span;
 

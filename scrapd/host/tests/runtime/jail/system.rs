@@ -159,7 +159,7 @@ async fn limits_change_and_apply_after_a_restart() {
 
 async fn port_is_found_and_reached_inside() {
     let bench = JailBench::new().await;
-    let port = if scrap_host::jail::IS_EMULATED { "-p 2525" } else { "2525" };
+    let port = if scrap_host::runtime::jail::IS_EMULATED { "-p 2525" } else { "2525" };
     let script = format!("trap 'exit 0' TERM; (echo hello; sleep 1000) | nc -l {port} & wait");
     bench.runtime.start(bench.shell_order(&script)).await.unwrap();
     let (r, local) = (&bench.runtime, Ipv4Addr::LOCALHOST.into());

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::Output;
 
-use scrap_host::file_copy::{CopyTarget, FileCopy};
+use scrap_host::runtime::file_copy::{CopyTarget, FileCopy};
 use scrap_host::runtime::{Exec, Runtime, Window};
 use tokio::io::AsyncWriteExt;
 

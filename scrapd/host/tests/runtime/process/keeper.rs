@@ -4,8 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use rustix::process::{Pid, Signal, kill_process};
-use scrap_host::clock;
-use scrap_host::process::ProcessRuntime;
+use scrap_host::os::clock;
+use scrap_host::runtime::process::ProcessRuntime;
 use scrap_host::runtime::{InstanceState, Runtime, Start};
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use scrap_host::any::AnyRuntime;
+use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::{InstanceState, Runtime, Start};
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Bytes;

@@ -1,0 +1,76 @@
+//! Reads the interfaces in the network namespace of the daemon.
+
+use std::net::IpAddr;
+
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{SockaddrLike as _, SockaddrStorage};
+
+use crate::Prefix;
+use crate::error::NetError;
+use crate::interfaces::Interfaces;
+
+impl Interfaces {
+    /// Reads all interfaces.
+    pub(crate) fn read() -> Result<Self, NetError> {
+        let all = getifaddrs().map_err(|errno| NetError::Interfaces(errno.into()))?;
+        let mut interfaces = Self::default();
+        for address in all {
+            interfaces.add(&address);
+        }
+        Ok(interfaces)
+    }
+
+    fn add(&mut self, found: &InterfaceAddress) {
+        let link = self.all.entry(found.interface_name.clone()).or_default();
+        link.up = found.flags.contains(InterfaceFlags::IFF_UP);
+        let Some(address) = &found.address else { return };
+        if let Some(hardware) = address.as_link_addr() {
+            (link.index, link.mac) = (hardware.ifindex(), hardware.addr());
+            link.address = Some(*hardware);
+            return;
+        }
+        let Some(ip_address) = ip(address) else { return };
+        let length = found.netmask.as_ref().and_then(ip).map(prefix_length);
+        let single_address = Prefix::of(ip_address);
+        let prefix =
+            length.and_then(|length| Prefix::new(ip_address, length)).unwrap_or(single_address);
+        link.addresses.insert(ip_address, prefix);
+    }
+}
+
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    if let Some(v4) = address.as_sockaddr_in() {
+        return Some(IpAddr::V4(v4.ip()));
+    }
+    if let Some(v6) = address.as_sockaddr_in6() {
+        return Some(IpAddr::V6(v6.ip()));
+    }
+    // The family of a netmask is not always set, but its length is.
+    debug_assert!(address.len() > 0);
+    None
+}
+
+fn prefix_length(mask: IpAddr) -> u8 {
+    let ones = match mask {
+        IpAddr::V4(v4) => v4.to_bits().count_ones(),
+        IpAddr::V6(v6) => v6.to_bits().count_ones(),
+    };
+    u8::try_from(ones).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_machine_has_a_loopback() {
+        let interfaces = Interfaces::read().unwrap();
+        let lo = &interfaces.all["lo"];
+        assert!(lo.up && lo.index > 0, "{lo:?}");
+        let network = lo.addresses.get(&"127.0.0.1".parse().unwrap()).unwrap();
+        assert_eq!(network.to_string(), "127.0.0.0/8");
+        assert!(interfaces.own_addresses().contains(&"127.0.0.1".parse().unwrap()));
+        assert!(interfaces.other_networks(&["lo"]).iter().all(|other| !other.overlaps(*network)));
+    }
+}

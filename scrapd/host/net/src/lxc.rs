@@ -1,0 +1,117 @@
+//! Translates the network interface of a grain to the configuration keys of LXC. The runtime writes the file.
+
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use super::{Interface, filter, source_addresses};
+
+/// Returns the keys below `lxc.net.0.` with their values. LXC requires that `type` is the first one.
+///
+/// With `veth.mode = router`, LXC 5 does the following at every start. This includes restarts by a keeper while no
+/// daemon runs.
+///
+/// - It creates the pair of interfaces with the given name, and turns on forwarding at the host end.
+/// - It runs `script.up`, which installs the filter. The container does not start if this fails.
+/// - It adds routes to the grain's addresses to the table `main`.
+/// - It adds proxy entries, so that the host end answers for both gateways.
+/// - It gives the grain its addresses, a route to each gateway on the link, and a default route.
+///
+/// LXC does not start a container with an IPv6 address while `net.ipv6.conf.all.forwarding` is off, so `HostNet::apply`
+/// turns this on first. LXC does not answer for the grain on the uplink.
+#[must_use]
+pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
+    let mut keys = vec![
+        ("type", "veth".to_owned()),
+        ("veth.mode", "router".to_owned()),
+        ("veth.pair", interface.host.clone()),
+        ("name", interface.guest.clone()),
+        ("flags", "up".to_owned()),
+        ("hwaddr", mac_text(interface.mac)),
+    ];
+    if let Some((address, length)) = interface.v4 {
+        keys.push(("ipv4.address", format!("{address}/{length}")));
+    }
+    let second = |v4: bool| {
+        let addresses = interface.second.iter().filter(move |(address, _)| address.is_ipv4() == v4);
+        let key = if v4 { "ipv4.address" } else { "ipv6.address" };
+        addresses.map(move |(address, length)| (key, format!("{address}/{length}")))
+    };
+    // The kernel prefers the first IPv4 address and the last IPv6 address for connections to other networks.
+    keys.extend(second(true));
+    let gateway4 = interface.gateway4.filter(|_| interface.v4.is_some());
+    keys.extend(gateway4.map(|gateway| ("ipv4.gateway", gateway.to_string())));
+    keys.extend(second(false));
+    if let Some((address, length)) = interface.v6 {
+        keys.push(("ipv6.address", format!("{address}/{length}")));
+    }
+    let has_v6 = keys.iter().any(|(key, _)| *key == "ipv6.address");
+    let gateway6 = interface.gateway6.filter(|_| has_v6);
+    keys.extend(gateway6.map(|gateway| ("ipv6.gateway", gateway.to_string())));
+    keys.push(("script.up", filter_script(interface)));
+    keys
+}
+
+/// Returns the command that installs the filter. The shell ignores the arguments that LXC appends.
+fn filter_script(interface: &Interface) -> String {
+    let v4 = interface.v4.map(|(address, _)| IpAddr::V4(address));
+    let v6 = interface.v6.map(|(address, _)| IpAddr::V6(address));
+    let second = interface.second.iter().map(|(address, _)| *address);
+    let sources = source_addresses(v4.into_iter().chain(v6).chain(second), interface.mac);
+    let [queue, filter] = filter::commands(&interface.host, sources.into_iter());
+    format!("/bin/sh -c 'PATH=/usr/sbin:/usr/bin:/sbin:/bin; tc {queue} && exec tc {filter}'")
+}
+
+/// Formats a MAC address as `02:00:00:00:00:05`.
+pub(super) fn mac_text(mac: [u8; 6]) -> String {
+    let mut text = String::with_capacity(17);
+    for (index, byte) in mac.iter().enumerate() {
+        let colon = if index == 0 { "" } else { ":" };
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{colon}{byte:02x}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+    use crate::{GATEWAY4, GATEWAY6};
+
+    #[test]
+    fn lxc_keys_contain_only_the_address_families_of_the_grain() {
+        let mut interface = Interface {
+            host: "scr000000000005".to_owned(),
+            guest: "eth0".to_owned(),
+            mac: [2, 0, 0xab, 0, 0, 5],
+            v4: Some((Ipv4Addr::new(192, 168, 60, 40), 32)),
+            v6: Some((Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 5), 128)),
+            second: Vec::new(),
+            gateway4: Some(GATEWAY4),
+            gateway6: Some(GATEWAY6),
+            name_servers: Vec::new(),
+        };
+        let text = |interface: &Interface| {
+            let keys = lxc_keys(interface).into_iter().filter(|(key, _)| *key != "script.up");
+            let lines = keys.map(|(key, value)| format!("{key}={value}"));
+            lines.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            text(&interface),
+            "type=veth veth.mode=router veth.pair=scr000000000005 name=eth0 flags=up \
+             hwaddr=02:00:ab:00:00:05 ipv4.address=192.168.60.40/32 ipv4.gateway=169.254.0.1 \
+             ipv6.address=fd00::5/128 ipv6.gateway=fe80::1"
+        );
+        interface.second =
+            vec![("10.0.20.40".parse().unwrap(), 24), ("fd20::5".parse().unwrap(), 128)];
+        let both = text(&interface);
+        assert!(
+            both.contains("ipv4.address=192.168.60.40/32 ipv4.address=10.0.20.40/24"),
+            "{both}"
+        );
+        assert!(both.contains("ipv6.address=fd20::5/128 ipv6.address=fd00::5/128"), "{both}");
+        (interface.v6, interface.second) = (None, Vec::new());
+        assert!(!text(&interface).contains("ipv6"));
+    }
+}

@@ -1,0 +1,74 @@
+//! Creates all commands of the daemon. The caller adds environment and pipes.
+//!
+//! **Invariant:** arguments are lists. A program inherits only `PATH` from the environment of the daemon.
+//!
+//! **Never:** pass a command line to a shell of the host, or split a string into arguments.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use rustix::fs::{Access, access};
+
+/// Returns a command that inherits only `PATH` and stderr, and whose process is killed when its handle is dropped.
+#[expect(clippy::disallowed_methods, reason = "the only place where the daemon creates a command")]
+pub fn command(program: &OsStr, arguments: &[String]) -> tokio::process::Command {
+    let path = std::env::var_os("PATH");
+    // For a name without a folder, the standard library would fork the daemon instead of using `posix_spawn`. This
+    // costs several milliseconds.
+    let found = path.as_deref().and_then(|path| find_program(program, path));
+    let mut command =
+        tokio::process::Command::new(found.as_deref().map_or(program, Path::as_os_str));
+    command.arg0(program).args(arguments).env_clear().stdin(Stdio::null()).stdout(Stdio::null());
+    command.envs(path.map(|path| ("PATH", path))).kill_on_drop(true);
+    command
+}
+
+/// Returns the first executable file with this name in the folders of `path`. Returns `None` if the name contains a
+/// folder, or if a relative folder comes first, whose meaning depends on the working directory of the command.
+pub fn find_program(name: &OsStr, path: &OsStr) -> Option<PathBuf> {
+    if name.as_encoded_bytes().contains(&b'/') {
+        return None;
+    }
+    let folders = std::env::split_paths(path).take_while(|folder| folder.is_absolute());
+    let mut files = folders.map(|folder| folder.join(name));
+    files.find(|file| access(file, Access::EXEC_OK).is_ok() && file.is_file())
+}
+
+/// Splits a command line into program and arguments. Returns an error if it is empty.
+pub fn split(command: &[String]) -> std::io::Result<(&OsStr, &[String])> {
+    match command {
+        [program, arguments @ ..] => Ok((OsStr::new(program), arguments)),
+        [] => Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "the command is empty")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn search_returns_the_first_executable_file() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = |name: &str| root.path().join(name);
+        std::fs::create_dir_all(folder("folder/tool")).unwrap();
+        for (name, mode) in [("text", 0o644), ("first", 0o755), ("second", 0o755)] {
+            let file = folder(name).join("tool");
+            std::fs::create_dir(folder(name)).unwrap();
+            std::fs::write(&file, "").unwrap();
+            std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
+        }
+        let all = ["missing", "folder", "text", "first", "second"].map(folder).to_vec();
+        for (name, folders, expected) in [
+            ("tool", all.clone(), Some(folder("first/tool"))),
+            ("other", all.clone(), None),
+            ("./tool", all, None),
+            ("tool", vec!["bin".into(), folder("first")], None),
+        ] {
+            let path = std::env::join_paths(&folders).unwrap();
+            assert_eq!(find_program(name.as_ref(), &path), expected, "{name} {folders:?}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Starts a keeper with its order and returns the result.
+
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use scrap_host_os::{run, sys};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+use super::{Keepers, io_cause};
+use crate::keeper::protocol::{self, KeeperOrder, StartReply, SystemOrder};
+use crate::{RuntimeCause, Start};
+
+/// Timeout for the keeper's report that the program was started.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns a tag that no other instance has.
+fn new_tag(start: &Start) -> Result<String, RuntimeCause> {
+    let mut bytes = [0; 8];
+    sys::fill_random(&mut bytes)
+        .map_err(|error| io_cause("cannot generate a random number", error))?;
+    Ok(format!("{}.{}.{:016x}", start.grain, start.epoch, u64::from_ne_bytes(bytes)))
+}
+
+fn program_failed(program: &str, source: std::io::Error) -> RuntimeCause {
+    RuntimeCause::Program { program: program.to_owned(), source }
+}
+
+/// Starts a keeper for this order. Returns when the grain's program was started.
+pub(super) async fn start(
+    keepers: &Keepers,
+    start: Start,
+    system: Option<SystemOrder>,
+    groups: Vec<PathBuf>,
+) -> Result<(), RuntimeCause> {
+    let folder = keepers.folder(start.grain);
+    run::split(&start.command).map_err(|source| program_failed("", source))?;
+    make_folder(&folder).await?;
+    let order = KeeperOrder {
+        grain: start.grain,
+        epoch: start.epoch,
+        tag: new_tag(&start)?,
+        command: start.command,
+        env: start.env,
+        data: start.data,
+        folder: folder.clone(),
+        deadline: start.deadline,
+        grace_ms: start.grace.ms(),
+        system,
+        groups,
+    };
+    let what = || format!("cannot start the keeper {}", keepers.keeper.display());
+    let failed = |error: std::io::Error| io_cause(what(), error);
+    let (daemon_socket, keeper_socket) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
+    daemon_socket.set_nonblocking(true).map_err(failed)?;
+    let mut command = run::command(keepers.keeper.as_os_str(), &[]);
+    command.stdin(Stdio::from(OwnedFd::from(keeper_socket))).stderr(Stdio::null());
+    // The keeper outlives the daemon. Only a keeper that does not answer is killed, below.
+    command.kill_on_drop(false);
+    let mut child = command.spawn().map_err(failed)?;
+    // Closes the daemon's copy of the keeper's end of the socket pair.
+    drop(command);
+    let answer = timeout(START_TIMEOUT, send_order(daemon_socket, &order)).await;
+    let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    match answer {
+        Ok(reply) => start_result(reply),
+        Err(error) => {
+            // Its program dies with it. The next check of its record cleans up the rest.
+            let _ = child.start_kill();
+            Err(failed(error))
+        }
+    }
+}
+
+/// Converts the answer to an order.
+pub(crate) fn start_result(reply: StartReply) -> Result<(), RuntimeCause> {
+    match reply {
+        StartReply::Started => Ok(()),
+        StartReply::TooLate => Err(crate::deadline_passed()),
+        StartReply::Program { program, why } => Err(program_failed(&program, why.into())),
+        StartReply::Failed { what, why } => Err(io_cause(what, why.into())),
+    }
+}
+
+async fn send_order(
+    stream: std::os::unix::net::UnixStream,
+    order: &KeeperOrder,
+) -> std::io::Result<StartReply> {
+    let mut stream = UnixStream::from_std(stream)?;
+    stream.write_all(&protocol::encode_line(order)?).await?;
+    let mut line = String::new();
+    BufReader::new(stream).read_line(&mut line).await?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+pub(super) async fn make_folder(folder: &Path) -> Result<(), RuntimeCause> {
+    let mut builder = tokio::fs::DirBuilder::new();
+    builder.recursive(true).mode(0o700);
+    let created = builder.create(folder).await;
+    created.map_err(|error| io_cause(format!("cannot create {}", folder.display()), error))
+}

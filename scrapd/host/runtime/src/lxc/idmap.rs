@@ -1,0 +1,456 @@
+//! Changes the owners of a tree's files to the users and groups of a grain on this machine, for the data of a template
+//! or of another grain. Opens every name below the tree's root, and follows no link. May be interrupted at any point:
+//! the owner of a file shows whether it is done. A change of owner clears setuid bits and file capabilities, so these
+//! are recorded before the first change.
+
+mod mapping;
+mod marker;
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, XattrFlags, chownat,
+    fchmod, fchown, fgetxattr, fgetxattr_query, fsetxattr, open, openat, openat2, statat,
+};
+use rustix::io::Errno;
+use scrap_host_os::ids::IdRange;
+use scrap_schema::id::GrainId;
+use scrap_schema::spec::{IDS_DEFAULT, IDS_MAX};
+use serde::{Deserialize, Serialize};
+
+use self::mapping::IdMapping;
+use self::marker::Marker;
+use crate::RuntimeCause;
+use crate::keepers::io_cause;
+
+/// File beside a tree with the modes and capabilities to restore. Exists until the change of owners is complete. A
+/// template has one for its clones.
+const NOTES: &str = ".scrap-ids.notes";
+/// The tree within a grain's data.
+const TREE: &str = "rootfs";
+const CAPABILITY: &str = "security.capability";
+const ACCESS_LISTS: [&str; 2] = ["system.posix_acl_access", "system.posix_acl_default"];
+/// Mode of the folder of a grain's data. Its group is that of the grain's root, which can traverse the folder but not
+/// list it.
+const DATA_MODE: u32 = 0o710;
+/// The ids of a template, whatever the number of ids of the grain is.
+const TEMPLATE_IDS: IdRange = IdRange { base: 0, count: IDS_DEFAULT };
+/// Ids that no grain has. Files can have them for a moment, while their owners change between overlapping ranges.
+const INTERMEDIATE_IDS: IdRange = IdRange { base: 4_150_000_000, count: IDS_MAX };
+/// The setuid and setgid bits.
+const SETID_BITS: u32 = 0o6000;
+
+/// Mode and capabilities that a file had.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedAttributes {
+    path: Vec<u8>,
+    mode: u32,
+    capability: Option<Vec<u8>>,
+}
+
+/// Reason why the owners of a tree cannot be changed.
+#[derive(Debug)]
+enum IdmapError {
+    Io {
+        path: PathBuf,
+        source: io::Error,
+    },
+    /// The file belongs to an id that is neither of a new tree nor of this grain.
+    Foreign {
+        path: PathBuf,
+        id: u32,
+    },
+}
+
+type IdmapResult<T> = Result<T, IdmapError>;
+
+fn errno_at(path: &Path) -> impl FnOnce(Errno) -> IdmapError {
+    let path = path.to_owned();
+    move |errno| IdmapError::Io { path, source: errno.into() }
+}
+
+fn io_at(path: &Path) -> impl FnOnce(io::Error) -> IdmapError {
+    let path = path.to_owned();
+    move |source| IdmapError::Io { path, source }
+}
+
+struct IdmapTree {
+    root: OwnedFd,
+    ids: IdMapping,
+}
+
+impl IdmapTree {
+    fn open(data: &Path, ids: IdMapping) -> IdmapResult<Self> {
+        let path = data.join(TREE);
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let root = open(&path, flags, Mode::empty()).map_err(errno_at(&path))?;
+        Ok(Self { root, ids })
+    }
+
+    fn open_below(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+        let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let below = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        openat2(&self.root, path, flags, Mode::empty(), below)
+    }
+
+    /// Visits every entry: the contents of a folder before the folder, and the root last. Keeps at most one folder
+    /// open.
+    fn walk(
+        &self,
+        visit: &mut dyn FnMut(&OwnedFd, &Path, &Path, &Stat) -> IdmapResult<()>,
+    ) -> IdmapResult<()> {
+        let mut todo = vec![(PathBuf::new(), false)];
+        while let Some((path, listed)) = todo.pop() {
+            if listed {
+                let folder = path.parent().unwrap_or(Path::new(""));
+                let (folder, name) = match path.file_name() {
+                    Some(name) => (folder, Path::new(name)),
+                    None => (Path::new(""), Path::new("")),
+                };
+                let parent = self.open_below(folder, OFlags::PATH).map_err(errno_at(&path))?;
+                let stat = if name.as_os_str().is_empty() {
+                    rustix::fs::fstat(&parent)
+                } else {
+                    statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
+                };
+                visit(&parent, &path, name, &stat.map_err(errno_at(&path))?)?;
+                continue;
+            }
+            todo.push((path.clone(), true));
+            let opened = self.open_below(&path, OFlags::RDONLY | OFlags::DIRECTORY);
+            let folder = opened.map_err(errno_at(&path))?;
+            let entries = Dir::read_from(&folder).map_err(errno_at(&path))?;
+            for entry in entries {
+                let entry = entry.map_err(errno_at(&path))?;
+                let name = Path::new(std::ffi::OsStr::from_bytes(entry.file_name().to_bytes()));
+                if name == Path::new(".") || name == Path::new("..") {
+                    continue;
+                }
+                let entry_path = path.join(name);
+                let stat = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW)
+                    .map_err(errno_at(&entry_path))?;
+                if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+                    todo.push((entry_path, false));
+                } else {
+                    visit(&folder, &entry_path, name, &stat)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn owner(&self, path: &Path, stat: &Stat) -> IdmapResult<(u32, u32)> {
+        let foreign = |id| IdmapError::Foreign { path: path.to_owned(), id };
+        let user = self.ids.map(stat.st_uid).ok_or_else(|| foreign(stat.st_uid))?;
+        let group = self.ids.map(stat.st_gid).ok_or_else(|| foreign(stat.st_gid))?;
+        Ok((user, group))
+    }
+
+    /// Returns the modes and capabilities to restore. Returns an error if anything belongs to an id that `is_known`
+    /// rejects.
+    fn collect_attributes(
+        &self,
+        is_known: impl Fn(u32) -> bool,
+    ) -> IdmapResult<Vec<SavedAttributes>> {
+        let mut notes = Vec::new();
+        self.walk(&mut |folder, path, name, stat| {
+            if let Some(id) = [stat.st_uid, stat.st_gid].into_iter().find(|id| !is_known(*id)) {
+                return Err(IdmapError::Foreign { path: path.to_owned(), id });
+            }
+            if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
+                return Ok(());
+            }
+            let capability = match stat.st_mode & 0o111 {
+                0 => None,
+                _ => open_entry(folder, name)
+                    .and_then(|file| attribute(&file, CAPABILITY))
+                    .map_err(errno_at(path))?,
+            };
+            if stat.st_mode & SETID_BITS != 0 || capability.is_some() {
+                let (path, mode) = (path.as_os_str().as_bytes().to_vec(), stat.st_mode & 0o7777);
+                notes.push(SavedAttributes { path, mode, capability });
+            }
+            Ok(())
+        })?;
+        Ok(notes)
+    }
+
+    /// Changes the owners of all files. Access control lists are searched only with `has_access_lists`, because this
+    /// needs two more system calls for each file.
+    fn change_owners(&self, has_access_lists: bool) -> IdmapResult<()> {
+        self.walk(&mut |folder, path, name, stat| {
+            let (user, group) = self.owner(path, stat)?;
+            if (user, group) == (stat.st_uid, stat.st_gid) {
+                return Ok(());
+            }
+            // The owner is changed last, because it shows that the file is done.
+            if has_access_lists {
+                self.map_access_lists(folder, name, stat).map_err(errno_at(path))?;
+            }
+            let (user, group) = (Uid::from_raw(user), Gid::from_raw(group));
+            let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
+            chownat(folder, name, Some(user), Some(group), flags).map_err(errno_at(path))
+        })
+    }
+
+    /// Maps the ids in the access control lists of a file or folder.
+    fn map_access_lists(
+        &self,
+        folder: &OwnedFd,
+        name: &Path,
+        stat: &Stat,
+    ) -> rustix::io::Result<()> {
+        let kind = FileType::from_raw_mode(stat.st_mode);
+        if ![FileType::RegularFile, FileType::Directory].contains(&kind) {
+            return Ok(());
+        }
+        let file = open_entry(folder, name)?;
+        for list in ACCESS_LISTS {
+            let Some(old) = attribute(&file, list)? else { continue };
+            let new = self.ids.map_access_list(&old);
+            if new != old {
+                fsetxattr(&file, list, &new, XattrFlags::empty())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_attributes(&self, notes: &[SavedAttributes]) -> IdmapResult<()> {
+        for note in notes {
+            let path = Path::new(std::ffi::OsStr::from_bytes(&note.path));
+            let file =
+                self.open_below(path, OFlags::RDONLY | OFlags::NONBLOCK).map_err(errno_at(path))?;
+            fchmod(&file, Mode::from_raw_mode(note.mode)).map_err(errno_at(path))?;
+            if let Some(new) = note.capability.as_ref().and_then(|old| self.ids.map_capability(old))
+            {
+                fsetxattr(&file, CAPABILITY, &new, XattrFlags::empty()).map_err(errno_at(path))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Opens a file or folder to read its attributes. An empty name stands for `folder` itself.
+fn open_entry(folder: &OwnedFd, name: &Path) -> rustix::io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let name = if name.as_os_str().is_empty() { Path::new(".") } else { name };
+    openat(folder, name, flags, Mode::empty())
+}
+
+/// Returns an extended attribute; `None` if the file has none or the file system does not support it.
+fn attribute(file: &OwnedFd, name: &str) -> rustix::io::Result<Option<Vec<u8>>> {
+    let read = fgetxattr_query(file, name).and_then(|size| {
+        let mut value = vec![0_u8; size];
+        let length = fgetxattr(file, name, value.as_mut_slice())?;
+        value.truncate(length);
+        Ok(value)
+    });
+    match read {
+        Ok(value) => Ok(Some(value)),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Gives the grain's root access to the folder of its data, and no other user of this machine. Otherwise a setuid file
+/// that the grain creates would give its rights to every user who can reach it.
+fn restrict_access(data: &Path, ids: IdRange) -> IdmapResult<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let folder = open(data, flags, Mode::empty()).map_err(errno_at(data))?;
+    let stat = rustix::fs::fstat(&folder).map_err(errno_at(data))?;
+    if (stat.st_uid, stat.st_gid, stat.st_mode & 0o7777) == (0, ids.base, DATA_MODE) {
+        return Ok(());
+    }
+    // Removes all access first, because the folder may still belong to another group.
+    fchmod(&folder, Mode::RWXU).map_err(errno_at(data))?;
+    let (user, group) = (Uid::from_raw(0), Gid::from_raw(ids.base));
+    fchown(&folder, Some(user), Some(group)).map_err(errno_at(data))?;
+    fchmod(&folder, Mode::from_raw_mode(DATA_MODE)).map_err(errno_at(data))
+}
+
+/// Gives only root access to the folder of a grain's data.
+fn deny_access(data: &Path) -> IdmapResult<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let folder = open(data, flags, Mode::empty()).map_err(errno_at(data))?;
+    fchmod(&folder, Mode::RWXU).map_err(errno_at(data))
+}
+
+/// Writes a file atomically, and puts it on stable storage.
+fn write(path: &Path, text: &[u8]) -> IdmapResult<()> {
+    let temporary = path.with_extension("new");
+    let wrote = File::create(&temporary).and_then(|mut file| {
+        file.write_all(text)?;
+        file.sync_all()?;
+        fs::rename(&temporary, path)?;
+        path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    });
+    wrote.map_err(io_at(path))
+}
+
+fn write_as_json(path: &Path, what: &impl Serialize) -> IdmapResult<()> {
+    let text = serde_json::to_vec(what).map_err(|error| io_at(path)(error.into()))?;
+    write(path, &text)
+}
+
+fn read(path: &Path) -> IdmapResult<Option<Vec<u8>>> {
+    match fs::read(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_at(path)(error)),
+    }
+}
+
+/// Changes the owners of a tree to the ids of a grain. `marker` describes the present ids; `None`: those of a template.
+fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -> IdmapResult<()> {
+    // The data can be a copy, to whose folder the root of the other grain has access.
+    deny_access(data)?;
+    let notes_path = data.join(NOTES);
+    // The notes of a complete change are obsolete. They still exist if the change ended before it removed them.
+    let has_notes = marker.as_ref().is_none_or(|marker| !marker.unfinished.is_empty());
+    let notes = if has_notes { read(&notes_path)? } else { None };
+    let mut marker = marker.unwrap_or_else(Marker::of_template);
+    let tree = IdmapTree::open(data, IdMapping::new(marker.ranges(), ids))?;
+    let notes = match notes {
+        // From the template, or from an interrupted attempt. The files that were changed by then have lost what is
+        // recorded here.
+        Some(text) => {
+            serde_json::from_slice(&text).map_err(|error| io_at(&notes_path)(error.into()))?
+        }
+        None => {
+            let notes = tree.collect_attributes(|id| tree.ids.map(id).is_some())?;
+            write_as_json(&notes_path, &notes)?;
+            notes
+        }
+    };
+    if !marker.unfinished.contains(&ids) {
+        // A copy of the data that is made from now on can contain files with new ids.
+        marker.unfinished.push(ids);
+        marker.write(data)?;
+    }
+    // Archives of templates contain no access control lists. Programs in a grain can create some.
+    tree.change_owners(marker.ids.base != 0)?;
+    tree.restore_attributes(&notes)?;
+    rustix::fs::syncfs(&tree.root).map_err(errno_at(data))?;
+    // Only now the grain's root gets access.
+    restrict_access(data, ids)?;
+    Marker { ids, grain: Some(grain), unfinished: Vec::new() }.write(data)?;
+    fs::remove_file(&notes_path).map_err(io_at(&notes_path))
+}
+
+/// Records beside the tree of a template what each of its clones must restore, so that no clone has to search for it.
+///
+/// # Errors
+/// Returns an error if a file belongs to a user that no grain has, or a system call fails.
+pub(super) fn record_attributes(data: &Path, count: u32) -> Result<(), RuntimeCause> {
+    let ids = IdMapping::new([], IdRange { base: 0, count });
+    let noted = IdmapTree::open(data, ids).and_then(|tree| {
+        write_as_json(&data.join(NOTES), &tree.collect_attributes(|id| id < count)?)
+    });
+    noted.map_err(|problem| match problem {
+        IdmapError::Foreign { path, id } => RuntimeCause::NotReady {
+            what: format!("{} belongs to user or group id {id}", path.display()),
+            hint: format!("ids in a template must be below {count}"),
+        },
+        problem @ IdmapError::Io { .. } => to_runtime_cause(data, problem),
+    })
+}
+
+fn to_runtime_cause(data: &Path, problem: IdmapError) -> RuntimeCause {
+    match problem {
+        IdmapError::Io { path, source } => {
+            let path = data.join(TREE).join(path);
+            io_cause(format!("cannot change the owners of {}", path.display()), source)
+        }
+        IdmapError::Foreign { path, id } => RuntimeCause::NotReady {
+            what: format!(
+                "{} belongs to id {id}, which is neither an id of a template nor of this grain",
+                data.join(TREE).join(path).display()
+            ),
+            hint: "change its owner, or create the grain again: from a template, or with a larger `resources.ids`"
+                .to_owned(),
+        },
+    }
+}
+
+fn wrong_ids_error(data: &Path, held: IdRange, ids: IdRange, hint: &str) -> RuntimeCause {
+    RuntimeCause::NotReady {
+        what: format!(
+            "the files in {} use {} ids from {}, but the grain has {} ids from {}",
+            data.display(),
+            held.count,
+            held.base,
+            ids.count,
+            ids.base
+        ),
+        hint: hint.to_owned(),
+    }
+}
+
+/// Restricts access to the folder of a tree with changed owners, whatever its mode is.
+fn ensure_restricted_access(data: &Path, ids: IdRange) -> Result<(), RuntimeCause> {
+    restrict_access(data, ids).map_err(|problem| match problem {
+        IdmapError::Io { path, source } => {
+            io_cause(format!("cannot restrict access to {}", path.display()), source)
+        }
+        problem @ IdmapError::Foreign { .. } => to_runtime_cause(data, problem),
+    })
+}
+
+/// Changes the owners of the tree in a grain's data to these ids. The data comes from a template, or is a copy of the
+/// data of another grain. If that grain was purged, its ids can overlap the new ones. Then all files get other ids
+/// first.
+///
+/// # Errors
+/// Returns an error if the ids overlap those of a template or other ids of the same grain, a file belongs to a foreign
+/// user, or a system call fails. The call can be repeated.
+pub(super) fn map_owners(data: &Path, grain: GrainId, ids: IdRange) -> Result<(), RuntimeCause> {
+    if ids.overlaps(TEMPLATE_IDS) || ids.base.checked_add(ids.count).is_none() {
+        return Err(RuntimeCause::NotReady {
+            what: format!(
+                "the range of {} ids from {} overlaps the ids of a template",
+                ids.count, ids.base
+            ),
+            hint: format!("the first id must be at least {IDS_DEFAULT}"),
+        });
+    }
+    match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
+        Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
+        Some(marker) if marker.is_ambiguous(ids) && marker.grain != Some(grain) => {
+            map_tree(data, grain, INTERMEDIATE_IDS, Some(marker))
+                .map_err(|problem| to_runtime_cause(data, problem))?;
+            map_owners(data, grain, ids)
+        }
+        Some(marker) if marker.is_ambiguous(ids) => {
+            let hint = "two ranges of ids must be equal or have no id in common";
+            Err(wrong_ids_error(data, marker.ids, ids, hint))
+        }
+        marker => {
+            map_tree(data, grain, ids, marker).map_err(|problem| to_runtime_cause(data, problem))
+        }
+    }
+}
+
+/// Checks that the tree has the ids of this grain. Also restricts access to its folder to the grain's root.
+pub(super) fn check(data: &Path, grain: GrainId, ids: IdRange) -> Result<(), RuntimeCause> {
+    match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
+        Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
+        Some(marker) if marker.ids != ids => {
+            Err(wrong_ids_error(data, marker.ids, ids, "stop the grain and start it again"))
+        }
+        Some(_) | None => Err(RuntimeCause::NotReady {
+            what: format!(
+                "the files in {} do not belong to the ids of the grain yet",
+                data.display()
+            ),
+            hint: "prepare the data first".to_owned(),
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,236 @@
+//! Starts a container: writes its configuration, starts the keeper, and waits until the init runs.
+
+use std::fs;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::io::Errno;
+use scrap_host_os::cgroups::Cgroup;
+use scrap_host_os::processes::{ContainerScope, Process, ScopeKind};
+use scrap_schema::id::GrainId;
+use scrap_schema::unit::Span;
+use tokio::time::{Instant, sleep};
+
+use super::config::Description;
+use super::{LxcRuntime, idmap, machine, rootfs, seccomp};
+use crate::keeper::protocol::{
+    InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
+};
+use crate::keepers::{blocking, call, io_cause};
+use crate::{CauseResult, RuntimeCause, Start, System, etc_files};
+
+/// Time limit for the start of an init.
+const BEGIN: Duration = Duration::from_secs(30);
+/// Longest pause between two checks whether the init runs. Until it is found, the grain cannot be reached.
+const LONGEST_PAUSE: Duration = Duration::from_millis(5);
+/// Program that is started if the order contains none.
+const INIT: &str = "/sbin/init";
+
+/// Writes a file that only the daemon's user can read.
+pub(super) fn write(path: &Path, text: &str) -> std::io::Result<()> {
+    use std::io::Write as _;
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(text.as_bytes())
+}
+
+fn path_text(path: &Path) -> CauseResult<String> {
+    path.to_str().map(str::to_owned).ok_or_else(|| RuntimeCause::NotReady {
+        what: format!("the path {} is not valid UTF-8", path.display()),
+        hint: "choose another directory".to_owned(),
+    })
+}
+
+/// Checks that a grain's root, which has no rights on the host, can traverse all folders of a path.
+fn is_traversable(path: &Path) -> CauseResult<()> {
+    for folder in path.ancestors() {
+        let message = || format!("cannot read the mode of {}", folder.display());
+        let mode = fs::metadata(folder).map_err(|error| io_cause(message(), error))?.mode();
+        if mode & 0o001 == 0 {
+            let folder = folder.display();
+            return Err(RuntimeCause::NotReady {
+                what: format!("the root user of the grain cannot access {folder}"),
+                hint: format!("run `chmod o+x {folder}`, which does not let other users list it"),
+            });
+        }
+    }
+    Ok(())
+}
+
+impl LxcRuntime {
+    /// Returns the folder in which LXC looks for containers.
+    pub(super) fn lxc_folder(&self) -> PathBuf {
+        self.keepers.run.join("lxc")
+    }
+
+    /// Returns the command line of one of LXC's programs.
+    pub(super) fn tool_command(
+        &self,
+        tool: &Path,
+        grain: GrainId,
+        more: &[&str],
+    ) -> CauseResult<Vec<String>> {
+        let folder = path_text(&self.lxc_folder())?;
+        let mut command = vec![path_text(tool)?, "-n".to_owned(), grain.to_string()];
+        command.extend(["-P".to_owned(), folder]);
+        command.extend(more.iter().map(|word| (*word).to_owned()));
+        Ok(command)
+    }
+
+    fn group(&self, grain: GrainId) -> CauseResult<String> {
+        self.keepers.scope(grain).map(|scope| scope.group).ok_or_else(|| {
+            io_cause("this runtime has no cgroups", std::io::ErrorKind::Other.into())
+        })
+    }
+
+    /// Writes the files that LXC reads.
+    fn write_config(&self, start: &Start, system: &System) -> CauseResult<()> {
+        let folder = self.lxc_folder().join(start.grain.to_string());
+        let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(&folder);
+        created.map_err(|error| io_cause(format!("cannot create {}", folder.display()), error))?;
+        let profile = folder.join("seccomp");
+        let description = Description {
+            rootfs: &start.data.join("rootfs"),
+            seccomp: &profile,
+            group: &self.group(start.grain)?,
+            env: &start.env,
+            memory: start.memory,
+            cpu: start.cpu,
+            processors: &self.processors.assign(start.grain, start.cpu),
+            system,
+            machine: &self.machine,
+            lxcfs: machine::has_lxcfs(),
+        };
+        let text = description.text().map_err(|invalid| RuntimeCause::NotReady {
+            what: invalid.to_string(),
+            hint: self
+                .machine
+                .missing_controllers()
+                .unwrap_or_else(|| "the grain is not started".to_owned()),
+        })?;
+        let config = folder.join("config");
+        for (path, text) in [(&config, text.as_str()), (&profile, seccomp::PROFILE)] {
+            let message = || format!("cannot write {}", path.display());
+            write(path, text).map_err(|error| io_cause(message(), error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns an error if the grain cannot run, before anything changes.
+    fn check(&self, start: &Start, system: &System) -> CauseResult<()> {
+        machine::check_ids(system.ids)?;
+        // The data folder itself is made accessible below, for this grain only.
+        start.data.parent().map_or(Ok(()), is_traversable)?;
+        is_traversable(&self.keepers.run)?;
+        if !start.data.join("rootfs").is_dir() {
+            return Err(RuntimeCause::NotReady {
+                what: format!(
+                    "the root file system {} does not exist",
+                    start.data.join("rootfs").display()
+                ),
+                hint: "create the grain from a template".to_owned(),
+            });
+        }
+        idmap::check(&start.data, start.grain, system.ids)
+    }
+
+    /// Starts the container unless it is running already. The caller must hold the slot of the grain.
+    pub(super) async fn start_container(&self, mut start: Start) -> CauseResult<()> {
+        let grain = start.grain;
+        let Some(system) = start.system.take() else {
+            return Err(RuntimeCause::NotPossible {
+                what: "this node runs only containers, but the grain has `template: process`",
+                hint: "create the grain from an imported template",
+            });
+        };
+        if !self.keepers.prepare_start(&start).await? {
+            return Ok(());
+        }
+        self.check(&start, &system)?;
+        etc_files::update(&start.data, &system).await;
+        self.write_config(&start, &system)?;
+        let program = start.command.first().cloned().unwrap_or_else(|| INIT.to_owned());
+        let mut command =
+            self.tool_command(&self.tools.start, grain, &["-F", "-C", "-q", "-l", "INFO"])?;
+        command.extend(["-o", "/proc/self/fd/2", "--"].map(str::to_owned));
+        command.append(&mut start.command);
+        if command.last().is_some_and(|last| last == "--") {
+            command.push(INIT.to_owned());
+        }
+        let order = SystemOrder {
+            scope: ContainerScope {
+                group: self.group(grain)?,
+                ids: Some(system.ids),
+                kind: ScopeKind::Cgroup,
+            },
+            halt: self.tool_command(&self.tools.stop, grain, &["--nowait", "--nokill"])?,
+            inside: self.tool_command(&self.tools.attach, grain, &["--clear-env", "--"])?,
+        };
+        start.command = command;
+        // The environment is for the grain, and must not influence `lxc-start`. Its `PATH` has no programs, because LXC
+        // would run `newuidmap` and `newgidmap` through a shell. Root does not need them, and `check` has read the same
+        // files.
+        start.env = [("PATH".to_owned(), path_text(&self.lxc_folder())?)].into();
+        self.keepers.start_keeper(start, Some(order), Vec::new()).await?;
+        self.wait_for_init(grain, &program).await?;
+        if let Err(error) = (Cgroup { path: &self.group(grain)? }).reduce_share() {
+            tracing::warn!(%grain, %error, "cannot lower its CPU and I/O weight");
+        }
+        Ok(())
+    }
+
+    /// Waits until the init runs. If the container cannot be created, ends its keeper, which would try again.
+    async fn wait_for_init(&self, grain: GrainId, program: &str) -> CauseResult<()> {
+        let limit = Instant::now() + BEGIN;
+        let mut pause = Duration::from_millis(2);
+        let folder = self.keepers.folder(grain);
+        let record = self.keepers.running_record(grain).await?;
+        let why = loop {
+            if self.init(&record).await?.is_some() {
+                return Ok(());
+            }
+            let response: std::io::Result<KeeperStatus> =
+                call::send_request(&folder, &KeeperRequest::Status).await;
+            match response {
+                Ok(status) if status.state != KeeperState::Running => {
+                    let end = status.last_exit.unwrap_or_default();
+                    match end.strip_prefix("cannot be started: ") {
+                        // The init was started and has ended already.
+                        None => return Ok(()),
+                        Some(complaint) => break complaint.to_owned(),
+                    }
+                }
+                Ok(_) => (),
+                // The keeper may have ended with its grain, if the deadline was near.
+                Err(_) => match self.keepers.running_record(grain).await {
+                    Err(RuntimeCause::NotRunning) => return Ok(()),
+                    Err(cause) => return Err(cause),
+                    Ok(_) => (),
+                },
+            }
+            if Instant::now() >= limit {
+                break format!("it did not start within {} s", BEGIN.as_secs());
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        };
+        call::stop_instance(&folder, record, Span::ZERO).await?;
+        let kind = match why.contains("exec") {
+            true if why.contains("No such file") => Errno::NOENT.into(),
+            true if why.contains("Permission denied") => Errno::ACCESS.into(),
+            true | false => std::io::Error::other(why),
+        };
+        Err(RuntimeCause::Program { program: program.to_owned(), source: kind })
+    }
+
+    /// Returns the init of a grain once it runs. Until then, its process still executes `lxc-start`.
+    pub(super) async fn init(&self, record: &InstanceRecord) -> CauseResult<Option<Process>> {
+        let (grain_processes, maker) = (record.grain_processes(), self.tools.start.clone());
+        let found = blocking(move || {
+            let init = grain_processes.init()?;
+            Ok(init.filter(|init| rootfs::has_executed_init(*init, &maker)))
+        });
+        found.await.map_err(|error| io_cause("cannot list the processes of the grain", error))
+    }
+}

@@ -1,0 +1,63 @@
+//! Determines whether a program of a grain listens on a port. These programs share the network of their node, so
+//! another program can use the port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use scrap_host_os::processes::{Process, listening_sockets, open_sockets};
+use scrap_schema::id::GrainId;
+
+use super::ProcessRuntime;
+use crate::keepers::{blocking, io_cause};
+use crate::{CauseResult, Listener};
+
+/// The inodes of listening sockets, by grain and port.
+type Sockets = BTreeMap<(GrainId, u16), BTreeSet<u64>>;
+
+/// Listening sockets that programs of grains had open at the last search. A socket keeps its inode, so regular checks
+/// do not have to search all processes again.
+#[derive(Debug, Default)]
+pub(super) struct KnownSockets(Mutex<Sockets>);
+
+impl KnownSockets {
+    fn lock(&self) -> MutexGuard<'_, Sockets> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the sockets of a grain that has left this node.
+    pub(super) fn forget(&self, grain: GrainId) {
+        self.lock().retain(|(of, _), _| *of != grain);
+    }
+}
+
+impl ProcessRuntime {
+    /// See [`crate::Runtime::listener`].
+    pub(super) async fn find_listener(
+        &self,
+        grain: GrainId,
+        port: u16,
+        destination: Option<IpAddr>,
+    ) -> CauseResult<Listener> {
+        let grain_processes = self.keepers.running_record(grain).await?.grain_processes();
+        let known = self.known_sockets.lock().get(&(grain, port)).cloned().unwrap_or_default();
+        let search = move || -> io::Result<(Listener, BTreeSet<u64>)> {
+            let sockets = listening_sockets(Process::current().pid, port, destination)?;
+            if sockets.is_empty() {
+                return Ok((Listener::NoProgram, known));
+            }
+            if !sockets.is_disjoint(&known) {
+                return Ok((Listener::Grain, known));
+            }
+            let own = open_sockets(&grain_processes.members()?, &sockets);
+            let listener = if own.is_empty() { Listener::OtherProgram } else { Listener::Grain };
+            Ok((listener, own))
+        };
+        let found = blocking(search).await;
+        let (listener, own) =
+            found.map_err(|error| io_cause("cannot read the sockets of this machine", error))?;
+        self.known_sockets.lock().insert((grain, port), own);
+        Ok(listener)
+    }
+}

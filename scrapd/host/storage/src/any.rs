@@ -1,0 +1,130 @@
+//! An enum over all dataset backends, because the backend is chosen at startup and the async trait cannot be a trait
+//! object.
+//!
+//! **Never:** do more than forward a call.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use scrap_host_os::{pass_on, whichever};
+use scrap_schema::id::{Epoch, GrainId, TemplateId};
+use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
+use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::datasets::{
+    self, Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Frozen, Incoming,
+    OtherDatasets, PoolHealth, Space, Written,
+};
+use crate::dir::DirDatasets;
+use crate::mem::MemDatasets;
+use crate::zfs::ZfsDatasets;
+
+/// A dataset backend.
+#[derive(Debug, Clone)]
+pub enum AnyDatasets {
+    /// In ordinary directories.
+    Dir(DirDatasets),
+    /// In memory.
+    Mem(MemDatasets),
+    /// In a ZFS pool.
+    Zfs(ZfsDatasets),
+}
+
+impl AnyDatasets {
+    /// Sets whether new snapshots of ordinary directories contain extended attributes, fifos and sockets. Nodes of
+    /// version 0.1.0 cannot receive such snapshots. With ZFS, this has no effect.
+    pub fn set_extended(&self, extended: bool) {
+        match self {
+            Self::Dir(datasets) => datasets.set_extended(extended),
+            Self::Mem(_) | Self::Zfs(_) => (),
+        }
+    }
+
+    /// Returns the name of the backend in the configuration. `None` if the data is in memory only.
+    #[must_use]
+    pub fn backend(&self) -> Option<&'static str> {
+        match self {
+            Self::Dir(_) => Some("dir"),
+            Self::Zfs(_) => Some("zfs"),
+            Self::Mem(_) => None,
+        }
+    }
+}
+
+impl Datasets for AnyDatasets {
+    fn path(&self, grain: GrainId) -> PathBuf {
+        whichever!(AnyDatasets [Dir Mem Zfs] self, backend => backend.path(grain))
+    }
+
+    fn prepares_copies(&self) -> bool {
+        whichever!(AnyDatasets [Dir Mem Zfs] self, backend => backend.prepares_copies())
+    }
+
+    pass_on! { AnyDatasets: [Dir Mem Zfs];
+        fn list(&self) -> datasets::Result<Vec<Dataset>>;
+        fn other_datasets(&self) -> datasets::Result<OtherDatasets>;
+        fn get(&self, id: DatasetId) -> datasets::Result<Option<Dataset>>;
+        fn ensure_head_mounted(&self, grain: GrainId) -> datasets::Result<()>;
+        fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> datasets::Result<()>;
+        fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> datasets::Result<Dataset>;
+        fn set_prepared(&self, grain: GrainId, prepared: bool) -> datasets::Result<()>;
+        fn expect_promotion(&self, grain: GrainId, expected: bool) -> datasets::Result<()>;
+        fn set_options(&self, grain: GrainId, options: DatasetOptions) -> datasets::Result<()>;
+        fn set_properties(
+            &self, id: DatasetId, properties: BTreeMap<String, String>
+        ) -> datasets::Result<()>;
+        fn written(&self, id: DatasetId) -> datasets::Result<Written>;
+        fn left_out(&self, grain: GrainId) -> datasets::Result<Vec<String>>;
+        fn snapshot(
+            &self, grain: GrainId, name: &SnapshotName, now: Timestamp
+        ) -> datasets::Result<Snapshot>;
+        fn snapshot_all(
+            &self, snapshots: &[(GrainId, SnapshotName)], now: Timestamp
+        ) -> Vec<(GrainId, datasets::Result<Frozen>)>;
+        fn snapshot_sizes(&self, grain: GrainId) -> datasets::Result<BTreeMap<Guid, Bytes>>;
+        fn prune(&self, grain: GrainId, guids: &[Guid]) -> datasets::Result<()>;
+        fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> datasets::Result<Dataset>;
+        fn release(&self, grain: GrainId, tag: &str) -> datasets::Result<()>;
+        fn send(
+            &self, id: DatasetId, from: Option<Guid>, to: Guid,
+            out: &mut (dyn AsyncWrite + Send + Unpin)
+        ) -> datasets::Result<u64>;
+        fn estimate(&self, id: DatasetId, from: Option<Guid>, to: Guid) -> datasets::Result<u64>;
+        fn estimate_cheaply(
+            &self, id: DatasetId, from: Option<Guid>, to: Guid
+        ) -> datasets::Result<Option<u64>>;
+        fn receive(
+            &self, grain: GrainId, incoming: Incoming,
+            input: &mut (dyn AsyncRead + Send + Unpin)
+        ) -> datasets::Result<Dataset>;
+        fn resume_token(&self, grain: GrainId) -> datasets::Result<Option<String>>;
+        fn resume_send(
+            &self, id: DatasetId, token: &str, to: Guid,
+            out: &mut (dyn AsyncWrite + Send + Unpin)
+        ) -> datasets::Result<u64>;
+        fn orphan_head(
+            &self, grain: GrainId, base: Option<Guid>, orphan_name: &SnapshotName, now: Timestamp
+        ) -> datasets::Result<Dataset>;
+        fn restore_orphan(&self, grain: GrainId, epoch: Epoch) -> datasets::Result<Dataset>;
+        fn restore(&self, grain: GrainId, guid: Guid) -> datasets::Result<()>;
+        fn clone_from(
+            &self, from: DatasetId, guid: Guid, to: GrainId, epoch: Epoch, options: DatasetOptions
+        ) -> datasets::Result<()>;
+        fn begin_template(&self, template: TemplateId) -> datasets::Result<PathBuf>;
+        fn seal_template(
+            &self, template: TemplateId, now: Timestamp
+        ) -> datasets::Result<Snapshot>;
+        fn receive_template(
+            &self, template: TemplateId, input: &mut (dyn AsyncRead + Send + Unpin)
+        ) -> datasets::Result<Snapshot>;
+        fn view(&self, id: DatasetId, guid: Option<Guid>) -> datasets::Result<PathBuf>;
+        fn unmount_views(&self, id: DatasetId) -> datasets::Result<()>;
+        fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> datasets::Result<Diff>;
+        fn destroy(&self, id: DatasetId) -> datasets::Result<()>;
+        fn space(&self) -> datasets::Result<Space>;
+        fn health(&self) -> datasets::Result<PoolHealth>;
+        fn scrub(&self, before: Timestamp) -> datasets::Result<bool>;
+    }
+}

@@ -1,0 +1,54 @@
+//! Datasets that exist only during a backup or a restore. Those in the pool of the node are below `views`, so the next
+//! start removes what a crash has left.
+
+use std::path::{Path, PathBuf};
+
+use super::command::ZfsCommand;
+use super::{Result, ZfsDatasets, remove_mountpoint};
+use crate::datasets::Cause;
+
+/// Properties of a temporary dataset. It contains files of a grain, which must not gain any rights on this machine.
+pub(super) const RESTRICTED: [&str; 4] =
+    ["canmount=noauto", "exec=off", "setuid=off", "devices=off"];
+
+/// A mounted dataset that its user has to destroy.
+pub struct TemporaryDataset {
+    pub(super) tools: ZfsCommand,
+    pub(super) name: String,
+    pub(super) path: PathBuf,
+}
+
+impl TemporaryDataset {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub async fn destroy(self) -> Result<()> {
+        match self.tools.zfs(&["destroy", "-r", &self.name]).await {
+            Ok(_) | Err(Cause::Missing) => remove_mountpoint(self.path).await,
+            Err(cause) => Err(cause),
+        }
+    }
+}
+
+impl ZfsDatasets {
+    /// Returns the description of a temporary dataset that does not exist yet.
+    pub(super) fn temporary(&self, name: &str) -> TemporaryDataset {
+        let (names, tools) = (&self.inner.names, self.inner.tools.clone());
+        let path = names.mounts().join("views").join(name);
+        TemporaryDataset { tools, name: format!("{}/{name}", names.parent("views")), path }
+    }
+
+    /// Creates an empty, writable dataset.
+    pub async fn create_temporary(&self, name: &str) -> Result<TemporaryDataset> {
+        let dataset = self.temporary(name);
+        let mountpoint = format!("mountpoint={}", dataset.path.display());
+        let properties = RESTRICTED.into_iter().chain(["readonly=off", &mountpoint]);
+        let options = properties.flat_map(|property| ["-o", property]);
+        let arguments: Vec<&str> =
+            ["create"].into_iter().chain(options).chain([&*dataset.name]).collect();
+        dataset.tools.zfs(&arguments).await?;
+        self.inner.mount(&dataset.name).await?;
+        Ok(dataset)
+    }
+}
