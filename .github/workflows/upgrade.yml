@@ -8,8 +8,8 @@ on:
       - schema/src/command*
       - schema/src/command*/**
       - scrapd/decide/src/proposal_policy*
-      - scrapd/src/raft*
-      - scrapd/src/raft*/**
+      - scrapd/src/consensus*
+      - scrapd/src/consensus*/**
       - tests/upgrade/**
       - .github/workflows/upgrade.yml
   pull_request:
@@ -17,8 +17,8 @@ on:
       - schema/src/command*
       - schema/src/command*/**
       - scrapd/decide/src/proposal_policy*
-      - scrapd/src/raft*
-      - scrapd/src/raft*/**
+      - scrapd/src/consensus*
+      - scrapd/src/consensus*/**
       - tests/upgrade/**
       - .github/workflows/upgrade.yml
   workflow_dispatch:

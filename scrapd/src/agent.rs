@@ -1,7 +1,7 @@
 //! The agent's loop: collects the facts of this host, calls `plan_node`, and executes the actions that it returns.
 //! Makes no decisions itself.
 //!
-//! The facts are in one [`AgentState`](crate::agent_state::AgentState) behind a mutex that is never held across an
+//! The facts are in one [`AgentState`](crate::local::agent_state::AgentState) behind a mutex that is never held across an
 //! await. Each action runs in its own task and returns updates of the facts. Until then its [`ActionLock`] is taken.
 //!
 //! The agent also renews the lease, checks the health of grains, scans the storage each 30 s for manual changes,
@@ -18,6 +18,7 @@ mod battery;
 mod child_datasets;
 mod clean_shutdown;
 mod copy_preparation;
+pub mod execute;
 mod guard;
 mod health;
 mod measure;
@@ -44,12 +45,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::agent_state::handle::Handle;
-use crate::agent_state::update::Update;
-use crate::datasets::scan_datasets;
-use crate::local_node::{Host, LocalNode};
+use crate::backup;
+use crate::local::agent_state::handle::Handle;
+use crate::local::agent_state::update::Update;
+use crate::local::datasets::scan_datasets;
+use crate::local::{Host, LocalNode, grain_network};
 use crate::logging::{BoxError, chain};
-use crate::{backup, execute, grain_network};
 use actions::{plan, run_action, sleep_past_next_renewal, sleep_until_next_round, take_snapshots};
 use measure::{list_runs, measure};
 

@@ -1,7 +1,7 @@
-//! The HTTP API `/v1`: parses requests strictly, proposes changes to the consensus and returns views. One file for each
-//! kind of object.
+//! The HTTP API `/v1`: parses requests strictly, proposes changes to the consensus and returns views. One module for
+//! each kind of object.
 //!
-//! `authentication` identifies clients, and `authorization` checks their role (`docs/decisions/0036-roles.md`,
+//! `server` carries the requests. `access` identifies clients and checks their role (`docs/decisions/0036-roles.md`,
 //! `docs/decisions/0037-tokens.md`). The API makes no decisions about grains or nodes. Only `error` maps problems to
 //! HTTP statuses.
 //!
@@ -13,69 +13,29 @@
 //! **Never:** keep state of the cluster, or use the threads of consensus, leases and grains. So requests cannot delay
 //! them.
 
-mod apply;
-mod arm;
-mod audit;
-mod authentication;
-mod authorization;
-mod backup_files;
+pub mod access;
 mod backups;
-mod battery;
 mod changes;
-mod child_datasets;
 mod cluster;
-mod connection_limit;
 mod daemon;
 mod error;
 mod events;
-mod exec;
-mod exec_stream;
-mod forward;
-mod forwarded_identity;
-mod grain_actions;
-mod grain_files;
 mod grains;
-mod health;
 mod input;
-mod keyed_semaphore;
-mod leader_routing;
-mod left_out;
-pub(crate) mod limits;
-mod linger;
-mod login;
-mod logs;
-mod maintenance;
 mod manifests;
-mod merge;
 pub(crate) mod metrics;
 mod names;
 mod networks;
-mod node_logs;
 mod nodes;
 mod openapi;
 mod operations;
-mod orphan_files;
 mod orphans;
-mod owner_proxy;
 mod policies;
-mod power;
-mod principal;
-mod proxy;
-mod recovery;
-mod request_log;
 mod secrets;
-mod selector;
-mod serve;
-mod services;
-mod snapshot_files;
-mod snapshot_removal;
+pub(crate) mod server;
 mod snapshots;
 mod state;
-mod stream_guard;
-mod targets;
 mod templates;
-mod terminal;
-mod tokens;
 mod view;
 
 use std::sync::{Arc, OnceLock};
@@ -88,15 +48,15 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 pub use crate::config::{ConnectionLimits, RateLimits};
-use crate::raft::Consensus;
-use authorization::RequiredRole;
+use crate::consensus::Consensus;
+use access::authorization::RequiredRole;
 use scrap_schema::access::Role;
 use state::Api;
 
 pub use daemon::Daemon;
-pub use limits::ClientLimits;
-pub(crate) use limits::client_prefix;
-pub use serve::{ApiListener, serve};
+pub use server::limits::ClientLimits;
+pub(crate) use server::limits::client_prefix;
+pub use server::serve::{ApiListener, serve};
 
 /// Returns the API of a node whose host backends are not open yet. It rejects every request, and states the reason if
 /// the client may read it.
@@ -106,7 +66,8 @@ pub(crate) fn not_ready(consensus: &Consensus, why: &str) -> Router {
         error::ApiError::not_ready("see its log, or repeat the request with a token");
     Router::new().fallback(async move |request: Request| {
         let caller = request.extensions().get().copied().unwrap_or_default();
-        let may_read = authentication::may_read_status(&consensus, caller, request.headers());
+        let may_read =
+            access::authentication::may_read_status(&consensus, caller, request.headers());
         if may_read { why.clone() } else { for_anonymous.clone() }
     })
 }
@@ -116,12 +77,12 @@ pub fn routes(daemon: Arc<Daemon>) -> Router {
     let api = Api { daemon };
     let (router, _) = local_routes().merge(leader_routes()).split_for_parts();
     router
-        .fallback(request_log::not_found)
-        .method_not_allowed_fallback(request_log::method_not_allowed)
+        .fallback(server::request_log::not_found)
+        .method_not_allowed_fallback(server::request_log::method_not_allowed)
         .with_state(api.clone())
         .layer(Extension(api.clone()))
-        .layer(from_fn_with_state(api, authorization::authenticate_layer))
-        .layer(from_fn(request_log::trace_request))
+        .layer(from_fn_with_state(api, access::authorization::authenticate_layer))
+        .layer(from_fn(server::request_log::trace_request))
 }
 
 const VIEWER: RequiredRole = RequiredRole::All(Role::Viewer);
@@ -144,13 +105,14 @@ impl GuardedRouter {
         let (schemas, mut paths, mut methods) = routes;
         openapi::add_required_role(&mut paths, needed);
         if let RequiredRole::Grain(_) = needed {
-            methods = methods.route_layer(from_fn(authorization::enforce_scope));
+            methods = methods.route_layer(from_fn(access::authorization::enforce_scope));
         }
         if self.led {
-            methods = methods.route_layer(from_fn(leader_routing::require_leader));
+            methods = methods.route_layer(from_fn(server::leader_routing::require_leader));
         }
         // The last layer runs first, so a request of a client without the role is never forwarded.
-        let methods = methods.route_layer(from_fn_with_state(needed, authorization::check_role));
+        let methods =
+            methods.route_layer(from_fn_with_state(needed, access::authorization::check_role));
         Self { router: self.router.routes((schemas, paths, methods)), led: self.led }
     }
 }
@@ -160,34 +122,34 @@ impl GuardedRouter {
 fn local_routes() -> OpenApiRouter<Api> {
     let router = GuardedRouter { router: OpenApiRouter::default(), led: false };
     router
-        .add(RequiredRole::Nothing, routes!(health::livez))
-        .add(RequiredRole::Nothing, routes!(health::readyz))
+        .add(RequiredRole::Nothing, routes!(cluster::health::livez))
+        .add(RequiredRole::Nothing, routes!(cluster::health::readyz))
         .add(RequiredRole::All(Role::Integration), routes!(metrics::metrics))
         .add(RequiredRole::Some(Role::Integration), routes!(cluster::info))
-        .add(RequiredRole::Nothing, routes!(tokens::authority))
+        .add(RequiredRole::Nothing, routes!(access::tokens::authority))
         .add(VIEWER, routes!(cluster::hash))
         .add(RequiredRole::Some(Role::Integration), routes!(openapi_document))
-        .add(HANDLE, routes!(logs::logs))
-        .add(HANDLE, routes!(exec::exec))
-        .add(HANDLE, routes!(forward::forward))
-        .add(HANDLE, routes!(terminal::console))
-        .add(GRAIN_VIEWER, routes!(services::services))
-        .add(HANDLE, routes!(snapshot_files::files))
-        .add(HANDLE, routes!(snapshot_files::download))
-        .add(HANDLE, routes!(grain_files::upload))
+        .add(HANDLE, routes!(grains::logs::logs))
+        .add(HANDLE, routes!(grains::exec::exec))
+        .add(HANDLE, routes!(grains::forward::forward))
+        .add(HANDLE, routes!(grains::terminal::console))
+        .add(GRAIN_VIEWER, routes!(grains::services::services))
+        .add(HANDLE, routes!(snapshots::files::files))
+        .add(HANDLE, routes!(snapshots::files::download))
+        .add(HANDLE, routes!(grains::files::upload))
         .add(OPERATOR, routes!(orphans::diff))
-        .add(OPERATOR, routes!(orphan_files::files))
-        .add(OPERATOR, routes!(orphan_files::download))
-        .add(OPERATOR, routes!(orphan_files::changes))
-        .add(OPERATOR, routes!(orphan_files::copy))
+        .add(OPERATOR, routes!(orphans::files::files))
+        .add(OPERATOR, routes!(orphans::files::download))
+        .add(OPERATOR, routes!(orphans::files::changes))
+        .add(OPERATOR, routes!(orphans::files::copy))
         .add(OPERATOR, routes!(orphans::view, orphans::unmount))
-        .add(ADMIN, routes!(node_logs::node_logs))
+        .add(ADMIN, routes!(nodes::logs::node_logs))
         .add(ADMIN, routes!(templates::import))
-        .add(ADMIN, routes!(power::fence_test))
-        .add(OPERATOR, routes!(battery::wake))
-        .add(OPERATOR, routes!(backup_files::files))
-        .add(OPERATOR, routes!(backup_files::download))
-        .add(ADMIN, routes!(recovery::from_target))
+        .add(ADMIN, routes!(nodes::power::fence_test))
+        .add(OPERATOR, routes!(nodes::battery::wake))
+        .add(OPERATOR, routes!(backups::files::files))
+        .add(OPERATOR, routes!(backups::files::download))
+        .add(ADMIN, routes!(backups::recovery::from_target))
         .router
 }
 
@@ -196,8 +158,8 @@ fn leader_routes() -> OpenApiRouter<Api> {
     let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
     router
         .add(RequiredRole::All(Role::Integration), routes!(cluster::cluster))
-        .add(ADMIN, routes!(arm::disarm))
-        .add(ADMIN, routes!(arm::arm))
+        .add(ADMIN, routes!(cluster::arm::disarm))
+        .add(ADMIN, routes!(cluster::arm::arm))
         .add(VIEWER, routes!(cluster::quorum))
         .add(VIEWER, routes!(cluster::orphans))
         .add(VIEWER, routes!(cluster::orphan))
@@ -210,19 +172,19 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(GRAIN_OPERATOR, routes!(grains::put, grains::patch, grains::delete))
         .add(GRAIN_OPERATOR, routes!(names::rename_grain))
         .add(OPERATOR, routes!(grains::undelete))
-        .add(HANDLE, routes!(grain_actions::start))
-        .add(HANDLE, routes!(grain_actions::stop))
-        .add(HANDLE, routes!(grain_actions::restart))
-        .add(HANDLE, routes!(maintenance::maintenance))
-        .add(GRAIN_OPERATOR, routes!(grain_actions::migrate))
-        .add(GRAIN_OPERATOR, routes!(grain_actions::failover))
-        .add(HANDLE, routes!(grain_actions::snapshot))
+        .add(HANDLE, routes!(grains::actions::start))
+        .add(HANDLE, routes!(grains::actions::stop))
+        .add(HANDLE, routes!(grains::actions::restart))
+        .add(HANDLE, routes!(grains::maintenance::maintenance))
+        .add(GRAIN_OPERATOR, routes!(grains::actions::migrate))
+        .add(GRAIN_OPERATOR, routes!(grains::actions::failover))
+        .add(HANDLE, routes!(grains::actions::snapshot))
         .add(GRAIN_VIEWER, routes!(snapshots::snapshots))
-        .add(GRAIN_OPERATOR, routes!(snapshot_removal::remove_snapshot))
-        .add(HANDLE, routes!(grain_actions::restore))
-        .add(OPERATOR, routes!(grain_actions::clone))
-        .add(VIEWER, routes!(grain_actions::placement))
-        .add(VIEWER, routes!(grain_actions::place_new))
+        .add(GRAIN_OPERATOR, routes!(snapshots::removal::remove_snapshot))
+        .add(HANDLE, routes!(grains::actions::restore))
+        .add(OPERATOR, routes!(grains::actions::clone))
+        .add(VIEWER, routes!(grains::actions::placement))
+        .add(VIEWER, routes!(grains::actions::place_new))
         .add(RequiredRole::All(Role::Integration), routes!(nodes::list))
         .add(RequiredRole::Invitation, routes!(nodes::join))
         .add(RequiredRole::Invitation, routes!(nodes::invitation))
@@ -233,15 +195,15 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::undrain))
         .add(ADMIN, routes!(nodes::cordon))
         .add(ADMIN, routes!(nodes::uncordon))
-        .add(ADMIN, routes!(power::confirm_off))
-        .add(OPERATOR, routes!(battery::power))
-        .add(ADMIN, routes!(tokens::list, tokens::create))
-        .add(ADMIN, routes!(tokens::revoke))
-        .add(RequiredRole::Some(Role::Viewer), routes!(login::view))
-        .add(RequiredRole::Nothing, routes!(login::begin))
-        .add(RequiredRole::Nothing, routes!(login::end))
-        .add(RequiredRole::Some(Role::Integration), routes!(login::logout))
-        .add(ADMIN, routes!(audit::audit))
+        .add(ADMIN, routes!(nodes::power::confirm_off))
+        .add(OPERATOR, routes!(nodes::battery::power))
+        .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
+        .add(ADMIN, routes!(access::tokens::revoke))
+        .add(RequiredRole::Some(Role::Viewer), routes!(access::login::view))
+        .add(RequiredRole::Nothing, routes!(access::login::begin))
+        .add(RequiredRole::Nothing, routes!(access::login::end))
+        .add(RequiredRole::Some(Role::Integration), routes!(access::login::logout))
+        .add(ADMIN, routes!(access::audit::audit))
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
         .add(VIEWER, routes!(policies::list))
@@ -257,7 +219,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Viewer), routes!(operations::get))
         .add(RequiredRole::Some(Role::Owner), routes!(operations::cancel))
         .add(RequiredRole::Some(Role::Viewer), routes!(events::events))
-        .add(OPERATOR, routes!(apply::apply))
+        .add(OPERATOR, routes!(manifests::apply::apply))
         .router
         .merge(backup_routes())
 }
@@ -266,20 +228,20 @@ fn leader_routes() -> OpenApiRouter<Api> {
 fn backup_routes() -> OpenApiRouter<Api> {
     let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
     router
-        .add(VIEWER, routes!(targets::list))
-        .add(VIEWER, routes!(targets::get))
-        .add(ADMIN, routes!(targets::put, targets::delete))
-        .add(ADMIN, routes!(targets::unlock))
-        .add(ADMIN, routes!(targets::init))
-        .add(OPERATOR, routes!(targets::verify))
+        .add(VIEWER, routes!(backups::targets::list))
+        .add(VIEWER, routes!(backups::targets::get))
+        .add(ADMIN, routes!(backups::targets::put, backups::targets::delete))
+        .add(ADMIN, routes!(backups::targets::unlock))
+        .add(ADMIN, routes!(backups::targets::init))
+        .add(OPERATOR, routes!(backups::targets::verify))
         .add(VIEWER, routes!(backups::list))
         .add(OPERATOR, routes!(backups::request))
         .add(OPERATOR, routes!(backups::restore))
         .add(ADMIN, routes!(backups::discard))
         .add(ADMIN, routes!(backups::keep))
         .add(VIEWER, routes!(backups::simulation))
-        .add(ADMIN, routes!(recovery::get_key, recovery::put_key))
-        .add(ADMIN, routes!(recovery::from_pools))
+        .add(ADMIN, routes!(backups::recovery::get_key, backups::recovery::put_key))
+        .add(ADMIN, routes!(backups::recovery::from_pools))
         .router
 }
 

@@ -32,7 +32,7 @@ use scrap_schema::command::{BackupCommand, JobResult, Proposal};
 use scrap_schema::id::Name;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 pub use describe::found_datasets;
 

@@ -4,9 +4,13 @@
 //! **Never:** make decisions about clusters.
 
 mod addresses;
+pub mod args;
+pub(crate) mod demo;
 mod first_config;
 mod lost_cluster;
 mod manual;
+pub mod setup;
+pub(crate) mod stdout;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -20,15 +24,16 @@ use scrap_wire::{ConnectionString, InvalidConnectionString};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover, Run};
 use crate::config::{BadConfig, Config};
 use crate::data_dir::{DataDir, DataDirError};
-use crate::identity::{IdentityError, NodeIdentity};
-use crate::setup::{self, CommandRefusal};
+use crate::logging;
+use crate::startup::identity::{IdentityError, NodeIdentity};
+use crate::startup::run;
 use crate::trust::{Files, TrustError};
-use crate::{demo, logging, run};
+use args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover, Run};
+use setup::CommandRefusal;
 
-use crate::stdout::print_line;
+use stdout::print_line;
 
 /// Exit status if the command failed.
 const FAILED: u8 = 1;

@@ -31,8 +31,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::certificates::CertificateManager;
-use crate::raft::{COMMON_ROUND, Consensus, MembersError, NotLeader, ProposeError};
+use crate::consensus::{COMMON_ROUND, Consensus, MembersError, NotLeader, ProposeError};
+use crate::peer::certificates::CertificateManager;
 use power::Fencer;
 use state::LeaderMemory;
 

@@ -2,7 +2,7 @@
 //!
 //! | task | reads | writes |
 //! |---|---|---|
-//! | consensus (`raft`) | messages of other nodes | the log, the state, [`raft::Consensus`] |
+//! | `consensus` | messages of other nodes | the log, the state, [`consensus::Consensus`] |
 //! | `leader` | state, renewals | proposals |
 //! | `agent` | state, facts of the host | host actions, proposals |
 //! | renewals (`agent`) | reports | the lease |
@@ -10,342 +10,27 @@
 //! | `api` listener | state, the leader's memory | proposals |
 //!
 //! The consensus, the leases and the `peer` listener run on their own runtime, so that load on the API cannot cause an
-//! election (`docs/decisions/0007`). [`run`] starts all tasks. `scrap-decide` makes the decisions, and `scrap-host`
+//! election (`docs/decisions/0007`). [`startup::run`] starts all tasks. `scrap-decide` makes the decisions, and `scrap-host`
 //! carries out the actions.
 //!
 //! **Invariant:** the daemon makes no decisions about nodes and grains. A condition on the state of the cluster belongs
 //! in `scrap-decide`.
 //!
-//! **Never:** start a program directly, except in `demo`. `scrap-host` does that.
+//! **Never:** start a program directly, except in `cli::demo`. `scrap-host` does that.
 #![forbid(unsafe_code)]
 
 pub mod agent;
-pub mod agent_state;
 pub mod api;
-pub mod args;
-pub mod audit_buffer;
-mod backends;
 pub mod backup;
-pub mod certificates;
 pub mod cli;
 pub mod config;
+pub mod consensus;
 pub mod data_dir;
-mod datasets;
-mod demo;
-pub mod execute;
-pub mod facts;
-mod grain_log;
-mod grain_network;
-mod host_alerts;
-pub mod identity;
-mod last_run;
+pub mod grains;
 pub mod leader;
-pub mod local_node;
+pub mod local;
 pub mod logging;
-pub mod login;
-mod open_files;
-pub mod orphans;
 pub mod peer;
-pub mod peer_routes;
-pub mod raft;
-mod restarts;
-pub mod secrets;
-pub mod setup;
-mod shutdown;
-pub mod snapshots;
-mod statistics;
-mod stdout;
-pub mod store;
-pub mod stream_limiter;
-mod systemd_notify;
-pub mod templates;
-pub mod terminal_session;
-pub mod transfer;
+pub mod peer_api;
+pub mod startup;
 pub mod trust;
-
-use std::num::NonZeroUsize;
-use std::os::unix::fs::PermissionsExt as _;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use anyhow::Context;
-use scrap_host::os::priority::{self, Priority};
-use scrap_host::os::{clock, machine};
-use scrap_schema::node::{NodeFacts, NodeRole};
-use tokio::net::TcpListener;
-use tokio::runtime::{Handle, Runtime};
-use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
-
-use api::{ClientLimits, Daemon};
-use audit_buffer::AuditBuffer;
-use backends::Listeners;
-use certificates::CertificateManager;
-use config::Config;
-use identity::NodeIdentity;
-use last_run::LastRun;
-use local_node::LocalNode;
-use peer::client::PeerClient;
-use raft::{Consensus, RaftSettings};
-use restarts::Restarts;
-use shutdown::{ShutdownTokens, Tasks, remove_shutdown_mark, stop_outdated_node};
-use systemd_notify::StartProgress;
-use trust::Files;
-
-/// Interval in which a daemon that starts checks whether it is ready.
-const READY_CHECK: Duration = Duration::from_millis(100);
-
-/// Runs a node until `shutdown` is cancelled.
-///
-/// # Errors
-/// Returns an error if the node cannot start, or if its consensus fails.
-pub async fn run(
-    config: Config,
-    identity: NodeIdentity,
-    shutdown: CancellationToken,
-) -> anyhow::Result<()> {
-    let has_worker = AtomicBool::new(false);
-    let modest = priority::PriorityThreads::start().context("a thread cannot be started")?;
-    let core = threads("core", 1, move || match has_worker.swap(true, Ordering::Relaxed) {
-        false => raise_priority(&modest),
-        // The other threads of this runtime do blocking work. They would inherit the priority of the worker.
-        true => priority::reset(),
-    })?;
-    // API requests can keep threads busy, so they do not run on the threads of the agent and the host backends.
-    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let front = threads("api", processors, || ())?;
-    let result = run_node(config, identity, [core.handle(), front.handle()], shutdown).await;
-    front.shutdown_background();
-    core.shutdown_background();
-    result
-}
-
-/// Gives the worker thread of the consensus and the leases priority over grains. The threads that write its databases
-/// inherit this.
-fn raise_priority(modest: &priority::PriorityThreads) {
-    match modest.register() {
-        Ok(Priority::RealTime) => (),
-        Ok(Priority::Nice) => {
-            warn!(
-                "real-time priority was refused for consensus and leases: under load, the leader can change and grains can be stopped; if the unit of the daemon contains `RestrictRealtime=yes`, remove this line"
-            );
-        }
-        Err(error) => {
-            warn!(
-                %error,
-                "cannot raise the priority of consensus and leases: under load, the leader can change and grains can be stopped; run the daemon as root or with CAP_SYS_NICE"
-            );
-        }
-    }
-}
-
-fn threads(
-    name: &str,
-    number: usize,
-    begin: impl Fn() + Send + Sync + 'static,
-) -> anyhow::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(number).thread_name(name).on_thread_start(begin).enable_all();
-    builder.build().with_context(|| format!("the threads `{name}` cannot be started"))
-}
-
-async fn bind_listeners(config: &Config, front: &Handle) -> anyhow::Result<Listeners> {
-    Ok(Listeners {
-        api: listen(config.listen.api, "the API").await?,
-        peer: listen(config.listen.peer, "other nodes").await?,
-        local: bind_local_socket(config)?,
-        connection_limits: config.limits.connection_limits,
-        audit_buffer: AuditBuffer::default(),
-        front: front.clone(),
-    })
-}
-
-async fn run_node(
-    config: Config,
-    identity: NodeIdentity,
-    [core, front]: [&Handle; 2],
-    shutdown: CancellationToken,
-) -> anyhow::Result<()> {
-    open_files::raise_limit(config.limits.connection_limits);
-    remove_shutdown_mark(&config)?;
-    protect_lease_clock();
-    let listeners = bind_listeners(&config, front).await?;
-    let guards = agent::bind_guard_socket(&config).await;
-    let progress = StartProgress::default();
-    let assembled = assemble(&config, &identity, &listeners, core, &progress, shutdown.clone());
-    let Some((daemon, facts)) = assembled.await? else { return Ok(()) };
-    let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
-
-    let stop = ShutdownTokens::default();
-    let routes = peer_routes::trust::routes(daemon.keeper.clone()).merge(consensus.routes());
-    let routes = routes.merge(peer_routes::routes(daemon.local_node(), daemon.leader.clone()));
-    let peers = api::serve(listeners.peer(&consensus)?, routes, stop.peers.clone());
-    let peers = core.spawn(peers);
-    if let Some(guards) = guards {
-        core.spawn(agent::receive_guard_confirmations(local.clone(), guards, stop.peers.clone()));
-    }
-    let notes = daemon.audit_buffer.clone();
-    core.spawn(notes.report_entries(daemon.me, consensus.clone(), stop.tasks.clone()));
-    let leader = core.spawn(leader::run(
-        consensus.clone(),
-        identity.node,
-        daemon.leader.clone(),
-        daemon.fence.clone(),
-        daemon.keeper.clone(),
-        stop.tasks.clone(),
-    ));
-    let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
-    let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
-    let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
-    let data_dir = config.data_dir.clone();
-    let start = tokio::spawn(agent::report_start(local.clone(), data_dir, stop.peers.clone()));
-    let routes = api::routes(daemon.clone());
-    let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
-        front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))
-    });
-    drop((listeners, routes));
-    progress.waits_for_others.cancel();
-    tokio::spawn(report_when_ready(local.clone(), progress.ready));
-    info!(node = %identity.name, api = %config.listen.api, peer = %config.listen.peer, "running");
-
-    let failed = tokio::select! {
-        () = shutdown.cancelled() => None,
-        why = consensus_failure(&consensus, core) => Some(why),
-        newer = consensus.wait_for_newer_generation() => {
-            stop.tasks.cancel();
-            stop.lease.cancel();
-            agent.await.context("the agent task failed")?;
-            return stop_outdated_node(&config, &local, newer).await;
-        }
-    };
-    if let Some(why) = failed {
-        // The state in memory may be newer than the one on disk, so the node must not answer anything more.
-        error!(why, "the consensus of this node has failed");
-        anyhow::bail!("the consensus of this node has failed: {why}");
-    }
-    let listeners = [("API", api), ("local", socket)];
-    Tasks { agent, leader, renewals, peers, start, listeners }
-        .shut_down(&config, &local, &stop)
-        .await
-}
-
-/// Cancels `ready` when the leader has granted the first lease. Then this node is online and up to date, and the cluster
-/// accepts changes.
-async fn report_when_ready(local: Arc<LocalNode>, ready: CancellationToken) {
-    while local.agent.with(|state| state.facts.lease.granted.is_none()) {
-        tokio::time::sleep(READY_CHECK).await;
-    }
-    info!(node = %local.name, "ready");
-    ready.cancel();
-}
-
-/// Returns the reason when the consensus has failed. Waits on its runtime, because every message of another node wakes
-/// this task, and would otherwise wake a further thread.
-async fn consensus_failure(consensus: &Consensus, core: &Handle) -> String {
-    let consensus = consensus.clone();
-    let failure = core.spawn(async move { consensus.failed().await });
-    failure.await.unwrap_or_else(|error| error.to_string())
-}
-
-/// Continues after a failure, because a daemon without root cannot forbid a suspend.
-fn protect_lease_clock() {
-    if let Err(error) = scrap_host::os::clock::keep_boot_time_running() {
-        tracing::warn!(%error, "grains can outlive their lease if this machine is suspended");
-    }
-}
-
-/// Opens the databases and the host backends, and reads the state of this host. Returns `None` if `shutdown` is
-/// cancelled before the backends are open.
-async fn assemble(
-    config: &Config,
-    identity: &NodeIdentity,
-    listeners: &Listeners,
-    core: &tokio::runtime::Handle,
-    progress: &StartProgress,
-    shutdown: CancellationToken,
-) -> anyhow::Result<Option<(Arc<Daemon>, NodeFacts)>> {
-    let mut facts = facts::measure(config)?;
-    let last_run = LastRun::read_and_remove(&config.data_dir, identity.generation)?;
-    let files = Files::of(&config.data_dir);
-    let trust = files.open()?;
-    let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
-    let settings = settings.of_generation(identity.generation);
-    let consensus = core.spawn(Consensus::open(settings)).await??;
-    // This begins before the storage is open, because opening it can take any time.
-    core.spawn(systemd_notify::report_state(progress.clone(), shutdown.clone()));
-    let (listen, peers) = (config.listen.peer, config.peers.values().copied().collect());
-    core.spawn(consensus.clone().search_for_nodes(listen, peers, shutdown.clone()));
-    let keeper = CertificateManager {
-        me: identity.node,
-        cluster: identity.cluster_id,
-        files,
-        consensus: consensus.clone(),
-        peers: PeerClient::new(consensus.clone())?,
-    };
-    tokio::spawn(keeper.clone().run(shutdown.clone()));
-    let opened =
-        backends::open(config, &keeper, listeners, core, &progress.waits_for_others, &shutdown);
-    let Some(opened) = opened.await? else {
-        consensus.close().await;
-        return Ok(None);
-    };
-    if config.reserve.disk.is_none() && config.role != NodeRole::Witness {
-        // The datasets can be on another disk than the databases.
-        facts.disk = opened.space;
-    }
-    let restarts = Restarts::read(&config.data_dir, machine::boot_identity().ok());
-    opened.agent.with(|state| {
-        state.node_restarts = restarts;
-        state.disk = facts.disk;
-        (state.previous_run_end, state.confirmed) = (last_run.ended, last_run.confirmed);
-    });
-    let daemon = Arc::new(Daemon {
-        me: identity.node,
-        name: identity.name.clone(),
-        cluster_id: identity.cluster_id,
-        peers: keeper.peers.clone(),
-        keeper,
-        consensus,
-        leader: leader::LeaderState::default(),
-        agent: opened.agent,
-        host: opened.host,
-        runtime: config.host.runtime,
-        fence: config.fence.clone(),
-        audit_buffer: listeners.audit_buffer.clone(),
-        limits: ClientLimits::new(config.limits.allowance),
-        login: config.login.clone().map(login::Login::new),
-        log_dir: config.log_dir(),
-        started: clock::boot_time(),
-        addresses: config.advertise.clone(),
-        shutdown,
-    });
-    Ok(Some((daemon, facts)))
-}
-
-async fn listen(
-    address: std::net::SocketAddr,
-    service: &str,
-) -> anyhow::Result<std::net::TcpListener> {
-    let taken = || format!("cannot listen for {service} on {address}");
-    TcpListener::bind(address).await.and_then(TcpListener::into_std).with_context(taken)
-}
-
-/// Opens the Unix socket for users of this machine. Every user can connect; the API rejects those without a role.
-fn bind_local_socket(config: &Config) -> anyhow::Result<std::os::unix::net::UnixListener> {
-    let path = config.socket_path();
-    let failed = || format!("cannot listen for users of this machine on `{}`", path.display());
-    std::fs::create_dir_all(&config.run_dir).with_context(failed)?;
-    // The daemon has locked the data folder, so no other daemon uses a socket that was left there.
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(failed);
-        }
-        Ok(()) | Err(_) => (),
-    }
-    let listener = std::os::unix::net::UnixListener::bind(&path).with_context(failed)?;
-    let for_all_users = std::fs::Permissions::from_mode(0o666);
-    std::fs::set_permissions(&path, for_all_users).with_context(failed)?;
-    listener.set_nonblocking(true).with_context(failed)?;
-    Ok(listener)
-}

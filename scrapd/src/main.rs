@@ -6,5 +6,5 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 fn main() -> ExitCode {
-    scrapd::cli::main(scrapd::args::Cli::parse())
+    scrapd::cli::main(scrapd::cli::args::Cli::parse())
 }

@@ -1,6 +1,6 @@
 //! Communication between nodes: lease renewals, queries about copies, streams, secrets, logs and certificates, and the
 //! reason why a node is not ready. `peer::client` sends the calls, and `peer::messages` contains their bodies.
-//! [`peer_routes`](crate::peer_routes) answers them. `peer::relocation` moves a connection off the thread of the
+//! [`peer_api`](crate::peer_api) answers them. `peer::relocation` moves a connection off the thread of the
 //! consensus, unless it is for the consensus or a lease.
 //!
 //! HTTP/1.1 over TLS, with the certificates of both nodes. Each stream has its own connection; streams are never
@@ -10,6 +10,8 @@
 //!
 //! **Never:** trust what a call states about its sender, unless the certificate confirms it.
 
+pub mod certificates;
 pub mod client;
 pub mod messages;
 pub(crate) mod relocation;
+pub mod secrets;

@@ -44,16 +44,8 @@ const WITHOUT_INVARIANT: &[&str] = &[
     "scrapd/host/runtime/src/error.rs",
     "scrapd/host/runtime/src/terminal.rs",
     "scrapd/host/storage/src/any.rs",
-    "scrapd/src/args.rs",
     "scrapd/src/cli.rs",
-    "scrapd/src/datasets.rs",
-    "scrapd/src/demo.rs",
-    "scrapd/src/facts.rs",
-    "scrapd/src/local_node.rs",
-    "scrapd/src/open_files.rs",
-    "scrapd/src/orphans.rs",
-    "scrapd/src/stdout.rs",
-    "scrapd/src/systemd_notify.rs",
+    "scrapd/src/local.rs",
 ];
 
 fn read(path: &str) -> String {

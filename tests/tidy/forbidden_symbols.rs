@@ -27,16 +27,16 @@ const fn sql_keyword(symbol: &'static str) -> Rule {
     Rule { symbol, allowed: DATABASES, below: &[], strings: true }
 }
 
-const RAFT: &[&str] = &["scrapd/src/raft.rs", "scrapd/src/raft/"];
-const DATABASES: &[&str] = &["scrapd/src/store.rs", "scrapd/src/store/"];
+const RAFT: &[&str] = &["scrapd/src/consensus.rs", "scrapd/src/consensus/"];
+const DATABASES: &[&str] = &["scrapd/src/consensus/store.rs", "scrapd/src/consensus/store/"];
 /// Modules that use HTTP: the API, the two servers for other nodes, and the guestbook, which is a service of its own.
 const HTTP_SERVERS: &[&str] = &[
     "scrapd/src/api.rs",
     "scrapd/src/api/",
-    "scrapd/src/peer_routes.rs",
+    "scrapd/src/peer_api.rs",
     "scrapd/src/peer/client.rs",
-    "scrapd/src/peer_routes/",
-    "scrapd/src/raft/server.rs",
+    "scrapd/src/peer_api/",
+    "scrapd/src/consensus/server.rs",
     "scrapd/demo/src/bin/scrap-guestbook/",
 ];
 const CLOCKS: &[&str] = &["scrapd/host/os/src/clock.rs"];
@@ -64,8 +64,8 @@ const RULES: &[Rule] = &[
 
 /// Modules that show a token to its owner or send it to the cluster.
 const TOKEN_OUTPUT: &[&str] = &[
-    "scrapd/src/api/tokens.rs",
-    "scrapd/src/api/login.rs",
+    "scrapd/src/api/access/tokens.rs",
+    "scrapd/src/api/access/login.rs",
     "scrapctl/src/cmd/context.rs",
     "scrapctl/src/cmd/login.rs",
     "schema/wire/src/connection_string.rs",
@@ -140,9 +140,9 @@ fn symbols_are_used_in_allowed_modules_only() {
         ("scrapd/src/leader.rs", "use openraft::Raft;"),
         ("scrapd/src/agent.rs", "sqlx::query(\"x\");"),
         ("scrapd/src/agent.rs", "let a = \"SELECT 1\";"),
-        ("scrapd/src/execute.rs", "StatusCode::OK"),
+        ("scrapd/src/agent/execute.rs", "StatusCode::OK"),
         ("scrapd/decide/src/lead.rs", "let now = Instant::now();"),
-        ("scrapd/src/raft/server.rs", "let now = clock_gettime(BOOT);"),
+        ("scrapd/src/consensus/server.rs", "let now = clock_gettime(BOOT);"),
         ("schema/src/api.rs", "std::fs::read(x)"),
         ("scrapd/src/api/grains.rs", "router.route(\"/v1/x\", get(x))"),
         ("scrapd/src/agent.rs", "tracing::info!(token = token.expose_secret());"),
@@ -150,7 +150,7 @@ fn symbols_are_used_in_allowed_modules_only() {
         assert!(!check_all_rules(&SourceFile::new(path, text)).is_empty(), "{path}: {text}");
     }
     for (path, text) in [
-        ("scrapd/src/raft/log.rs", "use openraft::Raft;"),
+        ("scrapd/src/consensus/log.rs", "use openraft::Raft;"),
         ("scrapd/src/agent.rs", "// StatusCode\nlet a = \"openraft::x\";"),
         ("scrapd/src/agent.rs", "#[cfg(test)]\nmod tests {\n    use openraft::Raft;\n}\n"),
         ("scrapd/src/agent.rs", "let now = Instant::now();"),

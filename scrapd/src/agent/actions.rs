@@ -13,11 +13,11 @@ use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
 use tracing::{debug, warn};
 
-use crate::agent_state::update::{ActionResult, Update};
-use crate::datasets::rescan::{ChangedBy, rescan_dataset};
-use crate::execute;
-use crate::host_alerts::report_problem;
-use crate::local_node::LocalNode;
+use super::execute;
+use crate::local::LocalNode;
+use crate::local::agent_state::update::{ActionResult, Update};
+use crate::local::datasets::rescan::{ChangedBy, rescan_dataset};
+use crate::local::host_alerts::report_problem;
 use crate::logging::chain;
 
 /// Time within which the leader usually answers a renewal.

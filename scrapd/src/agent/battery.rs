@@ -9,8 +9,8 @@ use scrap_host::os::machine;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
 use tokio_util::sync::CancellationToken;
 
-use crate::host_alerts::propose_alert;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::host_alerts::propose_alert;
 
 /// Pause after an alert that was not committed, for example because this start is not registered yet.
 const RETRY: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::node::ChildDatasets;
 use tracing::warn;
 
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// Reports the child datasets on this node now. A request that would leave them behind does this first, because the
 /// last scan can be half a minute old.

@@ -13,9 +13,8 @@ use scrap_schema::unit::Span;
 use tracing::{info, warn};
 
 use super::actions::{plan, run_action, take_snapshots};
-use super::report;
-use crate::execute;
-use crate::local_node::LocalNode;
+use super::{execute, report};
+use crate::local::LocalNode;
 
 /// Limit for sending the last states of stopped grains to other nodes.
 const LAST_STATES: Duration = Duration::from_secs(120);

@@ -15,8 +15,8 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::actions::sleep_until_next_round;
-use crate::agent_state::prepared_copies::{Preparation, PreparedCopies};
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::prepared_copies::{Preparation, PreparedCopies};
 use crate::logging::chain;
 
 /// Starts to prepare copies.

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::config::Config;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 use crate::logging::chain;
 
 /// Pause after an error of the socket.

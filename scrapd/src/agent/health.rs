@@ -17,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::probes::{Prober, WORD_MAX};
-use crate::agent_state::AgentState;
-use crate::agent_state::update::{CheckFailure, HealthCheckResult, Update};
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::AgentState;
+use crate::local::agent_state::update::{CheckFailure, HealthCheckResult, Update};
 
 /// First pause between two checks of a grain that is starting.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(15);

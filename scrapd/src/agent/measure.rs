@@ -15,10 +15,9 @@ use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::agent_state::AgentState;
-use crate::agent_state::update::{NodeUsageSample, Update};
-use crate::host_alerts;
-use crate::local_node::LocalNode;
+use crate::local::agent_state::AgentState;
+use crate::local::agent_state::update::{NodeUsageSample, Update};
+use crate::local::{LocalNode, host_alerts};
 use crate::logging::{BoxError, chain};
 
 /// Time after which storage that does not answer is reported as hanging. The limits of its tools are much longer.

@@ -12,7 +12,7 @@ use scrap_schema::unit::Span;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::agent_state::update::CheckFailure;
+use crate::local::agent_state::update::CheckFailure;
 use crate::logging::chain;
 
 /// Time limit for an address that has not answered yet.

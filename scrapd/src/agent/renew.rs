@@ -20,9 +20,9 @@ use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::agent_state::update::Update;
 use crate::leader::{self, LeaderState};
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::update::Update;
 use crate::logging::chain;
 use crate::peer::client::PeerError;
 

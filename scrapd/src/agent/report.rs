@@ -14,9 +14,9 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use crate::agent_state::AgentState;
-use crate::agent_state::prepared_copies::PreparedCopies;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::AgentState;
+use crate::local::agent_state::prepared_copies::PreparedCopies;
 
 /// Problem of a grain whose owner has lost the dataset. The owner never creates a new dataset for a grain that had one.
 const GONE: &str =

@@ -11,8 +11,7 @@ use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::host_alerts;
-use crate::local_node::LocalNode;
+use crate::local::{LocalNode, host_alerts};
 
 /// Interval in which the node checks whether a scrub is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::host_alerts::propose_alert;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::host_alerts::propose_alert;
 
 /// Pause until the registration is checked again, or the report is repeated.
 const RETRY: Duration = Duration::from_millis(300);

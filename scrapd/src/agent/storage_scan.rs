@@ -15,12 +15,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::child_datasets::report_child_datasets;
-use crate::agent_state::AgentState;
-use crate::agent_state::update::Update;
-use crate::datasets::orphan_facts;
-use crate::datasets::rescan::{ChangedBy, guids, may_change_dataset, rescan_dataset};
-use crate::host_alerts::report_problem;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::AgentState;
+use crate::local::agent_state::update::Update;
+use crate::local::datasets::orphan_facts;
+use crate::local::datasets::rescan::{ChangedBy, guids, may_change_dataset, rescan_dataset};
+use crate::local::host_alerts::report_problem;
 
 /// Pause between two scans. Each scan lists the whole pool once.
 const EVERY: Duration = Duration::from_secs(30);

@@ -1,5 +1,9 @@
 //! `/v1/backups`: lists, requests, restores and deletes backups. Also simulates the backups of a policy.
 
+pub(super) mod files;
+pub(super) mod recovery;
+pub(super) mod targets;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -23,8 +27,8 @@ use scrap_schema::unit::Span;
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named};
 use super::openapi::PlanOrOperation;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
-use super::stream_guard::StreamGuard;
 
 /// Default length of a simulation.
 const YEAR: Span = Span::from_secs(365 * 24 * 3600);

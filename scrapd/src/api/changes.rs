@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::error::{ApiError, ApiResult};
 use super::input::ApiRequest;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, json_response};
-use super::stream_guard::StreamGuard;
 use super::view;
 
 /// Returns whether a command is exempt from the limit for changes. This is so if it ends something that was counted

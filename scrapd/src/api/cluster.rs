@@ -1,5 +1,8 @@
 //! `/v1`, `/v1/cluster` and `/v1/orphans`: describes this node, the health of the cluster, its voters and its orphans.
 
+pub(super) mod arm;
+pub(super) mod health;
+
 use axum::extract::State;
 use scrap_schema::api::{ApiInfo, ClusterView, OrphanView, QuorumView, StateHash};
 use scrap_schema::problem::Code;

@@ -10,17 +10,17 @@ use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::time::BootTime;
 use tokio_util::sync::CancellationToken;
 
-use super::limits::ClientLimits;
+use super::access::audit_buffer::AuditBuffer;
+use super::access::oidc::Login;
+use super::server::limits::ClientLimits;
 use crate::agent::Renewer;
-use crate::agent_state::handle::Handle;
-use crate::audit_buffer::AuditBuffer;
-use crate::certificates::CertificateManager;
 use crate::config::RuntimeBackend;
+use crate::consensus::Consensus;
 use crate::leader;
-use crate::local_node::{Host, LocalNode};
-use crate::login::Login;
+use crate::local::agent_state::handle::Handle;
+use crate::local::{Host, LocalNode};
+use crate::peer::certificates::CertificateManager;
 use crate::peer::client::PeerClient;
-use crate::raft::Consensus;
 
 /// One daemon.
 pub struct Daemon {

@@ -17,7 +17,7 @@ use scrap_schema::strict::InvalidBody;
 
 use self::hints::{busy_hint, in_use_hint};
 use self::wrong_state::wrong_state;
-use crate::raft::ProposeError;
+use crate::consensus::ProposeError;
 
 mod wrong_state;
 

@@ -20,11 +20,11 @@ use scrap_schema::problem::Code;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
+use super::access::principal::Principal;
 use super::error::{ApiError, ApiResult};
 use super::input::Head;
-use super::principal::Principal;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain_anywhere, json_response};
-use super::stream_guard::StreamGuard;
 
 /// Interval of the keep-alive messages in a stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);

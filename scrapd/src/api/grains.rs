@@ -1,4 +1,16 @@
-//! `/v1/grains`: creates, shows, changes and removes grains. `grain_actions` contains the operations on them.
+//! `/v1/grains`: creates, shows, changes and removes grains. `actions` contains the operations on them.
+
+pub(super) mod actions;
+pub(super) mod child_datasets;
+pub(super) mod exec;
+pub(super) mod exec_stream;
+pub(super) mod files;
+pub(super) mod forward;
+pub(super) mod left_out;
+pub(super) mod logs;
+pub(super) mod maintenance;
+pub(super) mod services;
+pub(super) mod terminal;
 
 use std::time::Duration;
 
@@ -18,20 +30,20 @@ use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::strict::adopt_key_names;
 use tokio::time::Instant;
 
+use super::access::principal::Principal;
 use super::error::{ApiError, ApiResult, bad_manifest};
+use super::input::selector::Selector;
 use super::input::{ApiRequest, Head, Named, VersionMatch};
-use super::manifests::{GrainManifest, GrainPatch, invalid_manifest, wrong_kind};
+use super::manifests::{GrainManifest, GrainPatch, invalid_manifest, merge, wrong_kind};
 use super::openapi::GrainOrPlan;
 use super::orphans::discard_orphans;
-use super::principal::Principal;
-use super::selector::Selector;
-use super::snapshot_removal::removal_step;
+use super::server::stream_guard::StreamGuard;
+use super::snapshots::removal::removal_step;
 use super::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     json_response_with_etag, new_id,
 };
-use super::stream_guard::StreamGuard;
-use super::{child_datasets, merge, view};
+use super::view;
 
 /// How much longer than the stop timeout of a grain a purge waits by default until the grain has stopped.
 const STOP_WAIT: Duration = Duration::from_secs(30);

@@ -1,5 +1,7 @@
 //! Extracts body, query and headers from requests. Unknown or invalid input is rejected, never ignored.
 
+pub(super) mod selector;
+
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -15,8 +17,8 @@ use scrap_schema::strict::strict_json;
 use scrap_schema::unit::{Bytes as Size, Span};
 use serde::de::DeserializeOwned;
 
+use super::access::principal::{GrainScope, Principal, PrincipalSource};
 use super::error::{ApiError, ApiResult, WHOLE_BODY};
-use super::principal::{GrainScope, Principal, PrincipalSource};
 use super::state::Api;
 use crate::config::RateLimits;
 

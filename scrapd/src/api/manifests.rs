@@ -1,5 +1,8 @@
 //! Schemas of manifests for the OpenAPI document, and failures for invalid manifests in requests.
 
+pub(super) mod apply;
+pub(super) mod merge;
+
 use scrap_decide::cluster::Cluster;
 use scrap_decide::refusal::Refusal;
 use scrap_schema::id::Name;

@@ -7,7 +7,7 @@ use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 
 use super::error::ApiResult;
-use super::grain_actions::is_repeated;
+use super::grains::actions::is_repeated;
 use super::input::{ApiRequest, Named};
 use super::state::{Api, find_grain_anywhere, find_node};
 use super::{grains, nodes};

@@ -1,5 +1,9 @@
 //! `/v1/nodes`: lists, adds, configures, drains and removes nodes.
 
+pub(super) mod battery;
+pub(super) mod logs;
+pub(super) mod power;
+
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
@@ -18,12 +22,12 @@ use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 
 use super::error::{ApiError, ApiResult, bad_manifest};
-use super::grain_actions::{add_refusal, as_dry_run};
+use super::grains::actions::{add_refusal, as_dry_run};
 use super::input::{ApiRequest, Head, Named};
 use super::manifests::{NodeManifest, reject_ignored_metadata, wrong_kind};
 use super::openapi::PlanOrOperation;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_node, fresh_operation, json_response, json_response_with_etag};
-use super::stream_guard::StreamGuard;
 use super::view;
 use crate::logging::chain;
 use crate::trust::{CertificateSigningRequest, CertificateSubject, TrustError, ip_addresses};

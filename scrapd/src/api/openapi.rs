@@ -18,7 +18,7 @@ use utoipa::openapi::{
 };
 use utoipa::{PartialSchema, ToSchema};
 
-use super::authorization::RequiredRole;
+use super::access::authorization::RequiredRole;
 use super::error::PROBLEM_JSON;
 
 /// The plan of a dry run, or the operation that was started.

@@ -8,15 +8,14 @@ use scrap_schema::access::Role;
 use scrap_schema::api::OperationView;
 use scrap_schema::command::Command;
 use scrap_schema::id::OperationId;
-use scrap_schema::operation::OperationState;
-use scrap_schema::operation::Work;
+use scrap_schema::operation::{OperationState, Work};
 
+use super::access::principal::Principal;
 use super::changes::operation_answer;
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named, wait};
-use super::principal::Principal;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, json_response};
-use super::stream_guard::StreamGuard;
 use super::view;
 
 /// Default number of operations in a list.

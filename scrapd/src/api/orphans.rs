@@ -1,5 +1,7 @@
 //! `/v1/orphans/{id}/…`: reads an orphan on its node, and forks, promotes or discards it.
 
+pub(super) mod files;
+
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -15,17 +17,17 @@ use scrap_schema::id::GrainId;
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 
-use super::authorization;
+use super::access::authorization;
 use super::error::{ApiError, ApiResult};
-use super::grain_actions::{self, as_dry_run, start_operation};
+use super::grains::actions::{self, as_dry_run, start_operation};
 use super::input::{ApiRequest, Named, QueryParams};
 use super::openapi::PlanOrOperation;
-use super::owner_proxy::route_to_node;
+use super::server::owner_proxy::route_to_node;
+use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
-use super::stream_guard::StreamGuard;
 use super::view;
+use crate::grains::orphans::{self, OrphanError};
 use crate::logging::chain;
-use crate::orphans::{self, OrphanError};
 
 /// Default number of changes in a diff.
 const CHANGES: u64 = 1_000;
@@ -186,7 +188,7 @@ pub(super) async fn promote(
         let preview = |input: &view::ViewInput<'_>| {
             preview::promote(input.cluster, input.observed, input.now, &head_of, &orphan)
         };
-        return grain_actions::dry_run(&api, work, preview).await;
+        return actions::dry_run(&api, work, preview).await;
     }
     start_operation(&api, &closing, &request, work, None).await
 }
@@ -255,7 +257,7 @@ pub(super) async fn discard(
         let preview = |input: &view::ViewInput<'_>| {
             preview::discard(input.cluster, input.observed, input.now, &orphan)
         };
-        return grain_actions::dry_run(&api, work, preview).await;
+        return actions::dry_run(&api, work, preview).await;
     }
     start_operation(&api, &closing, &request, work, None).await
 }

@@ -1,6 +1,9 @@
 //! `/v1/grains/{name}/snapshots`: lists the snapshots of a grain, and finds the one that a client means. Only the nodes
 //! with the data know the automatic ones.
 
+pub(super) mod files;
+pub(super) mod removal;
+
 use std::time::Duration;
 
 use axum::extract::State;
@@ -14,12 +17,12 @@ use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
 use super::error::{ApiError, ApiResult};
 use super::input::{Head, Named};
-use super::owner_proxy::offline_owner_error;
+use super::server::owner_proxy::offline_owner_error;
 use super::state::{Api, find_grain, json_response};
+use crate::grains::snapshots;
 use crate::logging::chain;
 use crate::peer::client::PeerError;
 use crate::peer::messages::SnapshotReport;
-use crate::snapshots;
 
 /// How long a list of snapshots waits for the nodes of copies. Clients expect a list within three seconds.
 const COPY_LIMIT: Duration = Duration::from_secs(2);

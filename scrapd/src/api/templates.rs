@@ -9,13 +9,13 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{Name, TemplateId};
 use scrap_schema::problem::Code;
 
-use super::authorization;
+use super::access::authorization;
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named, QueryParams};
 use super::state::{Api, json_response, json_response_with_etag};
 use super::view;
+use crate::grains::templates::{Import, ImportError};
 use crate::logging::chain;
-use crate::templates::{Import, ImportError};
 
 /// Lists all templates by name.
 #[utoipa::path(get, path = "/v1/templates", operation_id = "list_templates", tag = "templates",
@@ -101,9 +101,13 @@ pub(super) async fn import(State(api): State<Api>, request: Request) -> ApiResul
     let (description, arch) = (text("description"), text("arch"));
     let import = Import { name, description, arch, by: authorization::client_name(&request) };
     let archive = request.into_body().into_data_stream();
-    let template =
-        crate::templates::import(&api.daemon.local_node(), api.daemon.runtime, import, archive)
-            .await?;
+    let template = crate::grains::templates::import(
+        &api.daemon.local_node(),
+        api.daemon.runtime,
+        import,
+        archive,
+    )
+    .await?;
     let mut response = show(&api, &template.to_string())?;
     *response.status_mut() = StatusCode::CREATED;
     Ok(add_location(response, template))

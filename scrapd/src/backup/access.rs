@@ -14,11 +14,11 @@ use scrap_schema::spec::TargetSpec;
 use tokio::sync::OwnedMutexGuard;
 
 use super::hints::explain;
-use crate::certificates::CertificateManager;
-use crate::local_node::LocalNode;
+use crate::consensus::Consensus;
+use crate::local::LocalNode;
 use crate::logging::chain;
+use crate::peer::certificates::CertificateManager;
 use crate::peer::messages::{SealedSecrets, TargetKeys};
-use crate::raft::Consensus;
 use crate::trust::{RecoveryKey, SecretCipher};
 
 /// Converts an error of this node.

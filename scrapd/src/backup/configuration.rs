@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{OpenTarget, local_error};
 use super::locks::despite_stale_locks;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 use crate::peer::messages::SealedSecrets;
 
 const FILE: &str = "cluster.json";

@@ -15,7 +15,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::spec::{GrainNetwork, Labels};
 use tokio_util::sync::CancellationToken;
 
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 use crate::logging::chain;
 use crate::peer::messages::{DatasetDescription, FoundDatasets, FoundGrain};
 

@@ -11,8 +11,8 @@ use scrap_schema::spec::TargetSpec;
 use tokio_util::sync::CancellationToken;
 
 use super::access::take_turn;
-use crate::host_alerts::report_problem;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::host_alerts::report_problem;
 
 /// Interval in which the list of devices is read. ZFS reads the devices themselves only after it has changed.
 const INTERVAL: Duration = Duration::from_secs(2);

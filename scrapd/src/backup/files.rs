@@ -11,7 +11,7 @@ use scrap_schema::id::Name;
 use tokio::sync::{mpsc, oneshot};
 
 use super::access::{OpenTarget, local_error};
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// Maximum number of bytes that are sent at once, and of such pieces in the queue of a download.
 const QUEUE: (usize, usize) = (64 << 10, 8);

@@ -18,9 +18,9 @@ use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
-use crate::agent_state::update::{ActionResult, PROPERTY_RESTORED};
-use crate::datasets::read_dataset;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
+use crate::local::agent_state::update::{ActionResult, PROPERTY_RESTORED};
+use crate::local::datasets::read_dataset;
 
 /// Interval in which the progress is reported, and the order is checked.
 const WATCH_EVERY: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ use scrap_schema::backup::BackupError;
 use scrap_schema::id::NodeId;
 
 use super::access::OpenTarget;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// Runs work on a target. If stale locks prevent it, removes them and runs it again.
 pub(super) async fn despite_stale_locks<T, F: Future<Output = Result<T, TargetError>>>(

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::{OpenTarget, local_error};
 use super::configuration::{self, saved_by};
 use super::locks::despite_stale_locks;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// Returns `None` if the job is cancelled.
 pub(super) async fn maintain(

@@ -19,7 +19,7 @@ use scrap_schema::id::{Name, OperationId};
 use scrap_schema::spec::{NetworkSpec, Policy};
 
 use super::access::local_error;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 pub use pools::from_pools;
 pub use target::from_target;

@@ -22,11 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
 use super::locks::despite_stale_locks;
-use crate::agent_state::update::Update;
-use crate::datasets::read_dataset;
-use crate::local_node::LocalNode;
+use crate::grains::snapshots;
+use crate::local::LocalNode;
+use crate::local::agent_state::update::Update;
+use crate::local::datasets::read_dataset;
 use crate::logging::chain;
-use crate::snapshots;
 
 /// Limit for the wait until this node may take a snapshot, and the pause between two checks.
 const SNAPSHOT_WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_millis(50));

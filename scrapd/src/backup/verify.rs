@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::OpenTarget;
 use super::hints::explain;
 use super::locks::despite_stale_locks;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// Interval in which a scrub checks whether other work waits for its target.
 const YIELD_CHECK: Duration = Duration::from_secs(10);

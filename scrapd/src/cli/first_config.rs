@@ -14,11 +14,11 @@ use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;
 use scrap_schema::problem::Exit;
 
-use crate::args::MachineOptions;
+use super::args::MachineOptions;
+use super::setup::CommandRefusal;
 use crate::config::DEFAULT_PATH;
 use crate::data_dir::write_whole;
 use crate::logging::chain;
-use crate::setup::CommandRefusal;
 
 /// The settings of a new file.
 #[derive(Debug)]

@@ -18,11 +18,11 @@ use scrap_schema::spec::{ResticTarget, TargetSpec};
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
 
-use crate::args::Recover;
+use super::args::Recover;
+use super::setup::refusal;
+use super::stdout::print_line;
 use crate::config::Config;
-use crate::identity::NodeIdentity;
-use crate::setup::refusal;
-use crate::stdout::print_line;
+use crate::startup::identity::NodeIdentity;
 
 /// Interval in which the command prints what it is waiting for.
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);

@@ -6,8 +6,8 @@ use anyhow::Context as _;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 
-use crate::args::Cli;
-use crate::stdout::print_line;
+use super::args::Cli;
+use super::stdout::print_line;
 
 /// Prints the completion script for a shell.
 pub(super) fn completion(shell: Shell) -> anyhow::Result<()> {

@@ -413,7 +413,7 @@ fn second_networks_have_an_interface_of_their_own() {
 #[test]
 fn raft_settings_determine_timers() {
     let text = format!("{SMALLEST}[raft]\nheartbeat = \"20ms\"\nelection = \"150ms\"");
-    let timers = crate::raft::Timers::from(accepted(&text).raft);
+    let timers = crate::consensus::Timers::from(accepted(&text).raft);
     let ms = [timers.heartbeat, timers.election_min, timers.election_max].map(|d| d.as_millis());
     assert_eq!(ms, [20, 50, 100]);
 }

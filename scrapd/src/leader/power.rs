@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 use super::state::LeaderState;
+use crate::consensus::Consensus;
 use crate::logging::chain;
-use crate::raft::Consensus;
 
 /// The fencing programs of this leader. They are killed when this is dropped.
 pub(super) struct Fencer {

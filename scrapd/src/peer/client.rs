@@ -16,8 +16,8 @@ use super::messages::{
     CertificateRequest, DecryptedSecrets, FoundDatasets, HEADER_FEATURES, HEADER_OFFER,
     MembershipStatus, OfferBody, PREFETCH, PoolFeatures, SnapshotReport, StreamReceipt, TargetKeys,
 };
+use crate::consensus::Consensus;
 use crate::logging::chain;
-use crate::raft::Consensus;
 use crate::trust::TrustError;
 
 /// Limit for a query to another node.

@@ -12,7 +12,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api::{ApiListener, ConnectionLimits, serve};
+use crate::api::serve;
+use crate::api::{ApiListener, ConnectionLimits};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 

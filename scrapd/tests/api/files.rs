@@ -8,7 +8,7 @@ use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::unit::Span;
-use scrapd::agent_state::update::Update;
+use scrapd::local::agent_state::update::Update;
 
 use super::lab::Lab;
 use super::streams::run;

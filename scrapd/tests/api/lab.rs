@@ -26,12 +26,12 @@ use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 use scrapd::api::{ApiListener, ConnectionLimits, Daemon, RateLimits};
-use scrapd::certificates::CertificateManager;
-use scrapd::local_node::Host;
+use scrapd::consensus::{Consensus, RaftSettings, Timers};
+use scrapd::local::Host;
+use scrapd::peer::certificates::CertificateManager;
 use scrapd::peer::client::PeerClient;
-use scrapd::raft::{Consensus, RaftSettings, Timers};
 use scrapd::trust::{Authority, Caller, CertificateSubject, Files, NodeKey, Trust};
-use scrapd::{api, leader, peer_routes};
+use scrapd::{api, leader, peer_api};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -302,7 +302,7 @@ impl Node {
             keeper,
             consensus: consensus.clone(),
             leader: leader::LeaderState::default(),
-            agent: scrapd::agent_state::handle::Handle::default(),
+            agent: scrapd::local::agent_state::handle::Handle::default(),
             host: Arc::new(memory_host(&root.join(number.to_string()), number)),
             runtime: scrapd::config::RuntimeBackend::Mem,
             peers,
@@ -327,10 +327,9 @@ impl Node {
                 ConnectionLimits::default(),
             )
         };
-        let routes = consensus
-            .routes()
-            .merge(peer_routes::routes(daemon.local_node(), daemon.leader.clone()));
-        let routes = routes.merge(peer_routes::trust::routes(daemon.keeper.clone()));
+        let routes =
+            consensus.routes().merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));
+        let routes = routes.merge(peer_api::trust::routes(daemon.keeper.clone()));
         tokio::spawn(api::serve(tls(peer), routes, stop.clone()));
         let router = api::routes(daemon.clone());
         tokio::spawn(api::serve(tls(acceptor), router.clone(), stop.clone()));

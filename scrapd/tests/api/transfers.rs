@@ -15,11 +15,11 @@ use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use scrapd::api::{ApiListener, ConnectionLimits};
+use scrapd::local::stream_limiter::{FULL_MAX, StreamPermit};
 use scrapd::logging::BoxError;
 use scrapd::peer::messages::{HEADER_OFFER, OfferBody};
-use scrapd::stream_limiter::{FULL_MAX, StreamPermit};
 use scrapd::trust::Caller;
-use scrapd::{api, peer_routes};
+use scrapd::{api, peer_api};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -46,7 +46,7 @@ async fn silent_sender(node: &Node, grain: GrainId, offer: &OfferBody) -> TcpStr
     let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     // The identity from the certificate of the sender.
     let caller = Caller::Node(offer.sender, 0);
-    let router = peer_routes::routes(node.daemon.local_node(), node.daemon.leader.clone())
+    let router = peer_api::routes(node.daemon.local_node(), node.daemon.leader.clone())
         .layer(Extension(caller));
     let api_listener = ApiListener::Tls(
         listener,
@@ -105,7 +105,7 @@ async fn receiver_records_snapshot_when_sender_dies_before_response() {
         .extension(Caller::Node(NodeId(1), 0))
         .body(Body::from_stream(body))
         .unwrap();
-    let answer = peer_routes::routes(daemon.local_node(), daemon.leader.clone()).oneshot(request);
+    let answer = peer_api::routes(daemon.local_node(), daemon.leader.clone()).oneshot(request);
     tokio::select! {
         biased;
         _ = all_taken => (),
@@ -142,7 +142,7 @@ async fn stalled_sender_releases_action_lock() {
     let daemon = &lab.nodes[1].daemon.local_node();
     let wire = futures_util::stream::pending::<Result<bytes::Bytes, std::io::Error>>();
     let (offer, idle) = (offer(&lab, 77), Duration::from_millis(50));
-    let received = scrapd::transfer::receive(daemon, grain, &offer, wire, idle);
+    let received = scrapd::grains::transfer::receive(daemon, grain, &offer, wire, idle);
     let error = tokio::time::timeout(LIMIT, received).await.expect("the stream does not end");
     let text = scrapd::logging::chain(&error.unwrap_err());
     assert!(text.contains("the sender sent no data for 50ms"), "{text}");
@@ -159,7 +159,7 @@ async fn dataset_error_ends_stream_and_is_reported() {
     let frame = bytes::Bytes::from(frame);
     let frames = futures_util::stream::repeat_with(move || Ok::<_, std::io::Error>(frame.clone()));
     let (offer, idle) = (offer(&lab, 77), Duration::from_secs(3600));
-    let received = scrapd::transfer::receive(daemon, grain, &offer, frames, idle);
+    let received = scrapd::grains::transfer::receive(daemon, grain, &offer, frames, idle);
     let error =
         tokio::time::timeout(LIMIT, received).await.expect("the stream does not end").unwrap_err();
     let text = scrapd::logging::chain(&error);
@@ -178,7 +178,7 @@ async fn number_of_incoming_streams_is_limited() {
     }
     let wire = futures_util::stream::pending::<Result<bytes::Bytes, std::io::Error>>;
     let (offer, idle) = (offer(&lab, 77), Duration::from_millis(50));
-    let receive = || scrapd::transfer::receive(daemon, grain, &offer, wire(), idle);
+    let receive = || scrapd::grains::transfer::receive(daemon, grain, &offer, wire(), idle);
     let text = scrapd::logging::chain(&receive().await.unwrap_err());
     assert!(text.contains("the limit is 2 full streams at a time"), "{text}");
     permits.pop();
@@ -202,7 +202,7 @@ async fn queue_stream() -> (Lab, Vec<StreamPermit>, JoinHandle<Option<BoxError>>
         permits.push(daemon.agent.stream_limiter.outgoing().acquire(StreamPriority::Full).await);
     }
     let sending = tokio::spawn(async move {
-        scrapd::transfer::send(&daemon, grain, NodeId(2), None, Guid(1)).await.err()
+        scrapd::grains::transfer::send(&daemon, grain, NodeId(2), None, Guid(1)).await.err()
     });
     wait_for("the stream to be queued", async || wait_reason(&lab, grain).is_some()).await;
     (lab, permits, sending, grain)

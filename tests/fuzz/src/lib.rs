@@ -40,7 +40,7 @@ pub const TARGETS: [FuzzTarget; if cfg!(target_os = "linux") { 10 } else { 9 }] 
     FuzzTarget { name: "services", feed: scrap_host::runtime::lxc::parse_output },
     FuzzTarget { name: "stream", feed: stream },
     FuzzTarget { name: "dataset", feed: dataset },
-    FuzzTarget { name: "peer", feed: scrapd::raft::feed },
+    FuzzTarget { name: "peer", feed: scrapd::consensus::feed },
     FuzzTarget { name: "certificate", feed: scrapd::trust::feed },
     FuzzTarget { name: "change", feed: change },
 ];
@@ -101,7 +101,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 /// Parses streams between nodes: their frames, and the data that a ZFS pool would receive.
 fn stream(bytes: &[u8]) {
     RUNTIME.block_on(async {
-        scrapd::transfer::feed(bytes).await;
+        scrapd::grains::transfer::feed(bytes).await;
         scrap_host::storage::zfs::parse_stream(bytes).await;
     });
 }

@@ -4,8 +4,8 @@ use scrap_schema::access::Role;
 use scrap_schema::event::Severity;
 use scrap_schema::time::Timestamp;
 
-use super::super::principal::PrincipalSource;
 use super::*;
+use crate::api::access::principal::PrincipalSource;
 
 /// Returns a client that may see all events.
 fn unrestricted_client() -> Principal {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use scrap_schema::time::Timestamp;
 
-use crate::statistics::Histogram;
+use crate::consensus::statistics::Histogram;
 
 /// The type of a metric.
 #[derive(Debug, Clone, Copy)]

@@ -11,7 +11,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use super::Recovery;
 use crate::backup::access::local_error;
 use crate::backup::describe::found_datasets;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 use crate::peer::messages::{DatasetDescription, FoundDatasets, FoundGrain};
 
 /// Creates a grain for each dataset that this cluster does not know, with its policy, networks and template.

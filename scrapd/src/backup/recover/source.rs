@@ -15,7 +15,7 @@ use scrap_schema::unit::Span;
 use crate::backup::access::OpenTarget;
 use crate::backup::configuration::{Configuration, Contact, load_last, saved_by};
 use crate::backup::maintain::backups_of_grains;
-use crate::local_node::LocalNode;
+use crate::local::LocalNode;
 
 /// The configuration is saved after the backups of the grains, at most this much later.
 const CONFIGURATION_DELAY: Span = Span::from_secs(12 * 3600);

@@ -18,8 +18,8 @@ use super::source::{self, Source};
 use super::{Recovery, new_id};
 use crate::backup::access::{OpenTarget, local_error, recovery_key, target_secrets};
 use crate::backup::configuration::{Configuration, SavedTemplate};
-use crate::local_node::LocalNode;
-use crate::templates::{self, Import, ImportError};
+use crate::grains::templates::{self, Import, ImportError};
+use crate::local::LocalNode;
 use crate::trust::{RecoveryKey, SecretCipher};
 
 /// The target and the keys of a recovery.

@@ -1,0 +1,44 @@
+//! `/v1/audit`: the audit log of changes, rejected requests and sessions inside grains.
+
+use axum::extract::State;
+use scrap_schema::api::AuditView;
+use scrap_schema::audit::AuditEntry;
+
+use crate::api::error::ApiResult;
+use crate::api::input::Head;
+use crate::api::state::{Api, json_response};
+
+/// Default number of entries in a list.
+const LIMIT: u64 = 100;
+
+/// Returns the audit log: changes, rejected requests and sessions inside grains. Each entry contains a hash of the previous one.
+#[utoipa::path(get, path = "/v1/audit", tag = "audit",
+    params(
+        ("since" = Option<u64>, Query, description = "Only entries after this log index. Without it, the newest entries"),
+        ("limit" = Option<u64>, Query, description = "Maximum number; 100 by default"),
+    ),
+    responses((status = 200, description = "Oldest first", body = AuditView)))]
+pub(crate) async fn audit(State(api): State<Api>, head: Head) -> ApiResult {
+    let query = head.query(&["since", "limit", "stale"])?;
+    query.flag("stale")?;
+    let since = query.number("since")?;
+    let limit = usize::try_from(query.number("limit")?.unwrap_or(LIMIT)).unwrap_or(usize::MAX);
+    Ok(api.read(|cluster| {
+        let from = since.map_or(0, |since| since.saturating_add(1));
+        let mut entries: Vec<AuditEntry> = Vec::new();
+        for kind in cluster.audit.values() {
+            let all = kind.range((from, 0)..).map(|(_, entry)| entry.as_ref().clone());
+            match since {
+                Some(_) => entries.extend(all.take(limit)),
+                None => entries.extend(all.rev().take(limit)),
+            }
+        }
+        entries.sort_by_key(|entry| (entry.index, entry.place));
+        match since {
+            Some(_) => entries.truncate(limit),
+            None => drop(entries.drain(..entries.len().saturating_sub(limit))),
+        }
+        let stored = cluster.audit.values().map(|kind| kind.len() as u64).sum();
+        json_response(cluster.index, AuditView { entries, kept: stored })
+    }))
+}

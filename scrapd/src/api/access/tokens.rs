@@ -1,0 +1,162 @@
+//! `/v1/tokens`: tokens for users, programs and new machines. The secret of a token is returned only once, when it is
+//! created.
+
+use axum::extract::State;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use scrap_decide::cluster::{Cluster, Node, TokenState};
+use scrap_host::os::clock;
+use scrap_schema::access::{Grant, Role};
+use scrap_schema::api::{TokenBody, TokenMade, TokenView};
+use scrap_schema::command::Command;
+use scrap_schema::id::Name;
+use scrap_schema::problem::Code;
+use scrap_schema::unit::Span;
+use scrap_wire::{ConnectionString, Token};
+
+use super::authentication::digest_of;
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::input::{ApiRequest, Head, Named};
+use crate::api::state::{Api, json_response};
+use crate::logging::chain;
+
+/// Default and maximum validity of a token.
+const YEAR: Span = Span::from_secs(365 * 24 * 3_600);
+const LONGEST: Span = Span::from_secs(10 * 365 * 24 * 3_600);
+/// Default and maximum validity of an invitation.
+const HOUR: Span = Span::from_secs(3_600);
+const DAY: Span = Span::from_secs(24 * 3_600);
+/// Maximum number of nodes in a connection string.
+const SERVERS_MAX: usize = 5;
+
+fn view(cluster: &Cluster, name: &Name, token: &TokenState) -> TokenView {
+    let Grant { role, grains, node, until } = token.grant.clone();
+    let (by, created) = (token.by.clone(), token.created);
+    let used = token.used.map(|node| cluster.node_name(node));
+    TokenView { name: name.clone(), role, grains, node, by, created, until, used }
+}
+
+/// Lists all tokens by name, without their secrets.
+#[utoipa::path(get, path = "/v1/tokens", operation_id = "list_tokens", tag = "tokens",
+    responses((status = 200, description = "Tokens by name", body = [TokenView])))]
+pub(crate) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+    head.query(&["stale"])?.flag("stale")?;
+    Ok(api.read(|cluster| {
+        let tokens = cluster.tokens.iter();
+        let views: Vec<TokenView> =
+            tokens.map(|(name, token)| view(cluster, name, token)).collect();
+        json_response(cluster.index, views)
+    }))
+}
+
+/// Creates a token. Only this response contains its secret.
+#[utoipa::path(post, path = "/v1/tokens", operation_id = "create_token", tag = "tokens",
+    request_body = TokenBody,
+    responses((status = 201, description = "The token with its secret", body = TokenMade)))]
+pub(crate) async fn create(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let TokenBody { name, role, grains, node, expires } = request.json()?;
+    let (usual, longest) = if role == Role::Join { (HOUR, DAY) } else { (YEAR, LONGEST) };
+    let expires = expires.unwrap_or(usual);
+    if expires > longest || expires == Span::ZERO {
+        let detail = format!(
+            "a token with the role {role} must be valid for more than 0 s and at most {}",
+            longest.rounded()
+        );
+        return Err(ApiError::bad_value(Code::BadQuantity, "/expires", &detail));
+    }
+    let grant = Grant { role, grains, node, until: clock::wall() + expires };
+    grant.check().map_err(|(why, hint)| ApiError::new(Code::BadRequest, why).hint(hint))?;
+    create_token(&api, &request, name, grant).await
+}
+
+/// Adds a new token to the cluster and returns it with its secret.
+pub(crate) async fn create_token(
+    api: &Api,
+    request: &ApiRequest,
+    name: Name,
+    grant: Grant,
+) -> ApiResult {
+    let no_luck =
+        |error| ApiError::internal(format!("this machine provides no random numbers: {error}"));
+    let token = Token::generate(grant.role, name.clone()).map_err(no_luck)?;
+    let digest = digest_of(&token).to_hex().to_string();
+    let command = Command::CreateToken { name: name.clone(), digest: digest.clone(), grant };
+    api.propose(request, command).await?;
+    let (index, created) = api.read(|cluster| {
+        let created = cluster.tokens.get(&name).filter(|it| it.digest == digest);
+        (cluster.index, created.map(|created| view(cluster, &name, created)))
+    });
+    let Some(view) = created else {
+        // The request was repeated. Only the first response contained the secret.
+        let detail = format!(
+            "token {name} exists already: only the first response to this request contained its secret"
+        );
+        let hint =
+            format!("revoke the token, then create it again: `scrapctl token revoke {name}`");
+        return Err(ApiError::new(Code::Conflict, detail).hint(hint));
+    };
+    let pass = connection_string(api, Some(token.clone()))?.expose_secret();
+    let created = TokenMade { token: view, bearer: token.expose_secret(), pass };
+    let mut response: Response =
+        (StatusCode::CREATED, json_response(index, created)).into_response();
+    if let Ok(location) = HeaderValue::from_str("/v1/tokens") {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    Ok(no_store(response))
+}
+
+/// Forbids proxies and browsers to store a response.
+pub(crate) fn no_store(mut response: Response) -> Response {
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Returns a connection string for this cluster. It begins with the voters, because they are replaced less often.
+pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<ConnectionString> {
+    let voters = api.daemon.consensus.members().voters;
+    let (cluster, servers) = api.read(|cluster| {
+        // Workers must not receive tokens, so clients should not connect to them.
+        let shown = |node: &&Node| !node.worker || voters.contains(&node.id);
+        let mut nodes: Vec<_> = cluster.present_nodes().filter(shown).collect();
+        nodes.sort_by_key(|node| (!voters.contains(&node.id), node.id));
+        let servers = nodes.into_iter().map(|node| node.addresses.api.clone());
+        let name = cluster.identity.as_ref().map(|identity| identity.name.clone());
+        (name, servers.take(SERVERS_MAX).collect())
+    });
+    let cluster = cluster.ok_or_else(|| ApiError::unavailable("there is no cluster yet"))?;
+    let roots = api.daemon.keeper.files.roots().map_err(|error| {
+        tracing::error!(error = chain(&error), "cannot read the CA certificates");
+        ApiError::internal("this node cannot read the CA certificates of the cluster: see its log")
+    })?;
+    ConnectionString::new(cluster, servers, &roots, token)
+        .map_err(|error| ApiError::internal(error.to_string()))
+}
+
+/// Revokes a token and ends its open streams and sessions.
+#[utoipa::path(delete, path = "/v1/tokens/{name}", tag = "tokens",
+    params(("name" = String, Path, description = "Its name")),
+    responses((status = 204, description = "It was removed")))]
+pub(crate) async fn revoke(
+    State(api): State<Api>,
+    Named(name): Named,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&[])?;
+    request.expect_no_body()?;
+    let name: Name = name.parse()?;
+    api.propose(&request, Command::RevokeToken { name }).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Returns the certificates of the cluster's authority, which verify its nodes (PEM).
+#[utoipa::path(get, path = "/v1/authority", tag = "tokens",
+    responses((status = 200, description = "Certificates", body = String, content_type = "application/x-pem-file")))]
+pub(crate) async fn authority(State(api): State<Api>, head: Head) -> ApiResult {
+    head.query(&[])?;
+    let roots = api.daemon.keeper.files.roots();
+    let roots =
+        roots.map_err(|_| ApiError::unavailable("this node cannot read the CA certificates"))?;
+    let kind = [(header::CONTENT_TYPE, "application/x-pem-file")];
+    Ok((kind, roots).into_response())
+}

@@ -1,0 +1,418 @@
+//! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
+
+use axum::extract::State;
+use scrap_decide::cluster::{Grain, Stage};
+use scrap_decide::health::has_program_failed;
+use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
+use scrap_decide::preview::{self, Preview};
+use scrap_decide::snapshot_choice::user_name;
+use scrap_schema::access::Role;
+use scrap_schema::api::{
+    CloneBody, DryRun, FailoverBody, MigrateBody, OperationView, PlacementView, RestoreBody,
+    SnapshotBody,
+};
+use scrap_schema::command::{Command, GrainDefinition};
+use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
+use scrap_schema::operation::Work;
+use scrap_schema::problem::{Code, FieldError};
+use scrap_schema::snapshot::Snapshot;
+
+use super::{child_datasets, grain_definition};
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::input::{ApiRequest, Head, Named};
+use crate::api::manifests::GrainManifest;
+use crate::api::openapi::PlanOrOperation;
+use crate::api::server::stream_guard::StreamGuard;
+use crate::api::snapshots;
+use crate::api::state::{Api, find_grain, fresh_operation, json_response, new_id};
+use crate::api::view::{self, ViewInput};
+
+/// Starts an operation on a grain or on an orphan.
+pub(crate) async fn start_operation(
+    api: &Api,
+    closing: &StreamGuard,
+    request: &ApiRequest,
+    work: Work,
+    text: Option<GrainDefinition>,
+) -> ApiResult {
+    let wait = request.wait(&request.query(&["wait"])?)?;
+    let operation = fresh_operation();
+    let command = Command::StartOperation { operation, work, text };
+    let outcome = api.propose(request, command).await?;
+    api.operation_started(outcome, wait, closing).await
+}
+
+pub(crate) fn find_grain_id(api: &Api, name: &str) -> ApiResult<GrainId> {
+    api.read(|cluster| find_grain(cluster, name).map(|grain| grain.id))
+}
+
+/// Starts a stopped grain. A grain whose program has failed is restarted.
+#[utoipa::path(post, path = "/v1/grains/{name}/start", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    responses((status = 202, description = "The operation", body = OperationView)))]
+pub(crate) async fn start(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.expect_no_body()?;
+    let grain = find_grain_id(&api, &name)?;
+    let work = match has_failed(&api, grain) {
+        true => Work::Restart { grain },
+        false => Work::Start { grain },
+    };
+    start_operation(&api, &closing, &request, work, None).await
+}
+
+/// Returns whether the program of a grain has failed, so that a start has to begin a new attempt.
+fn has_failed(api: &Api, id: GrainId) -> bool {
+    api.with_view_input(|input| {
+        let grain = input.cluster.grains.get(&id);
+        grain.is_some_and(|grain| has_program_failed(input, grain))
+    })
+}
+
+/// Restarts a grain after its manifest was applied, if its program has failed. The client follows the operation to find
+/// out whether the grain runs now. Returns `None` if there is nothing to restart.
+pub(crate) async fn restart_failed_grain(
+    api: &Api,
+    request: &ApiRequest,
+    name: &Name,
+) -> Option<OperationId> {
+    let grain = api.read(|cluster| cluster.grain_named(name).map(|grain| grain.id))?;
+    if !has_failed(api, grain) {
+        return None;
+    }
+    let (operation, work) = (fresh_operation(), Work::Restart { grain });
+    let command = Command::StartOperation { operation, work, text: None };
+    // The manifest is applied, whatever the result is. The node starts the program again in any case.
+    let outcome = api.propose_next(request, command).await.ok()?;
+    outcome.is_ok().then_some(operation)
+}
+
+/// Stops a grain and keeps it stopped.
+#[utoipa::path(post, path = "/v1/grains/{name}/stop", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    responses((status = 202, description = "The operation", body = OperationView)))]
+pub(crate) async fn stop(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.expect_no_body()?;
+    let grain = find_grain_id(&api, &name)?;
+    start_operation(&api, &closing, &request, Work::Stop { grain }, None).await
+}
+
+/// Restarts a grain on its node.
+#[utoipa::path(post, path = "/v1/grains/{name}/restart", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    responses((status = 202, description = "The operation", body = OperationView)))]
+pub(crate) async fn restart(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.expect_no_body()?;
+    let grain = find_grain_id(&api, &name)?;
+    start_operation(&api, &closing, &request, Work::Restart { grain }, None).await
+}
+
+/// Moves a grain to another node without losing data.
+#[utoipa::path(post, path = "/v1/grains/{name}/migrate", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body(content = MigrateBody, description = "May be left out"),
+    responses(
+        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
+        (status = 202, description = "The operation", body = OperationView),
+    ))]
+pub(crate) async fn migrate(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&["wait"])?;
+    let body: MigrateBody = request.json_or_default()?;
+    let (grain, to) = with_target(&api, &name, body.to.as_ref())?;
+    let work = Work::Migrate { grain: grain.id, to };
+    let leaves = body.leave_child_datasets;
+    api.refresh_child_datasets(grain.owner).await;
+    if body.dry_run {
+        let left_out = api.left_out(&grain).await;
+        let dry = |input: &ViewInput<'_>| {
+            let (cluster, left_out) = (input.cluster, left_out.as_deref());
+            let preview =
+                preview::migrate(cluster, input.observed, input.now, &grain, to, left_out);
+            child_datasets::add_to_move(input.cluster, grain.id, leaves, preview)
+        };
+        return dry_run(&api, work, dry).await;
+    }
+    // A repeated request receives the first response, wherever the data is now.
+    if !leaves && !is_repeated(&api, &request)? {
+        api.read(|cluster| child_datasets::check_move(cluster, grain.id))?;
+    }
+    api.with_view_input(|input| check_migration_target(input, &grain, to))?;
+    start_operation(&api, &closing, &request, work, None).await
+}
+
+/// Rejects a migration that has no possible target before it is proposed. The failure contains the reason for every
+/// node.
+fn check_migration_target(
+    input: &ViewInput<'_>,
+    grain: &Grain,
+    to: Option<NodeId>,
+) -> ApiResult<()> {
+    // If the state of the grain forbids the migration, the replicated state rejects the operation.
+    let movable = grain.stage == Stage::Stable && grain.operation.is_none() && to != grain.owner;
+    if !movable || grain.owner.is_none() {
+        return Ok(());
+    }
+    let preview = preview::migrate(input.cluster, input.observed, input.now, grain, to, None);
+    let Some(refused) = preview.refused else { return Ok(()) };
+    let ranking =
+        place(input.cluster, input.observed, PlacementRequest::of(grain, PlacementPurpose::Run));
+    let mut failure = ApiError::new(Code::NoPlacement, refused);
+    failure.problem.hint = preview.hint;
+    failure.problem.candidates = view::candidates(input, &ranking);
+    Err(failure)
+}
+
+/// Starts a grain from a copy because its owner has failed.
+#[utoipa::path(post, path = "/v1/grains/{name}/failover", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body(content = FailoverBody, description = "May be left out"),
+    responses(
+        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
+        (status = 202, description = "The operation", body = OperationView),
+    ))]
+pub(crate) async fn failover(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&["wait"])?;
+    let body: FailoverBody = request.json_or_default()?;
+    let (grain, to) = with_target(&api, &name, body.to.as_ref())?;
+    let FailoverBody { accept_loss, owner_is_off, .. } = body;
+    if owner_is_off {
+        // This confirms for one grain what `confirm-off` confirms for a node, so it requires the same role.
+        request.principal.authorize(Role::Admin)?;
+    }
+    let work = Work::Failover { grain: grain.id, to, accept_loss, owner_is_off };
+    if body.dry_run {
+        let request = work.clone();
+        let dry = |input: &ViewInput<'_>| {
+            preview::failover(input.cluster, input.observed, input.now, &grain, &request)
+        };
+        return dry_run(&api, work, dry).await;
+    }
+    // A repeated request receives the first response, whatever would be lost now.
+    if !is_repeated(&api, &request)? {
+        api.with_view_input(|input| {
+            preview::check_loss_limit(input.cluster, input.observed, input.now, grain.id, &work)
+        })?;
+    }
+    start_operation(&api, &closing, &request, work, None).await
+}
+
+/// Returns whether a request with this key was handled already.
+pub(crate) fn is_repeated(api: &Api, request: &ApiRequest) -> ApiResult<bool> {
+    let key = request.key()?;
+    Ok(key.is_some_and(|key| api.read(|cluster| cluster.idempotency_cache.contains_key(&key.key))))
+}
+
+fn with_target(api: &Api, name: &str, to: Option<&Name>) -> ApiResult<(Grain, Option<NodeId>)> {
+    api.read(|cluster| {
+        let grain = find_grain(cluster, name)?.clone();
+        let Some(to) = to else { return Ok((grain, None)) };
+        let node = cluster.node_named(to).ok_or_else(|| {
+            let missing = ApiError::not_found("node", to);
+            let fault = FieldError::new("/to", missing.problem.detail.clone());
+            missing.errors(vec![fault])
+        })?;
+        Ok((grain, Some(node.id)))
+    })
+}
+
+/// Returns the response to a dry run: the plan, and why the replicated state would refuse the work now.
+pub(crate) async fn dry_run(
+    api: &Api,
+    work: Work,
+    preview: impl FnOnce(&ViewInput<'_>) -> Preview,
+) -> ApiResult {
+    api.ensure_linearizable().await?;
+    let (index, dry) = api.with_view_input(|input| {
+        let mut dry = as_dry_run(preview(input));
+        add_refusal(input, &work, &mut dry);
+        (input.cluster.index, dry)
+    });
+    Ok(json_response(index, dry))
+}
+
+/// If the replicated state would refuse the work now, adds the reason to the plan, with the hint that the work itself
+/// would get.
+pub(crate) fn add_refusal(input: &ViewInput<'_>, work: &Work, dry: &mut DryRun) {
+    if let Err(refusal) = preview::state_with_request(input.cluster, input.now, work) {
+        let problem = ApiError::from(refusal).problem;
+        dry.refused = Some(problem.detail);
+        dry.waits = false;
+        dry.hint = problem.hint;
+    }
+}
+
+pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
+    let Preview { steps, loss, expected_downtime_ms, refused, waits, hint } = preview;
+    DryRun { steps, loss, expected_downtime_ms, refused, waits, hint }
+}
+
+/// Creates a snapshot with a name.
+#[utoipa::path(post, path = "/v1/grains/{name}/snapshots", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body = SnapshotBody,
+    responses((status = 202, description = "The operation", body = OperationView)))]
+pub(crate) async fn snapshot(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&["wait"])?;
+    let SnapshotBody { name: wanted } = request.json()?;
+    let grain = api.read(|cluster| find_grain(cluster, &name).cloned())?;
+    let work = Work::Snapshot { grain: grain.id, name: wanted.clone() };
+    // A repeated request receives the first response, even if the snapshot exists by now.
+    if !is_repeated(&api, &request)?
+        && grain.snapshots.iter().any(|known| user_name(known) == Some(&wanted))
+    {
+        let detail = format!("grain `{name}` has a snapshot `{wanted}` already");
+        return Err(ApiError::new(Code::Conflict, detail).hint("choose another name"));
+    }
+    start_operation(&api, &closing, &request, work, None).await
+}
+
+/// Restores the data of a grain from a snapshot. The previous state is kept as a snapshot.
+#[utoipa::path(post, path = "/v1/grains/{name}/restore", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body = RestoreBody,
+    responses(
+        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
+        (status = 202, description = "The operation", body = OperationView),
+    ))]
+pub(crate) async fn restore(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&["wait"])?;
+    let body: RestoreBody = request.json()?;
+    let grain = api.read(|cluster| find_grain(cluster, &name).cloned())?;
+    let work = |snapshot: &Snapshot| Work::Restore { grain: grain.id, snapshot: snapshot.guid };
+    if body.dry_run {
+        let snapshot = snapshots::find(&api, &grain, &body.snapshot).await?;
+        let preview = |input: &ViewInput<'_>| preview_restore(input, &grain, &snapshot);
+        return dry_run(&api, work(&snapshot), preview).await;
+    }
+    let snapshot = snapshots::reserve(&api, &grain, &body.snapshot).await?;
+    start_operation(&api, &closing, &request, work(&snapshot), None).await
+}
+
+fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> Preview {
+    let name = &grain.name;
+    let owner = grain.owner.map(|owner| input.cluster.node_name(owner)).unwrap_or_default();
+    let mut steps = Vec::new();
+    if grain.started.is_some() {
+        steps.push(format!("stop grain {name} on node {owner}"));
+    }
+    steps.push("keep its current data as a snapshot".to_owned());
+    steps.push(format!("restore its data from snapshot {} of {}", snapshot.guid, snapshot.created));
+    if grain.should_run() {
+        steps.push(format!("start it again on node {owner}"));
+    }
+    Preview { steps, ..Preview::default() }
+}
+
+/// Creates a new grain from the data of another one.
+#[utoipa::path(post, path = "/v1/grains/{name}/clone", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body = CloneBody,
+    responses((status = 202, description = "The operation", body = OperationView)))]
+pub(crate) async fn clone(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: ApiRequest,
+) -> ApiResult {
+    request.query(&["wait"])?;
+    let body: CloneBody = request.json()?;
+    let source = api.read(|cluster| find_grain(cluster, &name).cloned())?;
+    let snapshot = match &body.snapshot {
+        Some(text) => Some(snapshots::reserve(&api, &source, text).await?.guid),
+        None => None,
+    };
+    let mut spec = source.spec.clone();
+    spec.change_env(body.env);
+    spec.resources.ids = body.ids.or(spec.resources.ids);
+    spec.running = body.running;
+    // An address belongs to one grain, so the new grain gets its own.
+    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
+        (network.address, network.address6) = (None, None);
+    }
+    let mut faults = scrap_schema::strict::Validate::validate(&spec);
+    let present = source.spec.ids();
+    if faults.is_empty() && spec.ids() < present {
+        let name = &source.name;
+        let detail = format!("the files of grain `{name}` can have {present} different user ids");
+        let hint = format!("use at least {present} ids");
+        faults.push(FieldError::new("/ids", detail).with_hint(hint));
+    }
+    if !faults.is_empty() {
+        return Err(crate::api::error::bad_manifest(faults));
+    }
+    let text = GrainDefinition {
+        name: body.name,
+        labels: source.labels.clone(),
+        annotations: source.annotations.clone(),
+        spec,
+    };
+    let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()) };
+    start_operation(&api, &closing, &request, work, Some(text)).await
+}
+
+/// Rates all nodes as places for a grain.
+#[utoipa::path(get, path = "/v1/grains/{name}/placement", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    responses((status = 200, description = "Best first", body = PlacementView)))]
+pub(crate) async fn placement(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+    head.query(&["stale"])?.flag("stale")?;
+    api.with_view_input(|input| {
+        let grain = find_grain(input.cluster, &name)?;
+        let ranking = place(
+            input.cluster,
+            input.observed,
+            PlacementRequest::of(grain, PlacementPurpose::Run),
+        );
+        Ok(json_response(input.cluster.index, view::placement(input, &ranking, grain.owner)))
+    })
+}
+
+/// Rates all nodes as places for a grain that does not exist yet.
+#[utoipa::path(post, path = "/v1/place", tag = "grains",
+    request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
+    responses((status = 200, description = "Best first. No grain is created", body = PlacementView)))]
+pub(crate) async fn place_new(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let text = grain_definition(request.manifest()?)?;
+    api.ensure_linearizable().await?;
+    api.with_view_input(|input| {
+        let GrainDefinition { spec, labels, .. } = &text;
+        let wanted = PlacementRequest { purpose: PlacementPurpose::Run, grain: None, spec, labels };
+        let ranking = place(input.cluster, input.observed, wanted);
+        Ok(json_response(input.cluster.index, view::placement(input, &ranking, None)))
+    })
+}

@@ -1,0 +1,83 @@
+//! `/v1/grains/{name}/exec`: runs a program inside a grain and streams its input and output. The program is never
+//! passed to a shell.
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use scrap_host::runtime::{Exec, Runtime, RuntimeCause, RuntimeError};
+use scrap_schema::api::{ExecBody, ExecEnd};
+use scrap_schema::problem::Code;
+use scrap_schema::spec::validate_program;
+use scrap_schema::strict::strict_json;
+
+use super::exec_stream::{end_frame, first_line, frames_response, running};
+use super::terminal;
+use crate::api::access::authorization;
+use crate::api::error::{ApiError, ApiResult, from_runtime};
+use crate::api::input::{Named, QueryParams};
+use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::stream_guard::StreamGuard;
+use crate::api::state::Api;
+use crate::grains::terminal_session::Attach;
+
+/// Exit status if the program does not exist.
+const NOT_FOUND: i32 = 127;
+/// Exit status if the program cannot be executed.
+const NOT_EXECUTABLE: i32 = 126;
+
+/// Runs a program inside a grain.
+#[utoipa::path(post, path = "/v1/grains/{name}/exec", tag = "grains",
+    params(("name" = String, Path, description = "Name or id")),
+    request_body(content = ExecBody, description = "One line of JSON. The rest of the body is the input of the program"),
+    responses((status = 200, description = "Frames: kind (1 byte: 1 stdout, 2 stderr, 3 end), length (4 bytes, big endian), payload. The payload of the end is an ExecEnd as JSON",
+        content((ExecEnd = "application/octet-stream")))))]
+pub(crate) async fn exec(
+    State(api): State<Api>,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: Request,
+) -> ApiResult {
+    QueryParams::of(request.uri(), &[])?;
+    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+        Routed::Here { grain, name, request } => (grain, name, request),
+        Routed::Answered(response) => return Ok(response),
+    };
+    let who = authorization::count_audited_action(&api, &request)?;
+    let mut input = request.into_body().into_data_stream();
+    let (line, rest) = first_line(&mut input).await?;
+    closing.check_access(&name)?;
+    let ExecBody { command, env, tty, window, user } = strict_json(&line)?;
+    let faults = validate_program(&command, &env);
+    if let Some(first) = faults.first() {
+        let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
+        if let Some(hint) = first.hint.clone() {
+            failure = failure.hint(hint);
+        }
+        return Err(failure.errors(faults));
+    }
+    // Only the program is recorded, because arguments may be secrets.
+    let program = command.first().map_or("nothing", String::as_str);
+    api.daemon.audit_buffer.record(&who, &format!("run {program} in grain {name}"), None);
+    if tty || user.is_some() {
+        let window = tty.then(|| window.unwrap_or_default());
+        let attach = Attach::Exec { command, env, user, window };
+        return terminal::attach(&api, (grain, &name), attach, (rest, input), closing).await;
+    }
+    let order = Exec { grain, command, env, tty: None, user: None };
+    let body = match api.daemon.host.runtime.exec(order).await {
+        Ok(started) => {
+            tracing::info!(grain = name, "exec started");
+            return Ok(running(started.child, rest, input, closing));
+        }
+        // Return the exit status that a shell would return, so that clients need no special case.
+        Err(RuntimeError { cause: RuntimeCause::Program { program, source }, .. }) => {
+            let (status, why) = match source.kind() {
+                std::io::ErrorKind::NotFound => (NOT_FOUND, "does not exist".to_owned()),
+                _ => (NOT_EXECUTABLE, format!("cannot be executed: {source}")),
+            };
+            let error = format!("the program `{program}` of grain `{name}` {why}");
+            Body::from(end_frame(Some(status), Some(error)))
+        }
+        Err(error) => return Err(from_runtime(&error, &name)),
+    };
+    Ok(frames_response(body))
+}

@@ -1,0 +1,64 @@
+//! A semaphore with a limit for each key. It counts the connections and the running requests of an account.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The number of permits in use for each key. Clones share it.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyedSemaphore<K>(Arc<Mutex<HashMap<K, usize>>>);
+
+impl<K> Default for KeyedSemaphore<K> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+/// A permit, which is released when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Permit<K: Eq + Hash> {
+    all: Arc<Mutex<HashMap<K, usize>>>,
+    key: K,
+}
+
+impl<K: Eq + Hash + Clone> KeyedSemaphore<K> {
+    /// Returns a permit for a key, or `None` if `most` permits are in use.
+    pub(crate) fn try_acquire(&self, key: K, most: usize) -> Option<Permit<K>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = all.get(&key).copied().unwrap_or_default();
+        if count >= most {
+            return None;
+        }
+        all.insert(key.clone(), count.saturating_add(1));
+        Some(Permit { all: self.0.clone(), key })
+    }
+}
+
+impl<K: Eq + Hash> Drop for Permit<K> {
+    fn drop(&mut self) {
+        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = all.get_mut(&self.key) {
+            *count = count.saturating_sub(1);
+            if *count == 0 {
+                all.remove(&self.key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_permit_can_be_acquired_again_for_its_key() {
+        let present = KeyedSemaphore::default();
+        let mut here: Vec<_> = (0..2).map(|_| present.try_acquire("ana", 2)).collect();
+        assert!(here.iter().all(Option::is_some));
+        assert!(present.try_acquire("ana", 2).is_none() && present.try_acquire("bo", 2).is_some());
+        here.pop();
+        assert!(present.try_acquire("ana", 2).is_some());
+        drop(here);
+        assert!(present.0.lock().unwrap().is_empty());
+    }
+}

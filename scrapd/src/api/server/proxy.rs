@@ -1,0 +1,209 @@
+//! Forwards a request to the node that can handle it, and streams the response back. If that node must not read the
+//! client's token, a node that can sign certificates forwards the request, so there are at most two hops.
+//!
+//! It never reads bodies. If the client disconnects, the forwarded request is cancelled, too.
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::response::Response;
+use scrap_schema::id::NodeId;
+
+use crate::api::access::forwarded_identity::{
+    HEADER_CLIENT_IDENTITY, HEADER_HOP, OnBehalfOf, forwarded_identity,
+};
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::state::Api;
+use crate::logging::chain;
+use crate::trust::Caller;
+
+/// Response header with the name of the node that handled a forwarded request.
+pub(crate) const HEADER_SERVED_BY: &str = "x-scrap-served-by";
+
+/// Request headers that are forwarded.
+const REQUEST_HEADERS: [HeaderName; 10] = [
+    header::ACCEPT,
+    header::AUTHORIZATION,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::IF_MATCH,
+    HeaderName::from_static("idempotency-key"),
+    HeaderName::from_static("last-event-id"),
+    HeaderName::from_static("prefer"),
+    HeaderName::from_static("x-request-id"),
+    header::USER_AGENT,
+];
+
+/// Response headers that are returned.
+const RESPONSE_HEADERS: [HeaderName; 12] = [
+    header::ALLOW,
+    header::CACHE_CONTROL,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::ETAG,
+    header::LOCATION,
+    header::RETRY_AFTER,
+    HeaderName::from_static(scrap_schema::api::HEADER_INDEX),
+    HeaderName::from_static(scrap_schema::api::HEADER_AGE),
+    HeaderName::from_static(scrap_schema::api::HEADER_EPOCH),
+    HeaderName::from_static(scrap_schema::api::HEADER_MISSING),
+    HeaderName::from_static(HEADER_SERVED_BY),
+];
+
+/// Forwards a request to the leader. Fails as soon as that node is not the leader any more.
+pub(crate) async fn to_leader(api: &Api, leader: NodeId, request: Request) -> ApiResult {
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    tokio::select! {
+        answer = send(api, leader, request, Hop::Last) => answer.map_err(|failure| match failure {
+            ForwardError::Unreachable(name) => ApiError::no_leader(&format!(
+                "the leader, node {name}, cannot be reached from this node; nothing was changed"
+            )),
+            ForwardError::Other(failure) => failure,
+        }),
+        () = api.daemon.consensus.wait_until_lost(leader) => Err(if reads {
+            ApiError::no_leader("the leader changed or stopped responding during the request")
+        } else {
+            ApiError::unknown_outcome("the leader changed or stopped responding before it confirmed the change")
+        }),
+    }
+}
+
+/// Whether the next node may forward the request again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Hop {
+    First,
+    Last,
+}
+
+/// Why a node has not responded.
+enum ForwardError {
+    /// No connection was possible, so the node cannot have received the request. Contains its name.
+    Unreachable(String),
+    /// Any other reason.
+    Other(ApiError),
+}
+
+/// Forwards a request to the node that has the data. If this node cannot identify the client to it, another node
+/// forwards the request.
+pub(crate) async fn to_node(api: &Api, node: NodeId, request: Request) -> ApiResult {
+    let from_node = request.extensions().get::<Caller>().is_some_and(|it| it.node().is_some());
+    let is_through = on_behalf_of(api, node, &request) == OnBehalfOf::NotFromHere && !from_node;
+    let sent = match is_through {
+        true => {
+            let asks = trusted_forwarder(api).await.ok_or_else(|| api.no_leader_error())?;
+            send(api, asks, request, Hop::First).await
+        }
+        false => send(api, node, request, Hop::Last).await,
+    };
+    sent.map_err(|failure| match failure {
+        ForwardError::Unreachable(name) => {
+            ApiError::unavailable(format!("node {name} cannot be reached from this node"))
+        }
+        ForwardError::Other(failure) => failure,
+    })
+}
+
+/// Returns a node that can identify clients without their token: the leader, or another node that can sign certificates
+/// and responds.
+async fn trusted_forwarder(api: &Api) -> Option<NodeId> {
+    let leader = api.daemon.consensus.live_leader();
+    if leader.is_some() {
+        return leader;
+    }
+    for node in api.daemon.keeper.signers() {
+        if api.daemon.peers.membership_status(node).await.is_ok() {
+            return Some(node);
+        }
+    }
+    None
+}
+
+fn on_behalf_of(api: &Api, node: NodeId, request: &Request) -> OnBehalfOf {
+    let keeper = &api.daemon.keeper;
+    forwarded_identity(
+        request.extensions().get(),
+        keeper.must_sign(node),
+        keeper.must_sign(keeper.me),
+    )
+}
+
+async fn send(
+    api: &Api,
+    node: NodeId,
+    request: Request,
+    hop: Hop,
+) -> Result<Response, ForwardError> {
+    let identity = on_behalf_of(api, node, &request);
+    let (name, address) = api.read(|cluster| {
+        let found = cluster.nodes.get(&node);
+        let gone =
+            || ApiError::unavailable("the node that must handle the request is no longer a member");
+        found
+            .map(|node| (node.name.to_string(), node.addresses.api.clone()))
+            .ok_or_else(|| ForwardError::Other(gone()))
+    })?;
+    let (parts, body) = request.into_parts();
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let reads = matches!(parts.method, Method::GET | Method::HEAD);
+    let mut headers = select_headers(&parts.headers, &REQUEST_HEADERS);
+    if hop == Hop::Last {
+        headers.insert(HEADER_HOP, HeaderValue::from_static("1"));
+    }
+    match identity {
+        OnBehalfOf::AsIs => (),
+        OnBehalfOf::Header(identity) => {
+            headers.remove(header::AUTHORIZATION);
+            headers.insert(HEADER_CLIENT_IDENTITY, identity);
+        }
+        OnBehalfOf::NotFromHere => {
+            let why = "this node must not send tokens to the node that handles the request; send the request to a voter";
+            return Err(ForwardError::Other(ApiError::unavailable(why)));
+        }
+    }
+    let forwarded = api.daemon.peers.api(node, &address, parts.method, path);
+    let mut forwarded =
+        forwarded.map_err(|_| ForwardError::Unreachable(name.clone()))?.headers(headers);
+    if !body.is_end_stream() {
+        forwarded = forwarded.body(reqwest::Body::wrap_stream(body.into_data_stream()));
+    }
+    match forwarded.send().await {
+        Ok(answer) => Ok(to_response(&name, answer)),
+        Err(error) => Err(classify_error(&name, &error, reads)),
+    }
+}
+
+fn select_headers(headers: &HeaderMap, wanted: &[HeaderName]) -> HeaderMap {
+    let mut picked = HeaderMap::new();
+    for name in wanted {
+        for value in headers.get_all(name) {
+            picked.append(name, value.clone());
+        }
+    }
+    picked
+}
+
+fn to_response(name: &str, answer: reqwest::Response) -> Response {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = answer.status();
+    *response.headers_mut() = select_headers(answer.headers(), &RESPONSE_HEADERS);
+    if let Ok(name) = HeaderValue::from_str(name) {
+        response.headers_mut().entry(HEADER_SERVED_BY).or_insert(name);
+    }
+    *response.body_mut() = Body::from_stream(answer.bytes_stream());
+    response
+}
+
+/// Converts an error of a forwarded request. If the node may have received it, the result of a change is unknown.
+fn classify_error(name: &str, error: &reqwest::Error, reads: bool) -> ForwardError {
+    // The log contains the causes, because they are internal details. The error itself only adds the URL.
+    let cause = std::error::Error::source(error).map(chain).unwrap_or_default();
+    tracing::warn!(node = name, error = cause, "cannot forward a request");
+    if error.is_connect() {
+        return ForwardError::Unreachable(name.to_owned());
+    }
+    let detail = format!("node {name} closed the connection before it responded");
+    ForwardError::Other(match reads {
+        true => ApiError::unavailable(detail),
+        false => ApiError::unknown_outcome(detail),
+    })
+}

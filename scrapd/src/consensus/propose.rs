@@ -1,0 +1,208 @@
+//! Proposes changes: writes them to the log on the leader, and forwards them to the leader on other nodes. Retries as
+//! long as nothing can have been proposed.
+//!
+//! After an unknown result the caller has to decide whether to retry. The idempotency key prevents a second effect.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use scrap_schema::command::Proposal;
+use scrap_schema::id::NodeId;
+use tokio::time::Instant;
+
+use super::error::ProposeError;
+use super::handle::{Consensus, ConsensusInner};
+use super::types::{Committed, LoggedProposal, Metrics};
+use super::wire::{Forwarded, PROPOSAL_LIMIT};
+
+/// Longest pause between two attempts. A change of the metrics ends it.
+const PAUSE: Duration = Duration::from_millis(25);
+
+/// The result of one attempt.
+pub(super) enum ProposalAttempt {
+    /// The proposal was applied.
+    Done(Committed),
+    /// Nothing was proposed.
+    NotNow {
+        /// The node that may lead.
+        leader: Option<NodeId>,
+    },
+    /// The proposal may have been committed, or may still be.
+    Unknown,
+    /// The consensus of this node has stopped. Nothing was proposed.
+    Closed,
+}
+
+impl Consensus {
+    /// Proposes a change, and waits until its entry is on disk on a majority and applied on the leader. A follower
+    /// forwards the proposal to the leader, over one hop. The state on this node can be older than the result: see
+    /// [`Committed::index`].
+    ///
+    /// # Errors
+    /// Returns an error if there is no leader in time, or if the result is unknown.
+    pub async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
+        self.inner.propose(&proposal).await
+    }
+
+    /// Proposes a change that this node has decided as the leader. Never forwards it, because the next leader may have
+    /// newer information.
+    ///
+    /// # Errors
+    /// Returns an error if this node does not lead any more, or if the result is unknown.
+    pub async fn decide(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
+        self.inner.decide(&proposal).await
+    }
+}
+
+impl ConsensusInner {
+    /// Proposes a change until there is a result, the result is unknown, or the time limit is reached.
+    pub(super) async fn propose(&self, proposal: &Proposal) -> Result<Committed, ProposeError> {
+        check_size(proposal)?;
+        let began = Instant::now();
+        let deadline = began + self.settings.timers.propose;
+        let mut search = LeaderSearch::default();
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(ProposeError::NoLeader { waited: began.elapsed() });
+            }
+            let mut updates = self.raft.metrics();
+            let metrics = updates.borrow_watched().clone();
+            let attempt = match search.next_target(&metrics) {
+                _ if metrics.running_state.is_err() => ProposalAttempt::Closed,
+                Some(leader) if leader == self.settings.node.0 => {
+                    self.propose_here(proposal, left).await
+                }
+                Some(leader) => {
+                    let address = metrics.membership_config.get_node(&leader);
+                    let address = address.map(|node| node.addr.as_str());
+                    self.forward(NodeId(leader), address, proposal, left).await
+                }
+                None => ProposalAttempt::NotNow { leader: None },
+            };
+            match attempt {
+                ProposalAttempt::Done(committed) => return Ok(committed),
+                ProposalAttempt::Unknown => {
+                    return Err(ProposeError::Unknown { waited: began.elapsed() });
+                }
+                ProposalAttempt::Closed => return Err(ProposeError::Closed),
+                ProposalAttempt::NotNow { leader } => {
+                    search.record_refusal(leader);
+                    // Both a change of the metrics and the end of the pause cause another attempt.
+                    let _ = tokio::time::timeout(PAUSE.min(left), updates.changed()).await;
+                }
+            }
+        }
+    }
+
+    /// Proposes a change that this node has decided as the leader. Does not forward it if another node leads.
+    pub(super) async fn decide(&self, proposal: &Proposal) -> Result<Committed, ProposeError> {
+        check_size(proposal)?;
+        let began = Instant::now();
+        match self.propose_here(proposal, self.settings.timers.propose).await {
+            ProposalAttempt::Done(committed) => Ok(committed),
+            ProposalAttempt::NotNow { .. } => {
+                Err(ProposeError::NoLeader { waited: began.elapsed() })
+            }
+            ProposalAttempt::Unknown => Err(ProposeError::Unknown { waited: began.elapsed() }),
+            ProposalAttempt::Closed => Err(ProposeError::Closed),
+        }
+    }
+
+    /// Tries once to propose a change on this node.
+    pub(super) async fn propose_here(
+        &self,
+        proposal: &Proposal,
+        limit: Duration,
+    ) -> ProposalAttempt {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        if metrics.running_state.is_err() {
+            return ProposalAttempt::Closed;
+        }
+        if self.peers.generation.newer().is_some() {
+            return ProposalAttempt::NotNow { leader: None };
+        }
+        // If a leader has received no answers from a majority for this long, another node may lead, and the caller
+        // would only wait for the limit.
+        let has_quorum =
+            self.quorum_age(&metrics).is_some_and(|age| age < self.settings.timers.election_max);
+        if !has_quorum {
+            let leader = metrics.current_leader.filter(|leader| *leader != metrics.id).map(NodeId);
+            return ProposalAttempt::NotNow { leader };
+        }
+        let began = Instant::now();
+        let written = self.raft.client_write(LoggedProposal(proposal.clone()));
+        match tokio::time::timeout(limit, written).await {
+            Ok(Ok(response)) => {
+                let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                self.published.with_statistics(|counted| counted.commits.record(ms));
+                response.data.map_or(ProposalAttempt::Unknown, ProposalAttempt::Done)
+            }
+            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+                ProposalAttempt::NotNow { leader: forward.leader_id.map(NodeId) }
+            }
+            // The time limit was reached, another leader discarded the entry, or the consensus stopped during the
+            // write.
+            Ok(Err(RaftError::APIError(_) | RaftError::Fatal(_))) | Err(_) => {
+                ProposalAttempt::Unknown
+            }
+        }
+    }
+
+    async fn forward(
+        &self,
+        leader: NodeId,
+        address: Option<&str>,
+        proposal: &Proposal,
+        limit: Duration,
+    ) -> ProposalAttempt {
+        match self.peers.propose(leader, address, proposal, limit).await {
+            Ok(Forwarded::Committed { committed }) => ProposalAttempt::Done(committed),
+            Ok(Forwarded::NotNow { leader }) => ProposalAttempt::NotNow { leader },
+            Ok(Forwarded::Unknown) => ProposalAttempt::Unknown,
+            Err(error) if error.is_unprocessed() => ProposalAttempt::NotNow { leader: None },
+            Err(error) => {
+                tracing::debug!(%leader, error = %crate::logging::chain(&error), "no answer from the leader");
+                ProposalAttempt::Unknown
+            }
+        }
+    }
+}
+
+/// Checks that a proposal does not exceed the maximum size.
+pub(super) fn check_size(proposal: &Proposal) -> Result<(), ProposeError> {
+    let bytes = serde_json::to_vec(proposal).map_or(usize::MAX, |body| body.len());
+    if bytes > PROPOSAL_LIMIT {
+        return Err(ProposeError::TooLarge { bytes, limit: PROPOSAL_LIMIT });
+    }
+    Ok(())
+}
+
+/// Finds the leader. A node that was offline can have a record of an outdated leader, and the new leader cannot reach
+/// it if its address has changed. So it asks the leader that another node names, and after that one voter after the
+/// other.
+#[derive(Default)]
+struct LeaderSearch {
+    named: Option<NodeId>,
+    refusals: usize,
+}
+
+impl LeaderSearch {
+    fn next_target(&mut self, metrics: &Metrics) -> Option<u64> {
+        if let Some(named) = self.named.take() {
+            return Some(named.0);
+        }
+        if self.refusals.is_multiple_of(2) && metrics.current_leader.is_some() {
+            return metrics.current_leader;
+        }
+        let others: Vec<u64> =
+            metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).collect();
+        others.get(self.refusals.checked_div(2)?.checked_rem(others.len())?).copied()
+    }
+
+    fn record_refusal(&mut self, named: Option<NodeId>) {
+        self.named = named;
+        self.refusals += 1;
+    }
+}

@@ -1,0 +1,64 @@
+//! Reports findings about this host to the cluster, which records them as events. A finding is a problem with a part of
+//! the host, such as the storage or the network, or the end of one.
+//!
+//! The agent's state contains the last reports.
+//!
+//! **Invariant:** a finding is reported again only if it has changed, or after a while.
+//!
+//! **Never:** decide which step is due. `scrap-decide` does that.
+
+use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
+use scrap_host::os::clock;
+use scrap_schema::command::{Command, Proposal};
+use scrap_schema::node::PoolFacts;
+use scrap_schema::time::BootTime;
+use tracing::warn;
+
+use super::LocalNode;
+use super::agent_state::RaisedAlerts;
+
+/// Reports a problem, unless the last report about `subject` has the same message and is recent. `subject` is the part
+/// of the host that has the problem, such as `network`. The event contains only the message.
+pub(crate) async fn report_problem(local: &LocalNode, subject: &str, message: String) {
+    let now = clock::boot_time();
+    let is_due = local.agent.with(|state| is_due(&state.raised_alerts, subject, &message, now));
+    if is_due && propose_alert(local, HostAlert { what: message.clone(), harmless: false }).await {
+        local.agent.with(|state| record_report(&mut state.raised_alerts, subject, message, now));
+    }
+}
+
+/// Reports how the state of the storage differs from the last reported one. If the report is not committed, the next
+/// call repeats it.
+pub(crate) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
+    if let Some(alert) = local.agent.with(|state| pool_alert(&state.raised_alerts.pool, pool))
+        && !propose_alert(local, alert).await
+    {
+        return;
+    }
+    local.agent.with(|state| state.raised_alerts.pool = pool.clone());
+}
+
+/// Proposes an alert to the cluster, which records it as an event. Returns whether it was committed. Does nothing and
+/// returns `false` while this start of the daemon is not registered.
+pub(crate) async fn propose_alert(local: &LocalNode, alert: HostAlert) -> bool {
+    let Some(boot) = local.agent.with(|state| state.boot) else { return false };
+    let HostAlert { what, harmless } = alert;
+    let command = Command::ReportHostAlert { node: local.me, boot, what, harmless };
+    let result = local.consensus.propose(Proposal::own(clock::wall(), command)).await;
+    if let Err(error) = &result {
+        warn!(%error, "cannot report an alert to the cluster");
+    }
+    result.is_ok()
+}
+
+/// Returns whether a message about `subject` differs from the last one, or may be repeated.
+fn is_due(alerts: &RaisedAlerts, subject: &str, message: &str, now: BootTime) -> bool {
+    let previous = alerts.messages.get(subject).map(|(text, at)| (text.as_str(), *at));
+    should_report(previous, message, now)
+}
+
+fn record_report(alerts: &mut RaisedAlerts, subject: &str, message: String, now: BootTime) {
+    // Remove reports that may be repeated, so that the map does not grow without limit.
+    alerts.messages.retain(|_, (text, at)| !should_report(Some((text, *at)), text, now));
+    alerts.messages.insert(subject.to_owned(), (message, now));
+}

@@ -1,0 +1,97 @@
+//! Delivers secrets to grains (`docs/decisions/0038-audit-secrets-limits.md`). A node with the CA key decrypts them and
+//! sends them to the owner of the grain. The owner writes them to files in memory.
+//!
+//! **Invariant:** this module sends a secret only to the owner of a grain that uses it. `backup::access` sends the
+//! secrets of a backup target to the nodes that work on it.
+//!
+//! **Never:** start a grain without its secrets.
+
+use std::path::PathBuf;
+
+use scrap_decide::cluster::Cluster;
+use scrap_host::runtime::secrets::SecretsDir;
+use scrap_schema::id::{GrainId, Name};
+use thiserror::Error;
+
+use super::certificates::CertificateManager;
+use crate::logging::chain;
+use crate::peer::messages::DecryptedSecrets;
+use crate::trust::TrustError;
+
+/// Why a grain does not get its secrets.
+#[derive(Debug, Error)]
+pub enum SecretError {
+    /// The secret does not exist any more.
+    #[error("there is no secret `{0}`")]
+    Missing(Name),
+    /// The key that encrypted the secret is lost.
+    #[error(
+        "cannot decrypt secret `{0}`: the cluster has lost the key that encrypted it. Set it again: `scrapctl secret set {0}`"
+    )]
+    Lost(Name),
+    /// No node with the CA key answers.
+    #[error("cannot get the secrets of the grain from a node with the CA key: {0}")]
+    NoKeyHolder(String),
+    /// The keys of this node cannot be read.
+    #[error("the keys of this node cannot be read")]
+    Keys(#[source] TrustError),
+    /// The secrets cannot be written to memory.
+    #[error("cannot store the secrets in memory")]
+    Place(#[source] std::io::Error),
+}
+
+/// Returns the encrypted secrets of a grain from the replicated state.
+fn encrypted_secrets(
+    cluster: &Cluster,
+    grain: GrainId,
+) -> Result<Vec<(Name, String)>, SecretError> {
+    let names = cluster.grains.get(&grain).map(|grain| grain.spec.secrets.clone());
+    let sealed = |name: Name| match cluster.secrets.get(&name) {
+        Some(secret) => Ok((name, secret.sealed.clone())),
+        None => Err(SecretError::Missing(name)),
+    };
+    names.unwrap_or_default().into_iter().map(sealed).collect()
+}
+
+/// Decrypts the secrets of a grain. Returns `None` if this node does not have the CA key.
+///
+/// # Errors
+/// Returns an error if a secret is missing, or if its key is lost.
+pub fn open(
+    keeper: &CertificateManager,
+    grain: GrainId,
+) -> Result<Option<DecryptedSecrets>, SecretError> {
+    let Some(sealer) = keeper.files.sealer().map_err(SecretError::Keys)? else { return Ok(None) };
+    let sealed = keeper.consensus.read(|cluster| encrypted_secrets(cluster, grain))?;
+    let open = |(name, sealed): (Name, String)| match sealer.open(&name, &sealed) {
+        Some(secret) => Ok((name, secret)),
+        None => Err(SecretError::Lost(name)),
+    };
+    sealed.into_iter().map(open).collect::<Result<_, _>>().map(Some)
+}
+
+/// Writes the secrets of a grain to memory, and returns their folder. `owner` is the user id on this machine that is
+/// root inside the grain.
+///
+/// # Errors
+/// Returns an error if the grain cannot get all its secrets. It must not start without them.
+pub async fn deliver(
+    keeper: &CertificateManager,
+    place: &SecretsDir,
+    grain: GrainId,
+    owner: Option<u32>,
+) -> Result<PathBuf, SecretError> {
+    let mut opened = open(keeper, grain)?;
+    let mut last = "no other node has it".to_owned();
+    for node in keeper.signers() {
+        if opened.is_some() {
+            break;
+        }
+        match keeper.peers.secrets(node, grain).await {
+            Ok(secrets) => opened = Some(secrets),
+            Err(error) => last = chain(&error),
+        }
+    }
+    let opened = opened.ok_or(SecretError::NoKeyHolder(last))?;
+    place.write_grain(grain, owner, &opened).map_err(SecretError::Place)
+}

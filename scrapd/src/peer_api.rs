@@ -1,0 +1,353 @@
+//! The routes for lease renewals, queries about copies, streams, templates, secrets, logs and certificates, and for the
+//! reason why a node is not ready. The bodies are in `peer::messages`.
+//!
+//! **Invariant:** a node can renew only its own lease and send only streams of grains that it owns. Its certificate
+//! identifies it.
+//!
+//! **Never:** trust what a call states about its sender.
+
+mod backups;
+pub mod trust;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, Path, Query, RawQuery, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Json, Router};
+use scrap_decide::cluster::Cluster;
+use scrap_decide::plan_node::DatasetRole;
+use scrap_decide::proposal_policy::{may_read_log, may_read_secrets};
+use scrap_host::runtime::RuntimeCause;
+use scrap_host::storage::datasets::Datasets;
+use scrap_schema::id::{GrainId, NodeId, TemplateId};
+use scrap_schema::node::Renewal;
+use scrap_schema::snapshot::Guid;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::agent::refresh_child_datasets;
+use crate::consensus::require_cluster_node;
+use crate::grains::transfer::{self, CATCH_UP, IDLE};
+use crate::grains::{grain_log, snapshots};
+use crate::leader::{self, LeaderState};
+use crate::local::LocalNode;
+use crate::logging::chain;
+use crate::peer::messages::{
+    HEADER_FEATURES, HEADER_OFFER, LogQuery, OfferBody, PREFETCH, PoolFeatures,
+};
+use crate::peer::relocation::move_connection;
+use crate::peer::secrets;
+use crate::trust::Caller;
+
+/// Maximum size of a renewal: a report about a few thousand grains.
+const RENEWAL_MAX: usize = 16 << 20;
+/// Maximum size of the reason why a node is not ready.
+const REASON_MAX: usize = 16 << 10;
+/// Longest time for which the query of a copy waits for a demotion. The caller waits longer.
+const DEMOTION_WAIT: Duration = Duration::from_secs(2);
+
+/// Returns the routes for other nodes, except those of the consensus and of certificates. Renewals and reports
+/// stay on the runtime of the listener. All other requests move to the runtime that calls this function.
+pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
+    let cluster_guard = from_fn_with_state(local.consensus.clone(), require_cluster_node);
+    Router::new()
+        .route("/peer/copies/{grain}", get(copy))
+        .route("/peer/snapshots/{grain}", get(snapshots_of))
+        .route("/peer/snapshots/{grain}/{guid}", post(reserve_snapshot))
+        .route("/peer/child-datasets", post(child_datasets))
+        .route("/peer/left-out/{grain}", get(left_out))
+        .route("/peer/unfinished/{grain}", get(resume_token))
+        .route("/peer/pool-features", get(pool_features))
+        .route("/peer/streams/{grain}", post(stream).layer(DefaultBodyLimit::disable()))
+        .route("/peer/templates/{template}", get(template))
+        .route("/peer/secrets/{grain}/{known}", get(secrets_of))
+        .route("/peer/logs/{grain}", get(log_of))
+        .route("/peer/targets/{target}/{known}", get(backups::target_keys))
+        .route("/peer/lock-owner", post(backups::lock_owner))
+        .route("/peer/found-datasets", get(backups::found_datasets))
+        .layer(from_fn_with_state(Handle::current(), move_connection))
+        .route("/peer/renew", post(renew).layer(DefaultBodyLimit::max(RENEWAL_MAX)))
+        .route("/peer/not-ready", post(not_ready).layer(DefaultBodyLimit::max(REASON_MAX)))
+        .layer(Extension(leader))
+        .layer(cluster_guard)
+        .with_state(local)
+}
+
+/// Rejects a call for another node than its sender. Nodes may only make calls for themselves.
+fn wrong_sender(local: &LocalNode, caller: Caller, resource: &str) -> Response {
+    tracing::warn!(
+        caller = local.consensus.describe_caller(caller),
+        what = resource,
+        "rejected a request that a node made for another node: check the software on that node"
+    );
+    refusal(StatusCode::FORBIDDEN, format!("a node may not use {resource} of another node"))
+}
+
+fn refusal(status: StatusCode, why: String) -> Response {
+    (status, why).into_response()
+}
+
+async fn renew(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Extension(reports): Extension<LeaderState>,
+    Json(renewal): Json<Renewal>,
+) -> Response {
+    if caller.node() != Some(renewal.node) {
+        return wrong_sender(&local, caller, "the lease");
+    }
+    match leader::renew(&local.consensus, &reports, renewal).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
+    }
+}
+
+/// Records why the calling node is not ready.
+async fn not_ready(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Extension(reports): Extension<LeaderState>,
+    Json(why): Json<String>,
+) -> Response {
+    let Some(node) = caller.node() else {
+        return refusal(StatusCode::UNAUTHORIZED, "only nodes may report this".to_owned());
+    };
+    match leader::record_not_ready(&local.consensus, &reports, node, why) {
+        Ok(()) => Json(()).into_response(),
+        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
+    }
+}
+
+fn grain_id(text: &str) -> Result<GrainId, Box<Response>> {
+    text.parse::<GrainId>()
+        .map_err(|error| Box::new(refusal(StatusCode::BAD_REQUEST, error.to_string())))
+}
+
+async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    wait_for_demotion(&local, grain).await;
+    let copy: Result<Vec<Guid>, &str> =
+        local.agent.with(|state| match state.facts.data.get(&grain) {
+            // The first stream can be an increment from a template that this node has.
+            None => Ok(state.facts.templates.values().copied().collect()),
+            Some(data) => match data.role {
+                DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
+                    Ok(data.snapshots.iter().map(|snapshot| snapshot.guid).collect())
+                }
+                DatasetRole::Owner => Err(
+                    "the dataset is not a copy yet: this node was its owner and has to convert it first",
+                ),
+            },
+        });
+    match copy {
+        Ok(snapshots) => Json(snapshots).into_response(),
+        Err(why) => refusal(StatusCode::CONFLICT, why.to_owned()),
+    }
+}
+
+/// Waits briefly until this node has converted its writable dataset to a copy. After a migration, the new owner queries
+/// the copy at about the same time.
+async fn wait_for_demotion(local: &LocalNode, grain: GrainId) {
+    let is_writable = || {
+        local.agent.with(|state| {
+            state.facts.data.get(&grain).is_some_and(|data| data.role == DatasetRole::Owner)
+        })
+    };
+    let limit = Instant::now() + DEMOTION_WAIT;
+    while is_writable() && Instant::now() < limit {
+        tokio::time::sleep(DEMOTION_WAIT / 50).await;
+    }
+}
+
+async fn snapshots_of(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
+    match grain_id(&grain) {
+        Ok(grain) => Json(snapshots::list(&local.agent, &local.host, grain).await).into_response(),
+        Err(response) => *response,
+    }
+}
+
+async fn reserve_snapshot(
+    State(local): State<Arc<LocalNode>>,
+    Path((grain, guid)): Path<(String, String)>,
+) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    let guid = match guid.parse::<Guid>() {
+        Ok(guid) => guid,
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
+    };
+    match snapshots::reserve(&local.agent, grain, guid).await {
+        Ok(exists) => Json(exists).into_response(),
+        Err(busy) => refusal(StatusCode::CONFLICT, busy.to_string()),
+    }
+}
+
+/// Reports the child datasets on this node, and answers when the replicated state contains them.
+async fn child_datasets(State(local): State<Arc<LocalNode>>) -> Response {
+    match refresh_child_datasets(&local).await {
+        Ok(()) => Json(()).into_response(),
+        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
+    }
+}
+
+/// Describes what snapshots of a grain on this node do not contain.
+async fn left_out(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    match local.host.datasets.left_out(grain).await {
+        Ok(left_out) => Json(left_out).into_response(),
+        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
+    }
+}
+
+async fn resume_token(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    match local.host.datasets.resume_token(grain).await {
+        Ok(token) => Json(token).into_response(),
+        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
+    }
+}
+
+async fn pool_features(State(local): State<Arc<LocalNode>>) -> Json<PoolFeatures> {
+    Json(transfer::pool_features(&local).await)
+}
+
+/// Returns the secrets of a grain to the node that owns it. They are at least as new as the log index `applied`, which
+/// the caller has applied.
+async fn secrets_of(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path((grain, applied)): Path<(String, u64)>,
+) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
+    if let Err(response) = authorize(&local, caller, applied, accepts, "secrets of a grain").await {
+        return *response;
+    }
+    match secrets::open(&local.keeper, grain) {
+        Ok(Some(opened)) => Json(opened).into_response(),
+        Ok(None) => refusal(
+            StatusCode::CONFLICT,
+            "this node does not have the CA key, which decrypts secrets".to_owned(),
+        ),
+        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
+    }
+}
+
+/// Returns what this node has written to the log of a grain to the node that owns the grain.
+async fn log_of(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path(grain): Path<String>,
+    Query(LogQuery { applied, tail }): Query<LogQuery>,
+) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    let accepts = |cluster: &Cluster, node| may_read_log(cluster, node, grain);
+    if let Err(response) = authorize(&local, caller, applied, accepts, "the log of a grain").await {
+        return *response;
+    }
+    match grain_log::find_range(&local.host, grain, tail).await {
+        Ok(range) => {
+            let lines = grain_log::stamped_lines(local.host.clone(), grain, range);
+            Body::from_stream(lines).into_response()
+        }
+        Err(error) if matches!(error.cause, RuntimeCause::NotRunning) => {
+            Body::empty().into_response()
+        }
+        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
+    }
+}
+
+/// Checks that the calling node may read a resource. Decides with a state that is at least as new as the log index
+/// `applied`, which the caller has applied.
+async fn authorize(
+    local: &LocalNode,
+    caller: Caller,
+    applied: u64,
+    accepts: impl Fn(&Cluster, NodeId) -> bool,
+    resource: &str,
+) -> Result<(), Box<Response>> {
+    if !local.consensus.wait_applied(applied, CATCH_UP).await {
+        let why = "this node has not applied all log entries that the caller has applied";
+        return Err(Box::new(refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())));
+    }
+    let accepted =
+        caller.node().is_some_and(|node| local.consensus.read(|cluster| accepts(cluster, node)));
+    if accepted { Ok(()) } else { Err(Box::new(wrong_sender(local, caller, resource))) }
+}
+
+async fn template(
+    State(local): State<Arc<LocalNode>>,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Response {
+    let id = match id.parse::<TemplateId>() {
+        Ok(id) => id,
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
+    };
+    let is_needed = query.as_deref() != Some(PREFETCH);
+    let features = headers.get(HEADER_FEATURES);
+    let features = features.and_then(|header| serde_json::from_slice(header.as_bytes()).ok());
+    match transfer::offer_template(local, id, is_needed, features).await {
+        Ok(body) => body.into_response(),
+        Err(error) => refusal(StatusCode::CONFLICT, chain(error.as_ref())),
+    }
+}
+
+async fn stream(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path(grain): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Response {
+    let grain = match grain_id(&grain) {
+        Ok(grain) => grain,
+        Err(response) => return *response,
+    };
+    let offer = headers.get(HEADER_OFFER).and_then(|header| header.to_str().ok());
+    let offer: OfferBody = match serde_json::from_str(offer.unwrap_or_default()) {
+        Ok(offer) => offer,
+        Err(error) => {
+            return refusal(StatusCode::BAD_REQUEST, format!("invalid offer of a stream: {error}"));
+        }
+    };
+    if caller.node() != Some(offer.sender) {
+        return wrong_sender(&local, caller, "a stream");
+    }
+    // A separate task, because the request is cancelled if the sender fails. The received data must be recorded even
+    // then. Otherwise a failover would consider this copy older than it is.
+    let work = tokio::spawn(async move {
+        transfer::receive(&local, grain, &offer, body.into_data_stream(), IDLE).await
+    });
+    match work.await {
+        Ok(Ok(received)) => Json(received).into_response(),
+        Ok(Err(error)) => {
+            tracing::debug!(%grain, error = chain(&error), "stream not received");
+            refusal(StatusCode::CONFLICT, chain(&error))
+        }
+        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}

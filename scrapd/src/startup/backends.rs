@@ -1,0 +1,400 @@
+//! Opens the host backends that the configuration names, and reads once what is on this host, however long this takes.
+//! A witness uses the in-memory backends and never gets a grain.
+//!
+//! If the storage is missing, exported or hangs, or if programs are missing, the daemon continues. To the cluster the
+//! node is unresponsive, and its grains start elsewhere when its lease has expired.
+//!
+//! **Invariant:** while the backends cannot be opened, the node votes, avoids leadership, answers requests with the
+//! reason, and reports it to the leader. It registers, and acts on its grains, only when it has read what is on its
+//! host.
+//!
+//! **Never:** end the daemon because storage is missing or hangs. It retries, and ends only if an operator has to
+//! change the configuration or the installation.
+
+use std::net::TcpListener as StdListener;
+use std::os::unix::net::UnixListener as StdUnixListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use scrap_host::backup::BackupDirs;
+use scrap_host::net::{AnyNet, NetSettings};
+use scrap_host::runtime::any::AnyRuntime;
+use scrap_host::runtime::guard::{AnyGuard, Guard, GuardError, Settings};
+use scrap_host::runtime::jail::JailRuntime;
+use scrap_host::runtime::mem::MemRuntime;
+use scrap_host::runtime::process::{OpenError, ProcessRuntime};
+use scrap_host::runtime::secrets::SecretsDir;
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
+use scrap_host::storage::dir::DirDatasets;
+use scrap_host::storage::mem::MemDatasets;
+use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_schema::node::NodeRole;
+use scrap_schema::timing::Timing;
+use scrap_schema::unit::Bytes;
+use tokio::net::{TcpListener, UnixListener};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, info, warn};
+
+use crate::api::access::audit_buffer::AuditBuffer;
+use crate::api::{self, ApiListener, ConnectionLimits};
+use crate::config::{Config, DatasetsBackend, RuntimeBackend};
+use crate::consensus::Consensus;
+use crate::local::Host;
+use crate::local::agent_state::handle::Handle;
+use crate::logging::chain;
+use crate::peer::certificates::CertificateManager;
+use crate::trust::ClusterTlsAcceptor;
+use crate::{agent, peer_api};
+
+/// Pause between two attempts.
+const RETRY: Duration = Duration::from_secs(2);
+/// Time after which the daemon logs that opening the backends takes long, and answers requests with this reason.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+/// Interval in which the daemon reports to the leader why it is not ready.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The open backends, and what they found.
+pub(crate) struct Backends {
+    /// The backends.
+    pub(crate) host: Arc<Host>,
+    /// The facts about this host.
+    pub(crate) agent: Handle,
+    /// Size of the storage that contains the datasets.
+    pub(crate) space: Bytes,
+}
+
+/// Why the backends are not open.
+enum OpenFailure {
+    /// The next start would fail, too. An operator has to change the configuration or the installation.
+    Permanent(anyhow::Error),
+    /// The error may disappear without a change, so the daemon retries.
+    Transient(anyhow::Error),
+}
+
+/// The sockets on which the node answers while its backends are not open yet.
+pub(crate) struct Listeners {
+    /// The API.
+    pub(crate) api: StdListener,
+    /// The API for users of this machine.
+    pub(crate) local: StdUnixListener,
+    /// Calls of other nodes.
+    pub(crate) peer: StdListener,
+    /// Limits for the number of connections.
+    pub(crate) connection_limits: ConnectionLimits,
+    /// The audit entries of rejected clients.
+    pub(crate) audit_buffer: AuditBuffer,
+    /// The runtime of the API.
+    pub(crate) front: tokio::runtime::Handle,
+}
+
+impl Listeners {
+    /// Returns the listeners for the API: TCP and the local socket.
+    pub(crate) fn api(&self, consensus: &Consensus) -> anyhow::Result<[ApiListener; 2]> {
+        // A socket belongs to the runtime in which it is created.
+        let _there = self.front.enter();
+        let local = self.local.try_clone().and_then(UnixListener::from_std);
+        let local = local.context("the socket for users of this machine cannot be shared")?;
+        Ok([
+            ApiListener::Tls(
+                clone_listener(&self.api)?,
+                self.acceptor(consensus)?,
+                self.connection_limits,
+            ),
+            ApiListener::Local(local, self.connection_limits),
+        ])
+    }
+
+    fn acceptor(&self, consensus: &Consensus) -> anyhow::Result<ClusterTlsAcceptor> {
+        let notes = self.audit_buffer.clone();
+        Ok(consensus.acceptor()?.on_distrust(move |from, why| {
+            notes.record_rate_limited(
+                &format!("unauthenticated client at {}", api::client_prefix(from)),
+                "connect",
+                why,
+            );
+        }))
+    }
+
+    /// Returns the listener for other nodes.
+    pub(crate) fn peer(&self, consensus: &Consensus) -> anyhow::Result<ApiListener> {
+        Ok(ApiListener::Tls(
+            clone_listener(&self.peer)?,
+            self.acceptor(consensus)?,
+            ConnectionLimits::default(),
+        ))
+    }
+}
+
+/// Returns another handle of the same listening socket.
+fn clone_listener(listener: &StdListener) -> anyhow::Result<TcpListener> {
+    let clone = listener.try_clone().context("a listening socket cannot be shared")?;
+    TcpListener::from_std(clone).context("a listening socket cannot be used")
+}
+
+/// Opens the backends, and retries until it succeeds. Cancels `failed` after a failed attempt. Returns `None` if
+/// `shutdown` is cancelled first.
+///
+/// # Errors
+/// Returns an error if only an operator can remove the cause, or if the consensus of this node has failed.
+pub(crate) async fn open(
+    config: &Config,
+    keeper: &CertificateManager,
+    listeners: &Listeners,
+    core: &tokio::runtime::Handle,
+    failed: &CancellationToken,
+    shutdown: &CancellationToken,
+) -> anyhow::Result<Option<Backends>> {
+    let consensus = &keeper.consensus;
+    let opened = tokio::select! {
+        opened = open_with_retries(config, keeper, listeners, core, failed, shutdown) => opened,
+        // A leader without backends cannot renew leases, and prevents nodes that can from leading.
+        never = consensus.avoid_leadership() => match never {},
+    };
+    if matches!(opened, Ok(Some(_))) {
+        consensus.may_lead(true);
+    }
+    opened
+}
+
+async fn open_with_retries(
+    config: &Config,
+    keeper: &CertificateManager,
+    listeners: &Listeners,
+    core: &tokio::runtime::Handle,
+    failed: &CancellationToken,
+    shutdown: &CancellationToken,
+) -> anyhow::Result<Option<Backends>> {
+    let consensus = &keeper.consensus;
+    let mut waiting: Option<NotReadyListeners> = None;
+    let mut last = String::new();
+    loop {
+        let opened = async {
+            let opening = try_open(config, consensus);
+            tokio::pin!(opening);
+            if let Ok(opened) = tokio::time::timeout(REPORT_AFTER, &mut opening).await {
+                return Ok(opened);
+            }
+            if waiting.is_none() {
+                let why = "its storage and its runtime are still being opened";
+                warn!(
+                    "{why}; if this takes minutes, a disk may hang (for ZFS, check `zpool status`)"
+                );
+                waiting = Some(NotReadyListeners::begin(listeners, keeper, core, why)?);
+            }
+            anyhow::Ok(opening.await)
+        };
+        let opened = tokio::select! {
+            opened = opened => opened?,
+            why = consensus.failed() => anyhow::bail!("the consensus of this node has failed: {why}"),
+            () = shutdown.cancelled() => return Ok(None),
+        };
+        let why = match opened {
+            Ok(hands) => {
+                if waiting.is_some() {
+                    info!("the storage and the runtime of this node are open");
+                }
+                return Ok(Some(hands));
+            }
+            Err(OpenFailure::Permanent(error)) => return Err(error),
+            Err(OpenFailure::Transient(error)) => format!("{error:#}"),
+        };
+        failed.cancel();
+        if why != last {
+            error!(
+                why,
+                "cannot open the storage and the runtime of this node; retrying every {} s",
+                RETRY.as_secs()
+            );
+            waiting = Some(NotReadyListeners::begin(listeners, keeper, core, &why)?);
+            last = why;
+        }
+        tokio::select! {
+            () = async {
+                // This node may still be the leader from before its restart.
+                consensus.transfer_leadership(None).await;
+                tokio::time::sleep(RETRY).await;
+            } => (),
+            () = shutdown.cancelled() => return Ok(None),
+        }
+    }
+}
+
+/// The listeners of a node whose backends are not open yet. They answer with the reason, and close when this is
+/// dropped.
+struct NotReadyListeners {
+    stop: CancellationToken,
+}
+
+impl NotReadyListeners {
+    fn begin(
+        listeners: &Listeners,
+        keeper: &CertificateManager,
+        core: &tokio::runtime::Handle,
+        why: &str,
+    ) -> anyhow::Result<Self> {
+        let stop = CancellationToken::new();
+        let routes = peer_api::trust::routes(keeper.clone()).merge(keeper.consensus.routes());
+        core.spawn(api::serve(listeners.peer(&keeper.consensus)?, routes, stop.clone()));
+        core.spawn(report_reason(keeper.clone(), why.to_owned(), stop.clone()));
+        for api_listener in listeners.api(&keeper.consensus)? {
+            let routes = api::not_ready(&keeper.consensus, why);
+            listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
+        }
+        Ok(Self { stop })
+    }
+}
+
+impl Drop for NotReadyListeners {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// Reports to the leader why this node is not ready, until `stop` is cancelled.
+async fn report_reason(keeper: CertificateManager, why: String, stop: CancellationToken) {
+    while !stop.is_cancelled() {
+        let leader = keeper.consensus.live_leader().filter(|leader| *leader != keeper.me);
+        let report = async {
+            if let Some(leader) = leader
+                && let Err(error) = keeper.peers.report_not_ready(leader, &why).await
+            {
+                debug!(error = chain(&error), "cannot report why this node is not ready");
+            }
+            tokio::time::sleep(REPORT_INTERVAL).await;
+        };
+        tokio::select! {
+            () = report => (),
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+async fn try_open(config: &Config, consensus: &Consensus) -> Result<Backends, OpenFailure> {
+    let timing = consensus.read(|cluster| cluster.timing());
+    let host = Arc::new(backends(config, timing).await.map_err(classify_error)?);
+    let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
+    let agent = Handle::default();
+    agent::scan_host(&host, &agent).await.map_err(|error| {
+        let error = anyhow::anyhow!(chain(error.as_ref()));
+        OpenFailure::Transient(
+            error.context("cannot list the datasets and the running grains of this node"),
+        )
+    })?;
+    Ok(Backends { host, agent, space })
+}
+
+/// Classifies an error of the backends as permanent or transient.
+fn classify_error(error: anyhow::Error) -> OpenFailure {
+    let passes = match error.downcast_ref::<OpenError>() {
+        Some(OpenError::NoTool { .. } | OpenError::Io { .. }) => true,
+        Some(
+            OpenError::PathTooLong { .. }
+            | OpenError::NoKeeper { .. }
+            | OpenError::NotRoot
+            | OpenError::NotLinux,
+        ) => false,
+        None => error.is::<Cause>() || error.is::<DatasetError>() || error.is::<GuardError>(),
+    };
+    if passes { OpenFailure::Transient(error) } else { OpenFailure::Permanent(error) }
+}
+
+/// Opens the backends that the configuration names.
+async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
+    let backups = BackupDirs::of(&config.run_dir, &config.data_dir);
+    if config.role == NodeRole::Witness {
+        // A witness only votes. It needs no storage, no containers and no keeper, regardless of `[host]`.
+        let datasets = AnyDatasets::Mem(MemDatasets::new(std::process::id().into()));
+        return Ok(Host {
+            secrets: SecretsDir::of(&config.run_dir),
+            datasets,
+            runtime: AnyRuntime::Mem(MemRuntime::new()),
+            net: AnyNet::Off,
+            guard: AnyGuard::Off,
+            backups,
+        });
+    }
+    // In parallel, because the lease of the previous daemon expires meanwhile.
+    let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
+    let (datasets, runtime) = (datasets?, runtime?);
+    let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
+    let (net, guard) = (net(config)?, guard(config, timing).await?);
+    Ok(Host { secrets: SecretsDir::of(&config.run_dir), datasets, runtime, net, guard, backups })
+}
+
+async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {
+    Ok(match config.host.datasets {
+        DatasetsBackend::Dir => {
+            let root = config.data_dir.join("pool");
+            AnyDatasets::Dir(DirDatasets::open(&root).await?)
+        }
+        DatasetsBackend::Zfs => {
+            let zfs = config.host.zfs.as_ref().context("`dataset` is missing under `[host]`")?;
+            let settings = ZfsSettings::new(&zfs.dataset, &zfs.mount);
+            let message = || format!("the datasets below `{}` cannot be opened", zfs.dataset);
+            AnyDatasets::Zfs(ZfsDatasets::open(settings).await.with_context(message)?)
+        }
+        DatasetsBackend::Mem => AnyDatasets::Mem(MemDatasets::new(std::process::id().into())),
+    })
+}
+
+async fn runtime(config: &Config) -> anyhow::Result<AnyRuntime> {
+    Ok(match config.host.runtime {
+        RuntimeBackend::Process => {
+            if rustix::process::geteuid().is_root() {
+                warn!(
+                    "grains of this node run as root without isolation: a user who can create, change or enter a grain controls this machine; use `runtime = \"lxc\"` or `\"jail\"` for everything that other users can reach"
+                );
+            }
+            AnyRuntime::Process(ProcessRuntime::open(&config.run_dir, keeper(config)?).await?)
+        }
+        RuntimeBackend::Lxc => AnyRuntime::open_lxc(&config.run_dir, keeper(config)?).await?,
+        RuntimeBackend::Jail => {
+            AnyRuntime::Jail(JailRuntime::open(&config.run_dir, keeper(config)?).await?)
+        }
+        RuntimeBackend::Mem => AnyRuntime::Mem(MemRuntime::new()),
+    })
+}
+
+fn keeper(config: &Config) -> anyhow::Result<std::path::PathBuf> {
+    match &config.host.keeper {
+        Some(keeper) => Ok(keeper.clone()),
+        None => sibling_program("scrap-keeper", "keeper"),
+    }
+}
+
+/// Opens the guard, which supervises everything that the runtime starts.
+async fn guard(config: &Config, timing: Timing) -> anyhow::Result<AnyGuard> {
+    match config.host.runtime {
+        RuntimeBackend::Mem => return Ok(AnyGuard::Off),
+        RuntimeBackend::Process | RuntimeBackend::Lxc | RuntimeBackend::Jail => (),
+    }
+    let program = match &config.host.guard {
+        Some(guard) => guard.clone(),
+        None => sibling_program("scrap-guard", "guard")?,
+    };
+    let watchdog = config.host.watchdog.clone().map(|device| (device, timing.kill));
+    let settings = Settings { run_dir: config.run_dir.clone(), program, watchdog };
+    Ok(AnyGuard::On(Guard::open(settings).await?))
+}
+
+/// Opens the network of the grains, if the configuration names an uplink.
+fn net(config: &Config) -> anyhow::Result<AnyNet> {
+    let Some(uplink) = config.network.uplink.clone() else { return Ok(AnyNet::Off) };
+    let memory = config.run_dir.join("network.json");
+    let others = config.network.others.clone();
+    let settings = NetSettings { uplink, others, table: "scrap".to_owned(), memory };
+    Ok(AnyNet::open(settings)?)
+}
+
+/// Returns the path of a program in the same folder as this one.
+fn sibling_program(name: &str, key: &str) -> anyhow::Result<std::path::PathBuf> {
+    let me = std::env::current_exe().context("cannot determine the path of this program")?;
+    let program = me.with_file_name(name);
+    if program.exists() {
+        return Ok(program);
+    }
+    let hint = format!("install it there, or set its path with `{key}` under `[host]`");
+    anyhow::bail!("`{}` is missing\n  hint: {hint}", program.display())
+}
