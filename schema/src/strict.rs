@@ -1,5 +1,5 @@
-//! Strict parser for texts of users and clients. Converts YAML and JSON to typed values, or returns errors with their
-//! line and their JSON pointer.
+//! Strict parser for texts of users and clients. Converts YAML, JSON and TOML to typed values, or returns errors with
+//! their line and their JSON pointer.
 //!
 //! The parser reports as many errors as possible at once. Types implement [`Validate`] to check the meaning of their
 //! values.
@@ -14,6 +14,7 @@ mod json;
 mod key_names;
 mod spelling;
 mod suggest;
+mod toml_text;
 mod tree;
 mod type_errors;
 mod yaml;
@@ -27,6 +28,7 @@ pub use encoding::{InvalidEncoding, SAVE_AS_UTF8, decode_text};
 pub(crate) use key_names::manifest_key;
 pub use key_names::{KEY_NAMES, KeyName, adopt_key_names, manifest_pointer};
 pub use suggest::{list, nearest};
+pub use toml_text::TomlText;
 pub(crate) use tree::{PathSegment, SourceTree, SourceValue, pointer};
 pub(crate) use type_errors::truncate;
 pub(crate) use yaml::{DocumentStream, SyntaxError};

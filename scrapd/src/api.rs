@@ -47,7 +47,7 @@ use utoipa::openapi::OpenApi;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
-pub use crate::config::{ConnectionLimits, RateLimits};
+pub use crate::config::ApiLimits;
 use crate::consensus::Consensus;
 use access::authorization::RequiredRole;
 use scrap_schema::access::Role;

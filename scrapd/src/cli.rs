@@ -141,9 +141,8 @@ fn load(path: &ConfigPath) -> anyhow::Result<Config> {
 fn check_config(args: CheckConfig) -> anyhow::Result<()> {
     let file = args.file.unwrap_or(args.config.config);
     let config = Config::load(&file)?;
-    print_line(
-        format!("# {} is valid. The resulting settings:\n{config}", file.display()).trim_end(),
-    );
+    let text = config.complete_text.trim_end();
+    print_line(&format!("# {} is valid. The resulting settings:\n{text}", file.display()));
     Ok(())
 }
 

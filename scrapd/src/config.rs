@@ -7,21 +7,21 @@
 //! **Never:** resolve a host name from the configuration, open a socket, or change a file.
 
 mod fault;
+mod file;
 mod host;
 mod limits;
 mod login;
-mod reader;
-mod show;
 mod types;
 mod values;
 
 use std::path::{Path, PathBuf};
 
-use scrap_schema::strict::decode_text;
+use scrap_schema::problem::FieldError;
+use scrap_schema::strict::{TomlText, decode_text};
 
 pub use fault::{BadConfig, ConfigFault};
 pub(crate) use host::system_runtime;
-pub use limits::{ConnectionLimits, LimitsConfig, RateLimits};
+pub use limits::ApiLimits;
 pub use types::{
     Config, DatasetsBackend, HostConfig, Listen, LoginConfig, NetworkConfig, OnShutdown,
     RaftConfig, Reserve, RuntimeBackend, ZfsConfig,
@@ -50,7 +50,15 @@ impl Config {
     /// # Errors
     /// Returns all errors together, in the order of the text.
     pub fn parse(text: &str) -> Result<Self, Vec<ConfigFault>> {
-        values::read(text).0
+        let sorted = |mut errors: Vec<FieldError>| {
+            errors.sort_by_key(|error| error.line);
+            errors.into_iter().map(ConfigFault::from).collect::<Vec<_>>()
+        };
+        let text = TomlText::parse(text).map_err(sorted)?;
+        let (file, found) = text.read();
+        let mut faults = fault::Faults { text: &text, found };
+        let config = file.and_then(|file| values::check(file, &mut faults));
+        config.filter(|_| faults.found.is_empty()).ok_or_else(|| sorted(faults.found))
     }
 
     /// Returns the path of the node's identity.

@@ -11,11 +11,13 @@ use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use scrap_host::runtime::log::LogWriter;
+use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
 /// The log of the daemon on stderr.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
     /// The format of the log.
     pub format: LogFormat,
@@ -23,8 +25,16 @@ pub struct LogConfig {
     pub filter: String,
 }
 
+impl Default for LogConfig {
+    fn default() -> Self {
+        // Messages of the consensus library below the level `error` are meant for its developers.
+        Self { format: LogFormat::Text, filter: "info,openraft=error".to_owned() }
+    }
+}
+
 /// The format of the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum LogFormat {
     /// Text for people.
     #[default]

@@ -103,7 +103,7 @@ async fn bind_listeners(config: &Config, front: &Handle) -> anyhow::Result<Liste
         api: listen(config.listen.api, "the API").await?,
         peer: listen(config.listen.peer, "other nodes").await?,
         local: bind_local_socket(config)?,
-        connection_limits: config.limits.connection_limits,
+        connection_limits: config.limits,
         audit_buffer: AuditBuffer::default(),
         front: front.clone(),
     })
@@ -115,7 +115,7 @@ async fn run_node(
     [core, front]: [&Handle; 2],
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    open_files::raise_limit(config.limits.connection_limits);
+    open_files::raise_limit(config.limits);
     remove_shutdown_mark(&config)?;
     protect_lease_clock();
     let listeners = bind_listeners(&config, front).await?;
@@ -261,7 +261,7 @@ async fn assemble(
         runtime: config.host.runtime,
         fence: config.fence.clone(),
         audit_buffer: listeners.audit_buffer.clone(),
-        limits: ClientLimits::new(config.limits.allowance),
+        limits: ClientLimits::new(config.limits),
         login: config.login.clone().map(api::access::oidc::Login::new),
         log_dir: config.log_dir(),
         started: clock::boot_time(),

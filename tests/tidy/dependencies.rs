@@ -71,6 +71,7 @@ const RULES: &[DependencyRule] = &[
             "serde-saphyr",
             "strsim",
             "thiserror",
+            "toml",
             "utoipa",
         ],
         forbidden: &[],

@@ -185,7 +185,7 @@ fn user_type_name(expected: &str) -> &str {
         "i8" | "i16" | "i32" | "i64" => "a whole number, which may be negative",
         "f32" | "f64" => "a number",
         "a boolean" => "`true` or `false`",
-        "a string" | "str" | "a borrowed string" => "a text",
+        "a string" | "str" | "a borrowed string" | "path string" => "a text",
         "a sequence" => "a list",
         "a map" => "a block of keys and values",
         other if other.starts_with("struct ") => "a block of keys and values",

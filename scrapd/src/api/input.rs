@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use super::access::principal::{GrainScope, Principal, PrincipalSource};
 use super::error::{ApiError, ApiResult, WHOLE_BODY};
 use super::state::Api;
-use crate::config::RateLimits;
+use crate::config::ApiLimits;
 
 /// Maximum length of an idempotency key.
 const KEY_MAX: usize = 255;
@@ -41,7 +41,7 @@ pub(super) struct ApiRequest {
 impl FromRequest<Api> for ApiRequest {
     type Rejection = ApiError;
     async fn from_request(request: Request, api: &Api) -> ApiResult<Self> {
-        let RateLimits { body: max_size, body_within, .. } = api.daemon.limits.allowance;
+        let ApiLimits { body: max_size, body_within, .. } = api.daemon.limits.allowance;
         let (mut parts, body) = request.into_parts();
         let principal = parts.extensions.remove::<Principal>();
         let principal =

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use scrap_schema::strict::{InvalidEncoding, SAVE_AS_UTF8};
+use scrap_schema::problem::FieldError;
+use scrap_schema::strict::{InvalidEncoding, SAVE_AS_UTF8, TomlText};
 use thiserror::Error;
 
 /// One error.
@@ -33,6 +34,51 @@ impl fmt::Display for ConfigFault {
             None => Ok(()),
         }
     }
+}
+
+impl From<FieldError> for ConfigFault {
+    fn from(FieldError { pointer, line, detail, hint, .. }: FieldError) -> Self {
+        let parts: Vec<&str> = pointer.split('/').skip(1).collect();
+        let key = parts.join(".").replace("~1", "/").replace("~0", "~");
+        Self { line: line.and_then(|line| line.try_into().ok()), key, message: detail, hint }
+    }
+}
+
+/// Collects the errors of a text. Keys are JSON pointers, such as `/listen/api`.
+pub(super) struct Faults<'a> {
+    pub(super) text: &'a TomlText,
+    pub(super) found: Vec<FieldError>,
+}
+
+impl Faults<'_> {
+    /// Records an error. The hint can be empty.
+    pub(super) fn add(&mut self, key: &str, message: impl Into<String>, hint: &str) {
+        let hint = (!hint.is_empty()).then(|| hint.to_owned());
+        let mut error = FieldError { hint, ..FieldError::new(key, message) };
+        self.text.locate(&mut error);
+        self.found.push(error);
+    }
+
+    /// Returns the value of a required key. Records an error if the text does not have the key.
+    pub(super) fn require<T>(&mut self, key: &str, value: Option<T>, hint: &str) -> Option<T> {
+        if value.is_none() && !self.text.has(key) {
+            self.found.push(FieldError::new(key, "it is missing").with_hint(hint));
+        }
+        value
+    }
+
+    /// Records an error if a path is not absolute.
+    pub(super) fn require_absolute(&mut self, key: &str, path: Option<&PathBuf>) {
+        if let Some(path) = path.filter(|path| !path.is_absolute()) {
+            let message = format!("`{}` is not an absolute path", path.display());
+            self.add(key, message, "begin the path with `/`");
+        }
+    }
+}
+
+/// Returns the pointer to a key that the operator has chosen.
+pub(super) fn key_in(section: &str, key: &str) -> String {
+    format!("/{section}/{}", key.replace('~', "~0").replace('/', "~1"))
 }
 
 /// All errors of a configuration file.

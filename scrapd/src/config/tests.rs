@@ -17,7 +17,7 @@ const EXAMPLE: &str = include_str!("../../../docs/examples/scrapd.toml");
 
 fn assert_rejected(text: &str, expected: &Expect) {
     let faults = match Config::parse(text) {
-        Ok(config) => panic!("accepted:\n{config}"),
+        Ok(config) => panic!("accepted:\n{}", config.complete_text),
         Err(faults) => faults,
     };
     let lines: Vec<String> = faults.iter().map(ToString::to_string).collect();
@@ -97,13 +97,18 @@ fn minimal_configuration_needs_two_keys() {
         heartbeat = "500ms"
         election = "2s"
     "#]]
-    .assert_eq(&config.to_string());
+    .assert_eq(&config.complete_text);
 }
 
 #[test]
 fn example_contains_every_key() {
-    let (config, known) = values::read(EXAMPLE);
-    assert!(config.is_ok(), "{config:?}");
+    let all = serde_json::to_value(file::ConfigFile::default()).unwrap();
+    let mut known = vec!["peers".to_owned(), "second_networks".to_owned()];
+    for (name, value) in all.as_object().unwrap() {
+        let keys = value.as_object().into_iter().flat_map(|section| section.keys());
+        known.extend(keys.map(|key| format!("{name}.{key}")).chain([name.clone()]));
+    }
+    assert!(known.len() > 60);
     // Keys that are not valid together with the defaults are comments without a space after `#`.
     let key = |line: &str| {
         line.strip_prefix('#').is_some_and(|rest| rest.starts_with(char::is_alphabetic))
@@ -125,6 +130,7 @@ fn example_contains_the_real_defaults() {
     let example = accepted(EXAMPLE);
     let plain = Config {
         labels: Labels::new(),
+        complete_text: accepted(SMALLEST).complete_text,
         reserve: Reserve::default(),
         host: HostConfig { keeper: None, guard: None, watchdog: None, ..example.host.clone() },
         ..example.clone()
@@ -139,13 +145,13 @@ fn login_requires_a_group() {
     let with = |login: &str| format!("{SMALLEST}[login]\n{login}\n");
     let least = "issuer = \"https://id.example.org/x\"\nclient = \"scrap\"\nowner = \"*\"";
     let config = accepted(&with(least));
-    assert_eq!(accepted(&config.to_string()), config);
+    assert_eq!(accepted(&config.complete_text), config);
     let login = config.login.unwrap();
     assert_eq!(login.roles, [(Role::Owner, "*".to_owned())]);
     let all = EXAMPLE.split("[login]").nth(1).unwrap().split("\n\n").next().unwrap();
     let config = accepted(&with(&all.replace('#', "")));
     assert_eq!(config.login.as_ref().unwrap().roles.len(), 4);
-    assert_eq!(accepted(&config.to_string()), config);
+    assert_eq!(accepted(&config.complete_text), config);
     assert_rejected(
         &with("issuer = \"http://id.example.org\"\nlasts = \"90d\"\nsecret = \"x\""),
         &expect![[r#"
@@ -165,15 +171,21 @@ fn login_requires_a_group() {
 #[test]
 fn printed_configuration_round_trips() {
     let config = accepted(EXAMPLE);
-    assert_eq!(accepted(&config.to_string()), config);
-    let odd = Config {
-        data_dir: "/srv/a \"b\"\\c".into(),
-        run_dir: "/run/ä".into(),
-        labels: Labels::from([("zone.de".to_owned(), "x".to_owned())]),
-        raft: RaftConfig { heartbeat: Span::from_ms(20), election: Span::from_ms(90) },
-        ..config
-    };
-    assert_eq!(accepted(&odd.to_string()), odd);
+    assert_eq!(accepted(&config.complete_text), config);
+    let odd = accepted(
+        "data_dir = '/srv/a \"b\"\\c'\nrun_dir = '/run/ä'\nname = 'ada'\nlabels.'zone.de' = 'x'\nreserve.cpu = 0.5",
+    );
+    assert_eq!(accepted(&odd.complete_text), odd);
+}
+
+#[test]
+fn numbers_can_have_quotes_and_texts_can_be_numbers() {
+    let login = "issuer = 'https://id.example.org'\nadmin = 7\nclient = 12345";
+    let config = accepted(&format!("{SMALLEST}limits.requests = '7'\n[login]\n{login}"));
+    assert_eq!((config.limits.requests.get(), config.login.unwrap().client), (7, "12345".into()));
+    for key in ["requests", "at_once", "connections"] {
+        assert!(Config::parse(&format!("{SMALLEST}limits.{key} = 0")).is_err(), "{key}");
+    }
 }
 
 #[test]
@@ -200,19 +212,19 @@ kill = "40s"
         &expect![[r#"
             `name`: it is missing
                 hint: the node's name in the cluster, such as "ada"
-            line 1: `nam`: there is no such key
+            line 1: `nam`: there is no key `nam` here
                 hint: did you mean `name`?
             line 2: `data_dir`: `var/lib` is not an absolute path
                 hint: begin the path with `/`
-            line 3: `role`: `datas` is not one of `data`, `storage`, `witness`
+            line 3: `role`: `datas` is not allowed here
                 hint: did you mean `data`?
-            line 6: `listen.apy`: there is no such key
-                hint: did you mean `listen.api`?
+            line 6: `listen.apy`: there is no key `apy` here
+                hint: did you mean `api`?
             line 7: `listen.peer`: `example.org:7273` is not `address:port` with a literal address, `localhost`, or a network interface of this machine
-            line 9: `hosts`: there is no such key
+            line 9: `hosts`: there is no key `hosts` here
                 hint: did you mean `host`?
             line 13: `reserve.memory`: `512` is not a size: it has no unit; write `512MiB` or `512GiB`
-            line 16: `timing.*`: the countdown of 8 × 2s must be longer than lease 9s + kill 40s at 1 % clock drift: 15841 ms is not more than 49090 ms
+            line 15: `timing.*`: the countdown of 8 × 2s must be longer than lease 9s + kill 40s at 1 % clock drift: 15841 ms is not more than 49090 ms
                 hint: with these timeouts, a grain could run on two nodes at once; every `preset` is safe"#]],
     );
 }
@@ -233,14 +245,14 @@ fn unknown_or_unsafe_preset_is_rejected() {
     assert_rejected(
         &format!("{SMALLEST}\n[timing]\npreset = \"swif\""),
         &expect![[r#"
-        line 5: `timing.preset`: `swif` is not one of `calm`, `standard`, `swift`
-            hint: did you mean `swift`?"#]],
+            line 5: `timing.preset`: `swif` is not allowed here
+                hint: did you mean `swift`?"#]],
     );
     assert_rejected(
         &format!("{SMALLEST}\n[timing]\npreset = \"swift\"\nticks = 7"),
         &expect![[r#"
-        line 6: `timing.*`: the countdown of 7 × 1s must be longer than lease 5s + kill 2s at 1 % clock drift: 6930 ms is not more than 7050 ms
-            hint: with these timeouts, a grain could run on two nodes at once; every `preset` is safe"#]],
+            line 4: `timing.*`: the countdown of 7 × 1s must be longer than lease 5s + kill 2s at 1 % clock drift: 6930 ms is not more than 7050 ms
+                hint: with these timeouts, a grain could run on two nodes at once; every `preset` is safe"#]],
     );
 }
 
@@ -271,7 +283,7 @@ fn interface_stands_for_its_address() {
     assert_eq!(config.listen.api.to_string(), "127.0.0.1:1");
     assert_eq!(config.advertise.peer, "127.0.0.1:3");
     assert_eq!(config.interfaces, [("lo".to_owned(), Ipv4Addr::LOCALHOST)].into());
-    let again = accepted(&config.to_string());
+    let again = accepted(&config.complete_text);
     assert_eq!(again, Config { interfaces: BTreeMap::new(), ..config });
     assert!(Config::parse(&format!("{SMALLEST}[listen]\napi = \"lo:0\"")).is_err());
 }
@@ -280,7 +292,7 @@ fn interface_stands_for_its_address() {
 fn addresses_of_other_nodes_are_literal() {
     let config = accepted(&format!("{SMALLEST}[peers]\nben = \"192.168.2.12:7273\""));
     assert_eq!(config.peers, [("ben".to_owned(), "192.168.2.12:7273".parse().unwrap())].into());
-    assert_eq!(accepted(&config.to_string()), config);
+    assert_eq!(accepted(&config.complete_text), config);
     assert_rejected(
         &format!("{SMALLEST}[peers]\nben = \"192.168.2.12\""),
         &expect![[r#"
@@ -306,9 +318,10 @@ fn wrong_types_of_values_are_reported() {
     assert_rejected(
         "data_dir = [1]\nname = true\nlabels = 3\n[raft]\nelection = \"500ms\"\n[log]\nfilter = \"scrapd=loud\"",
         &expect![[r#"
-            line 1: `data_dir`: it must be a text in quotes, not a list
-            line 2: `name`: it must be a text in quotes, not true or false
-            line 3: `labels`: it must be a section, written `[labels]`
+            line 1: `data_dir`: expected a text, found a list
+            line 2: `name`: expected a text, found `true`
+                hint: put it in quotes
+            line 3: `labels`: expected a block of keys and values, found "3"
             line 5: `raft.election`: 500ms must be at least four heartbeats of 250ms
                 hint: otherwise a single lost packet could cause an election
             line 7: `log.filter`: `scrapd=loud` is not a filter: error parsing level filter: expected one of "off", "error", "warn", "info", "debug", "trace", or a number 0-5
@@ -333,7 +346,7 @@ fn zfs_and_lxc_backends_are_configured() {
         (config.host.runtime, config.network.uplink.as_deref()),
         (RuntimeBackend::Lxc, Some("eth0"))
     );
-    assert_eq!(accepted(&config.to_string()), config);
+    assert_eq!(accepted(&config.complete_text), config);
     assert_rejected(
         &format!("{SMALLEST}[host]\ndatasets = \"zfs\""),
         &expect![[r#"
@@ -371,8 +384,8 @@ fn zfs_and_lxc_backends_are_configured() {
     assert_rejected(
         &format!("{SMALLEST}[network]\nuplink = \"eth0\""),
         &expect![[r#"
-        line 1: `network.uplink`: grains of this runtime have no network of their own
-            hint: remove `uplink`, or set `runtime = "lxc"` under `[host]`"#]],
+            line 4: `network.uplink`: grains of this runtime have no network of their own
+                hint: remove `uplink`, or set `runtime = "lxc"` under `[host]`"#]],
     );
     for name in ["eth0; rm", "-rf", "..", "a/b", "sixteen-bytes-ab", "", "e\nh"] {
         let text = format!(
@@ -392,7 +405,7 @@ fn second_networks_have_an_interface_of_their_own() {
     let config = accepted(&second("devices = \"eth0.20\""));
     let devices = ("devices".parse().unwrap(), "eth0.20".to_owned());
     assert_eq!(config.network.others, [devices].into());
-    assert_eq!(accepted(&config.to_string()), config);
+    assert_eq!(accepted(&config.complete_text), config);
     assert_rejected(
         &second("devices = \"eth0\"\ncameras = \"a b\"\n\"-\" = \"eth1\""),
         &expect![[r#"

@@ -11,8 +11,9 @@ use scrap_schema::node::{Addresses, NodeRole};
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
+use serde::{Deserialize, Serialize};
 
-use super::limits::LimitsConfig;
+use super::limits::ApiLimits;
 use crate::logging::LogConfig;
 
 /// The configuration of a node's daemon.
@@ -47,7 +48,7 @@ pub struct Config {
     /// Whether running grains continue when the daemon ends.
     pub on_shutdown: OnShutdown,
     /// The limits for API clients.
-    pub limits: LimitsConfig,
+    pub limits: ApiLimits,
     /// The identity provider. `None`: users need tokens.
     pub login: Option<LoginConfig>,
     /// The log of the daemon.
@@ -56,6 +57,9 @@ pub struct Config {
     pub timing: Timing,
     /// The timers of the consensus.
     pub raft: RaftConfig,
+    /// The configuration as TOML with all keys. It has the present addresses of network interfaces instead of their
+    /// names.
+    pub complete_text: String,
 }
 
 /// The addresses on which a node listens.
@@ -105,9 +109,11 @@ pub struct NetworkConfig {
 }
 
 /// A storage backend.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum DatasetsBackend {
     /// Ordinary directories, for evaluation.
+    #[default]
     Dir,
     /// ZFS.
     Zfs,
@@ -116,9 +122,11 @@ pub enum DatasetsBackend {
 }
 
 /// A runtime of grains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum RuntimeBackend {
     /// Supervised process groups without isolation, for evaluation.
+    #[default]
     Process,
     /// Whole systems in unprivileged Linux containers.
     Lxc,
@@ -129,7 +137,8 @@ pub enum RuntimeBackend {
 }
 
 /// Values that replace measured facts.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Reserve {
     /// Processor cores that grains can reserve.
     pub cpu: Option<MilliCpu>,
@@ -140,7 +149,8 @@ pub struct Reserve {
 }
 
 /// Whether running grains continue when the daemon ends.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum OnShutdown {
     /// They continue as long as their lease allows. For restarts and upgrades of the daemon.
     #[default]

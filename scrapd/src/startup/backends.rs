@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::api::access::audit_buffer::AuditBuffer;
-use crate::api::{self, ApiListener, ConnectionLimits};
+use crate::api::{self, ApiListener, ApiLimits};
 use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::consensus::Consensus;
 use crate::local::Host;
@@ -82,7 +82,7 @@ pub(crate) struct Listeners {
     /// Calls of other nodes.
     pub(crate) peer: StdListener,
     /// Limits for the number of connections.
-    pub(crate) connection_limits: ConnectionLimits,
+    pub(crate) connection_limits: ApiLimits,
     /// The audit entries of rejected clients.
     pub(crate) audit_buffer: AuditBuffer,
     /// The runtime of the API.
@@ -122,7 +122,7 @@ impl Listeners {
         Ok(ApiListener::Tls(
             clone_listener(&self.peer)?,
             self.acceptor(consensus)?,
-            ConnectionLimits::default(),
+            ApiLimits::default(),
         ))
     }
 }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::api::serve;
-use crate::api::{ApiListener, ConnectionLimits};
+use crate::api::{ApiListener, ApiLimits};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
@@ -64,7 +64,7 @@ async fn open_telling(trust: &Trust, notify: impl Fn(&str) + Send + Sync + 'stat
     };
     let router = Router::new().route("/", get(who));
     let acceptor = trust.acceptor().unwrap().on_distrust(move |_, why| notify(why));
-    let api_listener = ApiListener::Tls(listener, acceptor, ConnectionLimits::default());
+    let api_listener = ApiListener::Tls(listener, acceptor, ApiLimits::default());
     tokio::spawn(serve(api_listener, router, CancellationToken::new()));
     address
 }

@@ -25,7 +25,7 @@ use scrap_schema::operation::Summary;
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
-use scrapd::api::{ApiListener, ConnectionLimits, Daemon, RateLimits};
+use scrapd::api::{ApiListener, ApiLimits, Daemon};
 use scrapd::consensus::{Consensus, RaftSettings, Timers};
 use scrapd::local::Host;
 use scrapd::peer::certificates::CertificateManager;
@@ -308,11 +308,11 @@ impl Node {
             peers,
             fence: Default::default(),
             audit_buffer: Default::default(),
-            limits: api::ClientLimits::new(RateLimits {
+            limits: api::ClientLimits::new(ApiLimits {
                 requests: NonZeroU32::MAX,
                 anonymous: NonZeroU32::MAX,
                 body_within: Span::from_secs(9),
-                ..RateLimits::default()
+                ..ApiLimits::default()
             }),
             login: None,
             log_dir: root.join(format!("{number}/log")),
@@ -324,7 +324,7 @@ impl Node {
             ApiListener::Tls(
                 socket,
                 consensus.trust().acceptor().unwrap(),
-                ConnectionLimits::default(),
+                ApiLimits::default(),
             )
         };
         let routes =

@@ -14,7 +14,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
-use scrapd::api::{ApiListener, ConnectionLimits};
+use scrapd::api::{ApiListener, ApiLimits};
 use scrapd::local::stream_limiter::{FULL_MAX, StreamPermit};
 use scrapd::logging::BoxError;
 use scrapd::peer::messages::{HEADER_OFFER, OfferBody};
@@ -51,7 +51,7 @@ async fn silent_sender(node: &Node, grain: GrainId, offer: &OfferBody) -> TcpStr
     let api_listener = ApiListener::Tls(
         listener,
         node.daemon.consensus.trust().acceptor().unwrap(),
-        ConnectionLimits::default(),
+        ApiLimits::default(),
     );
     tokio::spawn(api::serve(api_listener, router, node.daemon.shutdown.clone()));
     let offer = serde_json::to_string(offer).unwrap();

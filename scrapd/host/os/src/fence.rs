@@ -21,7 +21,8 @@ use thiserror::Error;
 use crate::sys::paths;
 
 /// Directories that this node uses for fencing.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct FenceDirs {
     /// Settings, with one file `NODE.conf` for each node that can be fenced.
     pub settings: PathBuf,

@@ -14,14 +14,14 @@ use scrap_schema::problem::Code;
 use super::keyed_semaphore::{KeyedSemaphore, Permit};
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::error::{ApiError, ApiResult};
-use crate::config::RateLimits;
+use crate::config::ApiLimits;
 
 /// With more accounts or addresses than this, the inactive ones are forgotten.
 const KEYS_MAX: usize = 4_096;
 
 /// Counts requests. Requests that exceed a limit are not in the audit log.
 pub struct ClientLimits {
-    pub(crate) allowance: RateLimits,
+    pub(crate) allowance: ApiLimits,
     under_way: KeyedSemaphore<String>,
     tokens: DefaultKeyedRateLimiter<String>,
     changes: DefaultKeyedRateLimiter<String>,
@@ -33,8 +33,8 @@ pub struct ClientLimits {
 impl ClientLimits {
     /// Creates the counters.
     #[must_use]
-    pub fn new(allowance: RateLimits) -> Self {
-        let RateLimits { requests, changes, anonymous, logins, .. } = allowance;
+    pub fn new(allowance: ApiLimits) -> Self {
+        let ApiLimits { requests, changes, anonymous, logins, .. } = allowance;
         let burst = requests.saturating_mul(NonZeroU32::MIN.saturating_add(1));
         Self {
             allowance,
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn rate_limits_apply_to_each_client_separately() {
         let few = NonZeroU32::new(5).unwrap();
-        let limits = ClientLimits::new(RateLimits { requests: few, ..RateLimits::default() });
+        let limits = ClientLimits::new(ApiLimits { requests: few, ..ApiLimits::default() });
         let (token, root) = (
             principal(PrincipalSource::Token("x".parse().unwrap(), String::new())),
             principal(PrincipalSource::User(0)),

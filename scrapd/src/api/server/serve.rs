@@ -25,7 +25,7 @@ use super::connection_limit::{ClientKey, ConnectionLimiter, ConnectionSlot};
 use super::limits::client_prefix;
 use super::linger;
 use super::stream_guard::StreamGuard;
-use crate::config::ConnectionLimits;
+use crate::config::ApiLimits;
 use crate::peer::relocation::{Relocation, serve_movably};
 use crate::trust::{Caller, ClusterTlsAcceptor};
 
@@ -42,9 +42,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A listening socket. Its kind determines how clients are identified.
 pub enum ApiListener {
     /// TLS. Nodes authenticate with their certificates. Requests without TLS receive an error that names the reason.
-    Tls(TcpListener, ClusterTlsAcceptor, ConnectionLimits),
+    Tls(TcpListener, ClusterTlsAcceptor, ApiLimits),
     /// A Unix socket. The kernel identifies the local user.
-    Local(UnixListener, ConnectionLimits),
+    Local(UnixListener, ApiLimits),
 }
 
 /// The IP address of the client.
@@ -76,7 +76,7 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
     let (ApiListener::Tls(_, _, limits) | ApiListener::Local(_, limits)) = &api_listener;
     let limits = *limits;
     let (permits, limiter) =
-        (Arc::new(Semaphore::new(limits.all)), ConnectionLimiter::with_capacity(limits.all));
+        (Arc::new(Semaphore::new(limits.connections)), ConnectionLimiter::with_capacity(limits.connections));
     let graceful = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
@@ -108,7 +108,7 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
         let served = Connection {
             connection_limits: limits,
             counted,
-            slot: limiter.add(client_key, limits.of_one),
+            slot: limiter.add(client_key, limits.connections_of_one),
             from: arrival.from().map(ClientAddress),
             router: router.clone(),
             watcher: graceful.watcher(),
@@ -144,7 +144,7 @@ impl AcceptedStream {
 
 /// The resources of a connection.
 struct Connection {
-    connection_limits: ConnectionLimits,
+    connection_limits: ApiLimits,
     /// The place among all connections. Root needs none, and nodes need none after the handshake.
     counted: Option<OwnedSemaphorePermit>,
     slot: ConnectionSlot,
@@ -313,7 +313,7 @@ mod tests {
         let path = folder.path().join("socket");
         first.block_on(async {
             let listener = UnixListener::bind(&path).unwrap();
-            let listener = ApiListener::Local(listener, ConnectionLimits::default());
+            let listener = ApiListener::Local(listener, ApiLimits::default());
             tokio::spawn(serve(listener, router, CancellationToken::new()));
             let mut moved = UnixStream::connect(&path).await.unwrap();
             let mut other = UnixStream::connect(&path).await.unwrap();
@@ -330,7 +330,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("socket");
         let listener =
-            ApiListener::Local(UnixListener::bind(&path).unwrap(), ConnectionLimits::default());
+            ApiListener::Local(UnixListener::bind(&path).unwrap(), ApiLimits::default());
         let router = Router::new().fallback(async || "done");
         tokio::spawn(serve(listener, router, CancellationToken::new()));
 

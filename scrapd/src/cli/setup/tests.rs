@@ -16,7 +16,7 @@ use scrap_wire::{ConnectionString, Token};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api::{self, ApiListener, ConnectionLimits};
+use crate::api::{self, ApiListener, ApiLimits};
 use crate::trust::{Authority, CertificateSubject};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -55,7 +55,7 @@ async fn serve(app: Router) -> SocketAddr {
     let signed = own.signed(&authority, &subject(1, &"ada".parse().unwrap()), clock::wall());
     let acceptor = own.trust(&signed.unwrap(), roots).unwrap().acceptor().unwrap();
     tokio::spawn(api::serve(
-        ApiListener::Tls(listener, acceptor, ConnectionLimits::default()),
+        ApiListener::Tls(listener, acceptor, ApiLimits::default()),
         app,
         CancellationToken::new(),
     ));

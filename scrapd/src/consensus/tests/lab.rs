@@ -15,7 +15,7 @@ use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::serve;
-use crate::api::{ApiListener, ConnectionLimits};
+use crate::api::{ApiListener, ApiLimits};
 use crate::consensus::{Committed, Compaction, Consensus, FormError, RaftSettings, Timers};
 use crate::trust::{Authority, CertificateSubject, NodeKey, Trust};
 
@@ -77,7 +77,7 @@ impl Node {
         let stop = CancellationToken::new();
         let acceptor = consensus.trust().acceptor().unwrap();
         let served = tokio::spawn(serve(
-            ApiListener::Tls(listener, acceptor, ConnectionLimits::default()),
+            ApiListener::Tls(listener, acceptor, ApiLimits::default()),
             consensus.routes(),
             stop.clone(),
         ));

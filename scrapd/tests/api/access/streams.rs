@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::Request;
 use http_body_util::BodyExt as _;
-use scrapd::api::RateLimits;
+use scrapd::api::ApiLimits;
 use scrapd::trust::Caller;
 use serde_json::json;
 use tower::ServiceExt;
@@ -86,7 +86,7 @@ async fn concurrent_requests_per_token_are_limited() {
         token(&lab, "greedy", "viewer", json!({})).await,
         token(&lab, "other", "viewer", json!({})).await,
     ];
-    let most = RateLimits::default().at_once;
+    let most = ApiLimits::default().at_once;
     let mut streams = Vec::new();
     for _ in 0..most {
         let (status, stream) = follow(node, &greedy).await;
