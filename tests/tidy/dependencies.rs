@@ -46,6 +46,7 @@ const HOST_CRATES: &[&str] = &[
     "nix",
     // Only with the feature `libzfs`.
     "nvpair-sys",
+    "percent-encoding",
     // Checks the digests of OCI images.
     "ring",
     "rustix",
@@ -96,7 +97,7 @@ const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-archive",
         workspace: &["scrap-schema"],
-        external: &["base64", "libc", "rustix", "tar", "thiserror"],
+        external: &["base64", "libc", "percent-encoding", "rustix", "tar", "thiserror"],
         forbidden: &[],
     },
     DependencyRule {

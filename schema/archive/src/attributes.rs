@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use percent_encoding::percent_decode;
 use rustix::fs::{Gid, Mode, RawMode, Timespec, Timestamps, Uid, fchmod, fchown, futimens};
 use rustix::io::Errno;
 use tar::Header;
@@ -152,11 +153,11 @@ impl Attributes {
         let mut extended = BTreeMap::new();
         for (key, value) in records {
             if let Some(name) = key.strip_prefix(PLAIN) {
-                extended.insert(unescape(name), value.clone());
+                extended.insert(percent_decode(name).collect(), value.clone());
             } else if let Some(name) = key.strip_prefix(ENCODED) {
                 let digits = value.split(|byte| *byte == b'=').next().unwrap_or_default();
                 let value = STANDARD_NO_PAD.decode(digits).map_err(io::Error::other)?;
-                extended.insert(unescape(name), value);
+                extended.insert(percent_decode(name).collect(), value);
             }
         }
         let mut take = |(key, name): (&[u8], &[u8])| {
@@ -272,16 +273,4 @@ fn parse_time(text: &[u8]) -> Option<i128> {
     let text = str::from_utf8(text).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
     format!("{seconds}{fraction:0<9.9}").parse().ok()
-}
-
-/// Replaces each `%XX` with its byte.
-fn unescape(mut text: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    while let Some((first, rest)) = text.split_first() {
-        let digits = rest.get(..2).filter(|_| *first == b'%');
-        let byte = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
-        bytes.push(byte.unwrap_or(*first));
-        text = rest.get(if byte.is_some() { 2 } else { 0 }..).unwrap_or_default();
-    }
-    bytes
 }

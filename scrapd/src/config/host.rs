@@ -70,7 +70,9 @@ pub(super) fn network(file: &ConfigFile, faults: &mut Faults<'_>) -> NetworkConf
     for (name, interface) in &others {
         let key = &key_in("second_networks", name.as_str());
         match &uplink {
-            None => faults.add(key, "grains have no first network", "set `uplink` under `[network]`"),
+            None => {
+                faults.add(key, "grains have no first network", "set `uplink` under `[network]`")
+            }
             Some(uplink) if uplink == interface => {
                 let hint = "name the interface to another network";
                 faults.add(key, "`uplink` names the same interface", hint);
@@ -98,7 +100,11 @@ fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<
     match runtime {
         RuntimeBackend::Process | RuntimeBackend::Mem if has_uplink => {
             let hint = &format!("remove `uplink`, or {native} under `[host]`");
-            faults.add("/network/uplink", "grains of this runtime have no network of their own", hint);
+            faults.add(
+                "/network/uplink",
+                "grains of this runtime have no network of their own",
+                hint,
+            );
         }
         RuntimeBackend::Jail if IS_EMULATED && std::env::var_os(EMULATION).is_none() => {
             faults.add("/host/runtime", "jails need FreeBSD", native);

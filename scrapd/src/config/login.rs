@@ -48,7 +48,11 @@ pub(super) fn login(section: &mut LoginSection, faults: &mut Faults<'_>) -> Opti
     if lifetime == Span::ZERO || lifetime > LIFETIME_MAX {
         let message =
             format!("{lifetime} must be more than zero and at most {}", LIFETIME_MAX.rounded());
-        faults.add("/login/lasts", message, "the roles of a user are updated only at the next login");
+        faults.add(
+            "/login/lasts",
+            message,
+            "the roles of a user are updated only at the next login",
+        );
     }
     let or = |text: &mut Option<String>, usual: &str| text.get_or_insert(usual.to_owned()).clone();
     Some(LoginConfig {

@@ -154,7 +154,10 @@ fn addresses(
 }
 
 /// Parses the addresses of other nodes.
-fn peers(texts: &BTreeMap<String, String>, faults: &mut Faults<'_>) -> BTreeMap<String, SocketAddr> {
+fn peers(
+    texts: &BTreeMap<String, String>,
+    faults: &mut Faults<'_>,
+) -> BTreeMap<String, SocketAddr> {
     let hint = "write the address and the port for other nodes, such as \"192.168.1.12:7273\"";
     let parse = |(name, text): (&String, &String)| {
         let message = format!("`{text}` is not the address of a node");

@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::api::access::audit_buffer::AuditBuffer;
-use crate::api::{self, ApiListener, ApiLimits};
+use crate::api::{self, ApiLimits, ApiListener};
 use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::consensus::Consensus;
 use crate::local::Host;

@@ -11,7 +11,8 @@ const RESERVED_OPEN_FILES: u64 = 4_096;
 /// Raises the limit for open files, so that connections leave enough of them for the rest of the node. Most systems
 /// allow a daemon only 1024 by default; the systemd unit sets a higher limit.
 pub(crate) fn raise_limit(limits: ApiLimits) {
-    let listeners = u64::try_from(limits.connections + ApiLimits::default().connections).unwrap_or(u64::MAX);
+    let listeners =
+        u64::try_from(limits.connections + ApiLimits::default().connections).unwrap_or(u64::MAX);
     let required = listeners.saturating_add(RESERVED_OPEN_FILES);
     let open_files = getrlimit(Resource::Nofile);
     if open_files.current.is_none_or(|current| current >= required) {

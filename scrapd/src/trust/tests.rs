@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::api::serve;
-use crate::api::{ApiListener, ApiLimits};
+use crate::api::{ApiLimits, ApiListener};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::http::Request;
 use scrap_schema::id::NodeId;
 use scrap_wire::ConnectionString;
-use scrapd::api::{ApiListener, ApiLimits};
+use scrapd::api::{ApiLimits, ApiListener};
 use scrapd::trust::Caller;
 use serde_json::{Value, json};
 use tokio::net::UnixListener;
@@ -339,8 +339,7 @@ async fn daemon_user_has_full_access_through_socket() {
     let lab = Lab::one().await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("scrapd.sock");
-    let api_listener =
-        ApiListener::Local(UnixListener::bind(&path).unwrap(), ApiLimits::default());
+    let api_listener = ApiListener::Local(UnixListener::bind(&path).unwrap(), ApiLimits::default());
     let node = &lab.nodes[0];
     tokio::spawn(scrapd::api::serve(
         api_listener,

@@ -25,7 +25,7 @@ use scrap_schema::operation::Summary;
 use scrap_schema::spec::Labels;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
-use scrapd::api::{ApiListener, ApiLimits, Daemon};
+use scrapd::api::{ApiLimits, ApiListener, Daemon};
 use scrapd::consensus::{Consensus, RaftSettings, Timers};
 use scrapd::local::Host;
 use scrapd::peer::certificates::CertificateManager;
@@ -321,11 +321,7 @@ impl Node {
             shutdown: stop.clone(),
         });
         let tls = |socket| {
-            ApiListener::Tls(
-                socket,
-                consensus.trust().acceptor().unwrap(),
-                ApiLimits::default(),
-            )
+            ApiListener::Tls(socket, consensus.trust().acceptor().unwrap(), ApiLimits::default())
         };
         let routes =
             consensus.routes().merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));

@@ -14,7 +14,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
-use scrapd::api::{ApiListener, ApiLimits};
+use scrapd::api::{ApiLimits, ApiListener};
 use scrapd::local::stream_limiter::{FULL_MAX, StreamPermit};
 use scrapd::logging::BoxError;
 use scrapd::peer::messages::{HEADER_OFFER, OfferBody};

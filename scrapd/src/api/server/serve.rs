@@ -75,8 +75,10 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
     let router = router.layer(Extension(StreamGuard::with(shutdown.clone())));
     let (ApiListener::Tls(_, _, limits) | ApiListener::Local(_, limits)) = &api_listener;
     let limits = *limits;
-    let (permits, limiter) =
-        (Arc::new(Semaphore::new(limits.connections)), ConnectionLimiter::with_capacity(limits.connections));
+    let (permits, limiter) = (
+        Arc::new(Semaphore::new(limits.connections)),
+        ConnectionLimiter::with_capacity(limits.connections),
+    );
     let graceful = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
@@ -329,8 +331,7 @@ mod tests {
     async fn client_can_send_after_the_end_of_the_response() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("socket");
-        let listener =
-            ApiListener::Local(UnixListener::bind(&path).unwrap(), ApiLimits::default());
+        let listener = ApiListener::Local(UnixListener::bind(&path).unwrap(), ApiLimits::default());
         let router = Router::new().fallback(async || "done");
         tokio::spawn(serve(listener, router, CancellationToken::new()));
 

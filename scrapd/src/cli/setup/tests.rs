@@ -16,7 +16,7 @@ use scrap_wire::{ConnectionString, Token};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api::{self, ApiListener, ApiLimits};
+use crate::api::{self, ApiLimits, ApiListener};
 use crate::trust::{Authority, CertificateSubject};
 
 const LIMIT: Duration = Duration::from_secs(20);

@@ -130,7 +130,9 @@ fn run(test: &str, dir: &Path, crash: Option<(Point, u32)>, launcher: &[&str]) -
             child
         }
     };
-    child.args(["--exact", &format!("consensus::tests::crash::{test}"), "--nocapture"]).env(DIR, dir);
+    child
+        .args(["--exact", &format!("consensus::tests::crash::{test}"), "--nocapture"])
+        .env(DIR, dir);
     if let Some((point, times)) = crash {
         child.env("SCRAP_CRASH_AT", format!("{point:?}:{times}"));
     }

@@ -15,7 +15,7 @@ use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::serve;
-use crate::api::{ApiListener, ApiLimits};
+use crate::api::{ApiLimits, ApiListener};
 use crate::consensus::{Committed, Compaction, Consensus, FormError, RaftSettings, Timers};
 use crate::trust::{Authority, CertificateSubject, NodeKey, Trust};
 
