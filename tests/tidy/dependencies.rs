@@ -41,6 +41,7 @@ const HOST_CRATES: &[&str] = &[
     "blake3",
     "flate2",
     "futures-util",
+    "ipnet",
     "libc",
     "liblzma",
     "nix",
@@ -66,6 +67,7 @@ const RULES: &[DependencyRule] = &[
         workspace: &[],
         external: &[
             "blake3",
+            "ipnet",
             "jiff",
             "serde",
             "serde_json",

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use thiserror::Error;
 
@@ -28,19 +29,7 @@ fn bad_address(text: &str, what: &'static str, reason: impl Into<String>) -> Inv
 
 /// A block of addresses in CIDR notation: `192.168.60.0/24`, `fd00:60::/64`. One address is a block of one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Cidr {
-    /// The first address of the block.
-    pub address: IpAddr,
-    /// Number of leading bits that all addresses of the block have in common.
-    pub prefix: u8,
-}
-
-fn address_bits(address: IpAddr) -> u8 {
-    match address {
-        IpAddr::V4(_) => 32,
-        IpAddr::V6(_) => 128,
-    }
-}
+pub struct Cidr(IpNet);
 
 /// Returns the address as a number.
 #[must_use]
@@ -59,32 +48,37 @@ fn of_family(like: IpAddr, number: u128) -> IpAddr {
     }
 }
 
-/// Returns a mask of the bits that can differ inside a block.
-fn host_bits(address: IpAddr, prefix: u8) -> u128 {
-    let free = address_bits(address).saturating_sub(prefix);
-    1_u128.checked_shl(u32::from(free)).map_or(u128::MAX, |size| size - 1)
-}
-
 impl Cidr {
+    /// Returns the first address of the block.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.0.addr()
+    }
+
+    /// Returns the number of leading bits that all addresses of the block have in common.
+    #[must_use]
+    pub fn prefix(&self) -> u8 {
+        self.0.prefix_len()
+    }
+
     /// Returns the last address of the block.
     #[must_use]
     pub fn last(&self) -> IpAddr {
-        let last = number(self.address) | host_bits(self.address, self.prefix);
-        of_family(self.address, last)
+        self.0.broadcast()
     }
 
     /// Returns whether the block contains this address.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        Range::from(*self).contains(address)
+        self.0.contains(&address)
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.prefix == address_bits(self.address) {
-            true => f.pad(&self.address.to_string()),
-            false => f.pad(&format!("{}/{}", self.address, self.prefix)),
+        match self.prefix() == self.0.max_prefix_len() {
+            true => f.pad(&self.address().to_string()),
+            false => f.pad(&self.0.to_string()),
         }
     }
 }
@@ -97,23 +91,19 @@ impl FromStr for Cidr {
         let address: IpAddr = address.parse().map_err(|_| {
             bad_address(text, what, "write it as `192.168.60.0/24` or `fd00:60::/64`")
         })?;
-        let width = address_bits(address);
-        let Some(prefix) = prefix else { return Ok(Self { address, prefix: width }) };
-        let digits = !prefix.is_empty() && prefix.bytes().all(|byte| byte.is_ascii_digit());
-        let prefix = prefix.parse().ok().filter(|prefix: &u8| digits && *prefix <= width);
-        let prefix = prefix.ok_or_else(|| {
+        let single = IpNet::from(address);
+        let Some(prefix) = prefix else { return Ok(Self(single)) };
+        let digits = prefix.bytes().all(|byte| byte.is_ascii_digit());
+        let block = prefix.parse().ok().and_then(|prefix| IpNet::new(address, prefix).ok());
+        let block = block.filter(|_| digits).ok_or_else(|| {
+            let width = single.prefix_len();
             bad_address(text, what, format!("a number up to {width} must follow the `/`"))
         })?;
-        let first = number(address) & !host_bits(address, prefix);
-        if first != number(address) {
-            let meant = of_family(address, first);
-            return Err(bad_address(
-                text,
-                what,
-                format!("write the first address of the block: `{meant}/{prefix}`"),
-            ));
+        if block != block.trunc() {
+            let advice = format!("write the first address of the block: `{}`", block.trunc());
+            return Err(bad_address(text, what, advice));
         }
-        Ok(Self { address, prefix })
+        Ok(Self(block))
     }
 }
 as_text!(Cidr, "A block of addresses, or one address.", "192.168.60.0/24");
@@ -155,37 +145,18 @@ impl Range {
     /// Returns the range as a block, or `None` if it is not exactly one block.
     #[must_use]
     pub fn as_block(&self) -> Option<Cidr> {
-        let size = number(self.last) - number(self.first);
-        let free = (size.wrapping_add(1)).checked_ilog2().unwrap_or(128);
-        let prefix = u8::try_from(u32::from(address_bits(self.first)).checked_sub(free)?).ok()?;
-        let block = Cidr { address: self.first, prefix };
-        let begins = number(self.first) & host_bits(self.first, prefix) == 0;
-        (begins && block.last() == self.last).then_some(block)
+        <[Cidr; 1]>::try_from(self.blocks()).ok().map(|[block]| block)
     }
 
     /// Returns the range as the smallest possible number of blocks, in ascending order.
     #[must_use]
     pub fn blocks(&self) -> Vec<Cidr> {
-        let (mut first, last) = (number(self.first), number(self.last));
-        let width = address_bits(self.first);
-        let mut blocks = Vec::new();
-        loop {
-            // The largest block that begins here and ends within the range.
-            let address = of_family(self.first, first);
-            let fits = |prefix: &u8| {
-                let bits = host_bits(self.first, *prefix);
-                first & bits == 0 && first.checked_add(bits).is_some_and(|end| end <= last)
-            };
-            let prefix = (0..=width).find(fits).unwrap_or(width);
-            blocks.push(Cidr { address, prefix });
-            match first
-                .checked_add(host_bits(self.first, prefix))
-                .and_then(|end| end.checked_add(1))
-            {
-                Some(next) if next <= last => first = next,
-                Some(_) | None => return blocks,
-            }
-        }
+        let blocks: IpSubnets = match (self.first, self.last) {
+            (IpAddr::V4(first), IpAddr::V4(last)) => Ipv4Subnets::new(first, last, 0).into(),
+            (IpAddr::V6(first), IpAddr::V6(last)) => Ipv6Subnets::new(first, last, 0).into(),
+            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => return Vec::new(),
+        };
+        blocks.map(Cidr).collect()
     }
 
     /// Returns the lowest free address. `beyond` returns the last address of the occupied stretch around an address, or
@@ -210,7 +181,7 @@ impl Range {
 
 impl From<Cidr> for Range {
     fn from(block: Cidr) -> Self {
-        Self { first: block.address, last: block.last() }
+        Self { first: block.address(), last: block.last() }
     }
 }
 
@@ -274,7 +245,7 @@ impl NetworkSpec {
         // The first address of a block belongs to the network itself, the last one of an IPv4 block is for broadcasts.
         let edge = pool.filter(|pool| {
             let block = pool.as_block();
-            let wide = block.is_some_and(|block| address_bits(address) - block.prefix > 1);
+            let wide = block.is_some_and(|block| block.0.max_prefix_len() - block.prefix() > 1);
             wide && (pool.first() == address || pool.last() == address && address.is_ipv4())
         });
         let excluded = self.exclude.iter().filter(|range| range.contains(address));

@@ -252,7 +252,7 @@ async fn announce(local: &LocalNode, grain: GrainId, attachment: &Attachment) {
 /// Returns the addresses of all nodes, and the address pools of grains.
 fn cluster_addresses(local: &LocalNode) -> ClusterAddresses {
     let around = local.consensus.read(reserved_addresses);
-    let pools = around.pools.iter().filter_map(|pool| Prefix::new(pool.address, pool.prefix));
+    let pools = around.pools.iter().filter_map(|pool| Prefix::new(pool.address(), pool.prefix()));
     ClusterAddresses { nodes: around.nodes, pools: pools.collect() }
 }
 
@@ -292,7 +292,7 @@ fn allow_rules(
     let peers = match peers {
         spec::Peers::Any => FirewallPeers::Anywhere,
         spec::Peers::Internet => FirewallPeers::Internet,
-        spec::Peers::Block(block) => FirewallPeers::Net(block.address, block.prefix),
+        spec::Peers::Block(block) => FirewallPeers::Net(block.address(), block.prefix()),
     };
     let each = protocol.each(ports.is_some()).iter();
     each.map(|protocol| AllowRule { protocol: to_protocol(*protocol), ports, peers }).collect()

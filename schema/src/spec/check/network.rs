@@ -105,7 +105,7 @@ impl Validate for NetworkSpec {
         }
         if let Some(pool) = self.v6 {
             faults.extend(prefix_pointers("/v6", family(pool, false)));
-            let wide = pool.as_block().is_none_or(|block| block.prefix < V6_PREFIX_MIN);
+            let wide = pool.as_block().is_none_or(|block| block.prefix() < V6_PREFIX_MIN);
             if !pool.first().is_ipv4() && wide && too_wide(pool) {
                 let detail = format!("{pool} is larger than a network of /{V6_PREFIX_MIN}");
                 let hint = format!("choose one /{V6_PREFIX_MIN} of it");
@@ -140,16 +140,11 @@ fn family(pool: Range, v4: bool) -> Vec<FieldError> {
         };
         of_all || address.is_unspecified() || address.is_loopback() || address.is_multicast()
     };
-    let loopback = v4 && pool.overlaps(&loopback());
+    let loopback = pool.contains(IpAddr::from([127, 0, 0, 0]));
     if loopback || special(pool.first()) || special(pool.last()) {
         let detail = format!("{pool} contains addresses that cannot be assigned to a machine");
         let hint = "use a part of the network of the nodes, such as 192.168.60.0/24";
         return vec![FieldError::new("", detail).with_hint(hint)];
     }
     Vec::new()
-}
-
-fn loopback() -> Range {
-    let address = IpAddr::from([127, 0, 0, 0]);
-    crate::spec::Cidr { address, prefix: 8 }.into()
 }

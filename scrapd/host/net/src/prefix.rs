@@ -3,82 +3,60 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
+
 /// An IP network, such as `192.168.60.0/24`. All bits of the address after the prefix are zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Prefix {
-    address: IpAddr,
-    length: u8,
-}
+pub struct Prefix(IpNet);
 
 impl Prefix {
     /// Returns the network that contains an address, or `None` if the prefix is longer than the address.
     #[must_use]
     pub fn new(address: IpAddr, length: u8) -> Option<Self> {
-        let address = match address {
-            IpAddr::V4(v4) => {
-                let host_bits = 32_u32.checked_sub(u32::from(length))?;
-                let mask = u32::MAX.checked_shl(host_bits).unwrap_or(0);
-                IpAddr::V4((v4.to_bits() & mask).into())
-            }
-            IpAddr::V6(v6) => {
-                let host_bits = 128_u32.checked_sub(u32::from(length))?;
-                let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
-                IpAddr::V6((v6.to_bits() & mask).into())
-            }
-        };
-        Some(Self { address, length })
+        IpNet::new(address, length).ok().map(|net| Self(net.trunc()))
     }
 
     /// Returns the network that contains only this address.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {
-        let length = if address.is_ipv4() { 32 } else { 128 };
-        Self { address, length }
+        Self(address.into())
     }
 
     /// Returns the network that contains all IPv4 addresses, or all IPv6 addresses.
     #[must_use]
     pub fn all(v4: bool) -> Self {
         let address = if v4 { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-        Self { address, length: 0 }
+        Self(IpNet::new_assert(address, 0))
     }
 
     /// Returns the length of the prefix.
     #[must_use]
     pub fn length(self) -> u8 {
-        self.length
+        self.0.prefix_len()
     }
 
     /// Returns the first address of the network.
     #[must_use]
     pub fn first(self) -> IpAddr {
-        self.address
+        self.0.addr()
     }
 
     /// Returns the last address of the network.
     #[must_use]
     pub fn last(self) -> IpAddr {
-        let length = u32::from(self.length);
-        match self.address {
-            IpAddr::V4(v4) => {
-                IpAddr::V4((v4.to_bits() | u32::MAX.checked_shr(length).unwrap_or(0)).into())
-            }
-            IpAddr::V6(v6) => {
-                IpAddr::V6((v6.to_bits() | u128::MAX.checked_shr(length).unwrap_or(0)).into())
-            }
-        }
+        self.0.broadcast()
     }
 
     /// Returns whether this is an IPv4 network.
     #[must_use]
     pub fn is_v4(self) -> bool {
-        self.address.is_ipv4()
+        self.first().is_ipv4()
     }
 
     /// Returns whether this is a link-local or loopback network.
     #[must_use]
     pub fn is_link_local(self) -> bool {
-        match self.address {
+        match self.first() {
             IpAddr::V4(v4) => v4.is_link_local() || v4.is_loopback(),
             IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.is_loopback(),
         }
@@ -87,25 +65,25 @@ impl Prefix {
     /// Returns whether an address is in the network.
     #[must_use]
     pub fn contains(self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.is_v4() && Self::new(address, self.length) == Some(self)
+        self.0.contains(&address)
     }
 
     /// Returns whether the other network is part of this one.
     #[must_use]
     pub fn covers(self, other: Self) -> bool {
-        self.length <= other.length && self.contains(other.address)
+        self.0.contains(&other.0)
     }
 
     /// Returns whether the networks have an address in common.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
-        self.contains(other.address) || other.contains(self.address)
+        self.covers(other) || other.covers(self)
     }
 }
 
 impl fmt::Display for Prefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.length)
+        self.0.fmt(f)
     }
 }
 
