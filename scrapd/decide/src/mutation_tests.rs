@@ -23,7 +23,7 @@ use crate::plan_cluster::plan_cluster;
 use crate::plan_node::{
     ActionLock, CopyFacts, DataFacts, DatasetRole, Dirty, HostAction, HostFacts, plan_node,
 };
-use crate::replicate::retain;
+use crate::replicate::prunable;
 
 const AT: Timestamp = Timestamp(5);
 
@@ -260,7 +260,7 @@ fn snapshot_before_restore_is_not_pruned() {
     let keep = SnapshotRetention { keep_last: 1, keep_hourly: 0, keep_daily: 0 };
     world.cluster.grains.get_mut(&WEB).unwrap().snapshots.push(snapshot("1.2#"));
     assert_eq!(
-        retain(&world.cluster, world.grain_state(WEB), &data, &keep),
+        prunable(&world.cluster, world.grain_state(WEB), &data, &keep),
         [Guid(103), Guid(101)]
     );
 }

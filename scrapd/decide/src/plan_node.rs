@@ -119,8 +119,8 @@ fn plan_removed_grains(cluster: &Cluster, host: &HostFacts, actions: &mut Vec<Ho
     let purged: BTreeSet<&GrainId> = here.filter(|grain| cluster.purged.contains(grain)).collect();
     for grain in purged {
         let alive = host.runs.get(grain).is_some_and(|run| run.alive);
-        let works = [ActionLock::Snapshots(*grain), ActionLock::Metadata(*grain)];
-        if !alive && !works.iter().any(|lock| host.busy.contains(lock)) {
+        let locks = [ActionLock::Snapshots(*grain), ActionLock::Metadata(*grain)];
+        if !alive && !locks.iter().any(|lock| host.busy.contains(lock)) {
             actions.push(HostAction::Destroy { grain: *grain });
         }
     }

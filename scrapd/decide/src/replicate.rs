@@ -26,7 +26,7 @@ pub use admission::{Admitted, NotAdmitted, Offer, admit, still_wanted};
 pub(crate) use copy_bases::pin_copy_bases;
 pub use divergence::OrphanAction;
 pub(crate) use divergence::orphan_snapshot_name;
-pub use retention::retain;
+pub use retention::prunable;
 pub use routing::{SendPlan, StreamPriority, route, stream_priority};
 pub(crate) use standbys::{choose_standbys, report_stalled_copies};
 

@@ -10,7 +10,7 @@ use super::context::GrainContext;
 use crate::cluster::{EpochRejection, Stage};
 use crate::host::{ActionLock, CopyFacts, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
-use crate::replicate::retain;
+use crate::replicate::prunable;
 use crate::rules::{policy_for, series_id};
 
 /// A copy that has given this many identical answers does not create the necessary orphan by itself. A copy that could
@@ -83,12 +83,12 @@ pub(super) fn maintain_holds(
 pub(super) fn release(
     context: GrainContext<'_>,
     data: &DataFacts,
-    is_concerned: impl Fn(NodeId) -> bool,
+    needs_hold: impl Fn(NodeId) -> bool,
     actions: &mut Vec<HostAction>,
 ) {
     let surplus = data.held.keys().find(|tag| {
         let node = tag.strip_prefix(HOLD_PREFIX);
-        node.is_some_and(|node| !node.parse().is_ok_and(|node| is_concerned(NodeId(node))))
+        node.is_some_and(|node| !node.parse().is_ok_and(|node| needs_hold(NodeId(node))))
             || tag.starts_with(RESUME_HOLD) && !may_resume_backup(context)
     });
     if let Some(tag) = surplus {
@@ -131,7 +131,7 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     }
     let policy = context.cluster.policy_of(context.grain);
     let keep = &policy.snapshots;
-    let mut snapshots = retain(context.cluster, context.grain, data, keep);
+    let mut snapshots = prunable(context.cluster, context.grain, data, keep);
     snapshots.retain(|guid| !context.host.used_snapshots.contains_key(&(grain, *guid)));
     if snapshots.is_empty() {
         return;

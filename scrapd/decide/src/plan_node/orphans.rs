@@ -50,7 +50,9 @@ fn handle_known_orphan(
         (true, false) if host.discarded.contains(&orphaned) => actions.push(gone(false)),
         // The orphan is removed, and its epoch already identifies other data.
         (true, true) if host.orphans.get(&orphaned).is_some_and(|it| it.head.guid != guid) => (),
-        (last_answer, _) if last_answer || mutant::is(Mutant::DiscardsUnrequested) => {
+        (is_discard_requested, _)
+            if is_discard_requested || mutant::is(Mutant::DiscardsUnrequested) =>
+        {
             actions.push(HostAction::Discard { grain, epoch });
         }
         (_, _) => (),

@@ -82,8 +82,8 @@ fn maintain_copy(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<
         && !context.host.busy.contains(&ActionLock::Dataset(context.grain.id))
     {
         hold(context, data, owner, newest.guid, actions);
-        let is_concerned = |node: NodeId| node == owner || context.grain.receives(node);
-        release(context, data, is_concerned, actions);
+        let needs_hold = |node: NodeId| node == owner || context.grain.receives(node);
+        release(context, data, needs_hold, actions);
     }
     prune(context, data, actions);
 }

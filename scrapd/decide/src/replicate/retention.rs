@@ -21,7 +21,7 @@ const HISTORY_MAX: u64 = 4;
 /// If there are none, but all snapshots together use more than `HISTORY_MAX` times the disk limit of the grain, the
 /// oldest one that only the policy keeps is returned. A grain that rewrites its files must not fill the pool.
 #[must_use]
-pub fn retain(
+pub fn prunable(
     cluster: &Cluster,
     grain: &Grain,
     data: &DataFacts,
@@ -44,24 +44,24 @@ pub fn retain(
         Purpose::User(_) | Purpose::Orphan | Purpose::Template => false,
     });
     let unneeded = newest_first.clone().skip(last).filter(|snapshot| !is_needed(snapshot));
-    let mut goes: Vec<Guid> = unneeded.map(|snapshot| snapshot.guid).collect();
-    if !goes.is_empty() {
+    let mut pruned: Vec<Guid> = unneeded.map(|snapshot| snapshot.guid).collect();
+    if !pruned.is_empty() {
         let auto: Vec<&Snapshot> = newest_first.clone().collect();
         let hourly = newest_of_each(&auto, 3_600_000, keep.keep_hourly);
         let daily = newest_of_each(&auto, 86_400_000, keep.keep_daily);
-        goes.retain(|guid| !hourly.contains(guid) && !daily.contains(guid));
+        pruned.retain(|guid| !hourly.contains(guid) && !daily.contains(guid));
     }
     let removed = data.snapshots.iter().filter(is_removed);
-    goes.extend(removed.filter(|snapshot| !is_needed(snapshot)).map(|snapshot| snapshot.guid));
-    if goes.is_empty() && crowded {
+    pruned.extend(removed.filter(|snapshot| !is_needed(snapshot)).map(|snapshot| snapshot.guid));
+    if pruned.is_empty() && crowded {
         let oldest = newest_first.clone().rfind(|snapshot| !is_needed(snapshot));
-        goes.extend(oldest.map(|snapshot| snapshot.guid));
+        pruned.extend(oldest.map(|snapshot| snapshot.guid));
     }
-    if !goes.is_empty() {
+    if !pruned.is_empty() {
         let needed = needed_by_operations(cluster, grain, data);
-        goes.retain(|guid| !needed.contains(guid));
+        pruned.retain(|guid| !needed.contains(guid));
     }
-    goes
+    pruned
 }
 
 /// Returns a test for the snapshots that stay under every policy: the newest one, held ones, those from which an epoch

@@ -8,7 +8,7 @@ use scrap_schema::spec::SnapshotRetention;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use super::{Admitted, NotAdmitted, Offer, SendPlan, admit, retain, route};
+use super::{Admitted, NotAdmitted, Offer, SendPlan, admit, prunable, route};
 use crate::cluster::{OwnerEpoch, Stage};
 use crate::fixture::{TestCluster, WEB, line, snapshot};
 use crate::plan_node::{DataFacts, DatasetRole, HostFacts, OrphanAction, RunFacts};
@@ -228,8 +228,8 @@ fn retention_keeps_template_snapshot() {
     let mut data = facts(DatasetRole::Owner, "1.1 1.2 1.3 1.4");
     data.snapshots[0].name.purpose = Purpose::Template;
     let keep = SnapshotRetention { keep_last: 1, keep_hourly: 0, keep_daily: 0 };
-    let goes = retain(&world.cluster, world.grain_state(WEB), &data, &keep);
-    assert_eq!(goes, [Guid(103), Guid(102)]);
+    let pruned = prunable(&world.cluster, world.grain_state(WEB), &data, &keep);
+    assert_eq!(pruned, [Guid(103), Guid(102)]);
 }
 
 #[test]
@@ -243,39 +243,39 @@ fn copy_keeps_the_snapshots_at_which_slower_copies_can_end() {
         for (snapshot, seconds) in data.snapshots.iter_mut().zip([0, 100, 190, 195, 200]) {
             snapshot.created = Timestamp(seconds * 1_000);
         }
-        let mut goes = retain(&world.cluster, world.grain_state(WEB), &data, &keep);
-        goes.sort_unstable();
-        assert_eq!(goes.iter().map(|guid| guid.0).collect::<Vec<_>>(), expected, "{role:?}");
+        let mut pruned = prunable(&world.cluster, world.grain_state(WEB), &data, &keep);
+        pruned.sort_unstable();
+        assert_eq!(pruned.iter().map(|guid| guid.0).collect::<Vec<_>>(), expected, "{role:?}");
     }
 }
 
 /// Returns the sequence numbers of the snapshots that may be pruned.
-fn goes(snapshots: &str, keep: (u32, u32, u32), held: Option<&str>) -> Vec<u64> {
+fn pruned(snapshots: &str, keep: (u32, u32, u32), held: Option<&str>) -> Vec<u64> {
     let world = TestCluster::web(&[2]);
     let mut data = facts(DatasetRole::Owner, snapshots);
     if let Some(held) = held {
         data.held.insert("last:2".to_owned(), snapshot(held).guid);
     }
     let keep = SnapshotRetention { keep_last: keep.0, keep_hourly: keep.1, keep_daily: keep.2 };
-    let mut goes: Vec<u64> = retain(&world.cluster, world.grain_state(WEB), &data, &keep)
+    let mut pruned: Vec<u64> = prunable(&world.cluster, world.grain_state(WEB), &data, &keep)
         .iter()
         .map(|guid| guid.0 - 100)
         .collect();
-    goes.sort_unstable();
-    goes
+    pruned.sort_unstable();
+    pruned
 }
 
 #[test]
 fn retention_keeps_last_n_snapshots() {
-    assert_eq!(goes("1.1 1.2 1.3 1.4", (2, 0, 0), None), [1, 2]);
-    assert_eq!(goes("1.1 1.2", (2, 0, 0), None), [0; 0]);
-    assert_eq!(goes("1.1 1.2 1.3", (0, 0, 0), None), [1, 2]);
+    assert_eq!(pruned("1.1 1.2 1.3 1.4", (2, 0, 0), None), [1, 2]);
+    assert_eq!(pruned("1.1 1.2", (2, 0, 0), None), [0; 0]);
+    assert_eq!(pruned("1.1 1.2 1.3", (0, 0, 0), None), [1, 2]);
 }
 
 #[test]
 fn held_and_user_snapshots_are_kept() {
-    assert_eq!(goes("1.1 1.2 1.3 1.4", (1, 0, 0), Some("1.1")), [2, 3]);
-    assert_eq!(goes("1.1 1.2! 1.3 1.4", (1, 0, 0), None), [1, 3]);
+    assert_eq!(pruned("1.1 1.2 1.3 1.4", (1, 0, 0), Some("1.1")), [2, 3]);
+    assert_eq!(pruned("1.1 1.2! 1.3 1.4", (1, 0, 0), None), [1, 3]);
 }
 
 #[test]
@@ -284,12 +284,12 @@ fn removed_snapshots_are_pruned_when_no_copy_needs_them() {
     let removed = vec![Guid(101), Guid(102), Guid(104)];
     world.cluster.grains.get_mut(&WEB).unwrap().removed_snapshots = removed;
     let mut data = facts(DatasetRole::Owner, "1.1! 1.2 1.3! 1.4!");
-    let goes = |data: &DataFacts| {
-        retain(&world.cluster, world.grain_state(WEB), data, &SnapshotRetention::default())
+    let pruned = |data: &DataFacts| {
+        prunable(&world.cluster, world.grain_state(WEB), data, &SnapshotRetention::default())
     };
-    assert_eq!(goes(&data), [Guid(101), Guid(102)], "the newest one stays");
+    assert_eq!(pruned(&data), [Guid(101), Guid(102)], "the newest one stays");
     data.held.insert("last:2".to_owned(), Guid(101));
-    assert_eq!(goes(&data), [Guid(102)]);
+    assert_eq!(pruned(&data), [Guid(102)]);
 }
 
 #[test]
@@ -302,19 +302,19 @@ fn retention_keeps_newest_snapshot_of_each_hour_and_day() {
     for (snapshot, time) in data.snapshots.iter_mut().zip(times) {
         snapshot.created = Timestamp(time);
     }
-    let goes = |hourly, daily| {
+    let pruned = |hourly, daily| {
         let keep = SnapshotRetention { keep_last: 1, keep_hourly: hourly, keep_daily: daily };
-        let mut gone: Vec<u64> = retain(&world.cluster, world.grain_state(WEB), &data, &keep)
+        let mut gone: Vec<u64> = prunable(&world.cluster, world.grain_state(WEB), &data, &keep)
             .iter()
             .map(|it| it.0)
             .collect();
         gone.sort_unstable();
         gone
     };
-    assert_eq!(goes(0, 0), [101, 102, 103, 104]);
-    assert_eq!(goes(2, 0), [101, 102, 103]);
-    assert_eq!(goes(3, 0), [101, 103]);
-    assert_eq!(goes(0, 2), [101, 102, 103]);
+    assert_eq!(pruned(0, 0), [101, 102, 103, 104]);
+    assert_eq!(pruned(2, 0), [101, 102, 103]);
+    assert_eq!(pruned(3, 0), [101, 103]);
+    assert_eq!(pruned(0, 2), [101, 102, 103]);
 }
 
 #[test]
@@ -324,13 +324,13 @@ fn retain_drops_history_when_it_takes_too_much() {
     let mut data = facts(DatasetRole::Owner, "1.1 1.2! 1.3 1.4 1.5");
     data.held.insert("last:2".to_owned(), Guid(101));
     data.live = Bytes(limit);
-    let goes = |used: u64| {
+    let pruned = |used: u64| {
         let data = DataFacts { used: Bytes(used), ..data.clone() };
-        retain(&world.cluster, world.grain_state(WEB), &data, &SnapshotRetention::default())
+        prunable(&world.cluster, world.grain_state(WEB), &data, &SnapshotRetention::default())
     };
-    assert_eq!(goes(5 * limit), [], "the live data counts towards the limit");
+    assert_eq!(pruned(5 * limit), [], "the live data counts towards the limit");
     assert_eq!(
-        goes(5 * limit + 1),
+        pruned(5 * limit + 1),
         [Guid(103)],
         "the owner prunes a held snapshot or one of a user"
     );
@@ -341,18 +341,21 @@ fn bases_and_snapshots_of_operations_are_kept() {
     let mut world = TestCluster::web(&[2]);
     let data = facts(DatasetRole::Owner, "1.1 1.2# 1.3 1.4");
     let keep = SnapshotRetention { keep_last: 1, keep_hourly: 0, keep_daily: 0 };
-    let goes = |world: &TestCluster| -> Vec<u64> {
-        retain(&world.cluster, world.grain_state(WEB), &data, &keep).iter().map(|it| it.0).collect()
+    let pruned = |world: &TestCluster| -> Vec<u64> {
+        prunable(&world.cluster, world.grain_state(WEB), &data, &keep)
+            .iter()
+            .map(|it| it.0)
+            .collect()
     };
-    assert_eq!(goes(&world), [103, 102, 101]);
+    assert_eq!(pruned(&world), [103, 102, 101]);
     let operation = OperationId(1);
     let work = Work::Migrate { grain: WEB, to: Some(NodeId(2)) };
     world.apply_ok(scrap_schema::command::Command::StartOperation { operation, work, text: None });
-    assert_eq!(goes(&world), [103, 101]);
+    assert_eq!(pruned(&world), [103, 101]);
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
     web.stage = Stage::Restoring { operation, snapshot: Guid(101) };
     web.epoch_history[0].base = Some(snapshot("1.3"));
-    assert_eq!(goes(&world), [0; 0]);
+    assert_eq!(pruned(&world), [0; 0]);
 }
 
 #[test]
@@ -373,7 +376,7 @@ fn snapshots_up_to_the_fork_are_kept_for_a_diverged_offline_copy() {
         let mut world = world.clone();
         let away = stands.map(|stands| (NodeId(3), Some(snapshot(stands).guid)));
         world.cluster.grains.get_mut(&WEB).unwrap().pinned_copy_bases.extend(away);
-        let goes = retain(&world.cluster, world.grain_state(WEB), &data, &keep);
-        assert_eq!(goes, expected.into_iter().map(Guid).collect::<Vec<_>>(), "{stands:?}");
+        let pruned = prunable(&world.cluster, world.grain_state(WEB), &data, &keep);
+        assert_eq!(pruned, expected.into_iter().map(Guid).collect::<Vec<_>>(), "{stands:?}");
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
         return;
     }
     match data.role {
-        DatasetRole::Owner if is_orphaned(context, data) && is_on_line(context, data) => {
+        DatasetRole::Owner if may_be_newest_data(context, data) && is_on_line(context, data) => {
             convert_head_to_copy(context, data, actions);
         }
         // The data is of the present epoch, and the owner is online. It stays unchanged until the grain is in a later
@@ -61,7 +61,7 @@ fn awaits_start(context: GrainContext<'_>) -> bool {
 
 /// Returns whether a writable dataset may be the newest data that is left. Either its owner is stale, or the owner is
 /// offline and this is its own data: the machine has joined again as this node.
-fn is_orphaned(context: GrainContext<'_>, data: &DataFacts) -> bool {
+fn may_be_newest_data(context: GrainContext<'_>, data: &DataFacts) -> bool {
     let owner = context.grain.owner.and_then(|owner| context.cluster.nodes.get(&owner));
     owner.is_some_and(|owner| {
         let gone = !owner.liveness.is_online();
@@ -82,8 +82,8 @@ pub(super) fn convert_head_to_copy(
 ) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let stopped = context.run.and_then(|run| run.stopped);
-    let looked = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    actions.push(match (data.snapshots.is_empty(), looked) {
+    let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
+    actions.push(match (data.snapshots.is_empty(), measured) {
         (false, None) => HostAction::MeasureWrites { grain },
         (false, Some(dirty)) if dirty.bytes.0 == 0 => HostAction::Demote { grain, epoch },
         (true, _) | (false, Some(_)) => {
@@ -125,8 +125,8 @@ pub(super) fn demote_old_head(
     let base = fork_of(context, data);
     let at_base = base.is_some() && data.snapshots.last().map(|head| head.guid) == base;
     let stopped = context.run.and_then(|run| run.stopped);
-    let looked = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    match (at_base, looked) {
+    let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
+    match (at_base, measured) {
         (true, Some(_) | None) if mutant::is(Mutant::OverwritesHead) => {
             actions.push(HostAction::Demote { grain, epoch });
         }

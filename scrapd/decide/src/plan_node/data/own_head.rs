@@ -54,9 +54,9 @@ fn take_final_snapshot(
         newest.name.purpose == Purpose::Final(operation) && newest.name.epoch == epoch
     });
     let stopped = context.run.and_then(|run| run.stopped);
-    let looked =
+    let is_measured =
         data.dirty.is_some_and(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    if is_final_snapshot && !looked && !mutant::is(Mutant::KeepsEarlyState) {
+    if is_final_snapshot && !is_measured && !mutant::is(Mutant::KeepsEarlyState) {
         actions.push(HostAction::MeasureWrites { grain });
     } else {
         let name = data.next_name(epoch, Purpose::Final(operation));

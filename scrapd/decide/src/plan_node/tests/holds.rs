@@ -253,11 +253,11 @@ fn kept_in(mut world: TestCluster, start: Timestamp, copy: Option<CopyFacts>) ->
     facts.data.insert(WEB, data.clone());
     facts.copies.extend(copy.map(|copy| ((WEB, NodeId(2)), copy)));
     let actions = plan_node(NodeId(1), &world.cluster, &facts, world.now);
-    let goes = actions.into_iter().find_map(|action| {
+    let pruned = actions.into_iter().find_map(|action| {
         let HostAction::Prune { snapshots, .. } = action else { return None };
         Some(snapshots)
     });
-    let stay = |guid: &Guid| !goes.as_ref().is_some_and(|goes| goes.contains(guid));
+    let stay = |guid: &Guid| !pruned.as_ref().is_some_and(|pruned| pruned.contains(guid));
     let stays = data.snapshots.iter().filter(|snapshot| stay(&snapshot.guid));
     stays.map(|snapshot| snapshot.name.seq).collect()
 }
