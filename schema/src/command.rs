@@ -226,7 +226,12 @@ pub enum Command {
     DeletePolicy { name: Name, if_index: Option<u64> },
     // --- requests of operators about grains
     /// Creates a grain.
-    CreateGrain { grain: GrainId, operation: OperationId, text: GrainDefinition },
+    CreateGrain {
+        grain: GrainId,
+        operation: OperationId,
+        #[serde(rename = "text")]
+        definition: GrainDefinition,
+    },
     /// Changes labels, annotations and spec of a grain.
     UpdateGrain {
         grain: GrainId,
@@ -265,7 +270,12 @@ pub enum Command {
     },
     // --- operations
     /// Starts an operation.
-    StartOperation { operation: OperationId, work: Work, text: Option<GrainDefinition> },
+    StartOperation {
+        operation: OperationId,
+        work: Work,
+        #[serde(rename = "text")]
+        definition: Option<GrainDefinition>,
+    },
     /// Requests that an operation is cancelled and undone.
     CancelOperation { operation: OperationId },
     /// Starts the next phase of an operation.

@@ -107,7 +107,7 @@ pub async fn run(
     me: NodeId,
     memory: LeaderState,
     fence_dirs: FenceDirs,
-    keeper: CertificateManager,
+    certificates: CertificateManager,
     shutdown: CancellationToken,
 ) {
     let mut leadership = consensus.leadership();
@@ -144,7 +144,7 @@ pub async fn run(
             consensus.clone(),
             memory.clone(),
             me,
-            keeper.clone(),
+            certificates.clone(),
             leading.clone(),
         );
         let members = tokio::spawn(keeping);
@@ -295,7 +295,7 @@ async fn maintain_members(
     consensus: Consensus,
     memory: LeaderState,
     me: NodeId,
-    keeper: CertificateManager,
+    certificates: CertificateManager,
     leading: CancellationToken,
 ) {
     let mut changes = consensus.applied_index();
@@ -315,8 +315,8 @@ async fn maintain_members(
         let has_learners = present.learners.iter().eq(learn);
         let stays = voters.contains(&me);
         let give = async {
-            keeper.send_ca_key(voters.difference(&present.voters)).await?;
-            if stays { Ok(()) } else { keeper.send_ca_key_to_voter(&voters).await }
+            certificates.send_ca_key(voters.difference(&present.voters)).await?;
+            if stays { Ok(()) } else { certificates.send_ca_key_to_voter(&voters).await }
         };
         let given = tokio::select! {
             given = give => given,

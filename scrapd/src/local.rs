@@ -51,7 +51,7 @@ pub struct LocalNode {
     /// The name with which this node has joined.
     pub name: Name,
     /// Keeps the keys and certificates of this node up to date.
-    pub keeper: CertificateManager,
+    pub certificates: CertificateManager,
     /// The replicated state, and the proposals to change it.
     pub consensus: Consensus,
     /// The client for calls to other nodes.

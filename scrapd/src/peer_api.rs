@@ -242,7 +242,7 @@ async fn secrets_of(
     if let Err(response) = authorize(&local, caller, applied, accepts, "secrets of a grain").await {
         return *response;
     }
-    match secrets::open(&local.keeper, grain) {
+    match secrets::open(&local.certificates, grain) {
         Ok(Some(opened)) => Json(opened).into_response(),
         Ok(None) => refusal(
             StatusCode::CONFLICT,

@@ -126,7 +126,7 @@ async fn run_node(
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
     let stop = ShutdownTokens::default();
-    let routes = peer_api::trust::routes(daemon.keeper.clone()).merge(consensus.routes());
+    let routes = peer_api::trust::routes(daemon.certificates.clone()).merge(consensus.routes());
     let routes = routes.merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));
     let peers = api::serve(listeners.peer(&consensus)?, routes, stop.peers.clone());
     let peers = core.spawn(peers);
@@ -140,7 +140,7 @@ async fn run_node(
         identity.node,
         daemon.leader.clone(),
         daemon.fence.clone(),
-        daemon.keeper.clone(),
+        daemon.certificates.clone(),
         stop.tasks.clone(),
     ));
     let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
@@ -224,16 +224,16 @@ async fn assemble(
     core.spawn(systemd_notify::report_state(progress.clone(), shutdown.clone()));
     let (listen, peers) = (config.listen.peer, config.peers.values().copied().collect());
     core.spawn(consensus.clone().search_for_nodes(listen, peers, shutdown.clone()));
-    let keeper = CertificateManager {
+    let certificates = CertificateManager {
         me: identity.node,
         cluster: identity.cluster_id,
         files,
         consensus: consensus.clone(),
         peers: PeerClient::new(consensus.clone())?,
     };
-    tokio::spawn(keeper.clone().run(shutdown.clone()));
-    let opened =
-        backends::open(config, &keeper, listeners, core, &progress.waits_for_others, &shutdown);
+    tokio::spawn(certificates.clone().run(shutdown.clone()));
+    let waits = &progress.waits_for_others;
+    let opened = backends::open(config, &certificates, listeners, core, waits, &shutdown);
     let Some(opened) = opened.await? else {
         consensus.close().await;
         return Ok(None);
@@ -252,8 +252,8 @@ async fn assemble(
         me: identity.node,
         name: identity.name.clone(),
         cluster_id: identity.cluster_id,
-        peers: keeper.peers.clone(),
-        keeper,
+        peers: certificates.peers.clone(),
+        certificates,
         consensus,
         leader: leader::LeaderState::default(),
         agent: opened.agent,

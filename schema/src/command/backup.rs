@@ -43,8 +43,14 @@ pub enum BackupCommand {
     Unlock { target: Name },
     /// Requests that backups are deleted from their targets.
     Discard { backups: Vec<Guid> },
-    /// Restores a backup: into the grain `grain`, or into a new grain with this id if `text` is set.
-    Restore { operation: OperationId, backup: Guid, grain: GrainId, text: Option<GrainDefinition> },
+    /// Restores a backup: into the grain `grain`, or into a new grain with this id if `definition` is set.
+    Restore {
+        operation: OperationId,
+        backup: Guid,
+        grain: GrainId,
+        #[serde(rename = "text")]
+        definition: Option<GrainDefinition>,
+    },
     /// Creates a grain from its data on `node`, which an earlier cluster has left. `epoch` is the highest one of its
     /// datasets. `base` is the newest snapshot of a copy; `None`: the node has the writable dataset.
     Adopt {
@@ -158,8 +164,8 @@ impl fmt::Display for BackupCommand {
                 f.write_str("delete the backups")?;
                 backups.iter().try_for_each(|backup| write!(f, " {backup}"))
             }
-            Self::Restore { backup, text: Some(text), .. } => {
-                write!(f, "create grain {} from backup {backup}", text.name)
+            Self::Restore { backup, definition: Some(definition), .. } => {
+                write!(f, "create grain {} from backup {backup}", definition.name)
             }
             Self::Restore { backup, grain, .. } => {
                 write!(f, "restore grain {grain} from backup {backup}")

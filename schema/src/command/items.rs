@@ -30,7 +30,8 @@ pub enum ApplyItem {
         /// Id of the operation that creates the grain if it does not exist yet.
         operation: OperationId,
         /// New definition of the grain.
-        text: GrainDefinition,
+        #[serde(rename = "text")]
+        definition: GrainDefinition,
     },
     /// Creates or changes a policy.
     Policy {
@@ -69,7 +70,7 @@ impl ApplyItem {
     #[must_use]
     pub fn kind_and_name(&self) -> (&'static str, &Name) {
         match self {
-            Self::Grain { text, .. } => ("Grain", &text.name),
+            Self::Grain { definition, .. } => ("Grain", &definition.name),
             Self::Policy { name, .. } => ("Policy", name),
             Self::Node { name, .. } => ("Node", name),
             Self::Network { name, .. } => ("Network", name),

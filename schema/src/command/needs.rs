@@ -25,11 +25,13 @@ impl Needs for Command {
             Self::ResumeGrain { grain } => Some(Feature::NodePower),
             Self::CreateToken { name, digest, grant } => grant.needs(),
             Self::PutPolicy { name, if_index, policy } => policy.needs(),
-            Self::CreateGrain { grain, operation, text } => text.needs(),
+            Self::CreateGrain { grain, operation, definition } => definition.needs(),
             Self::RemoveSnapshot { grain, snapshot } => Some(Feature::RemoveSnapshot),
             Self::SetMaintenance { grain, until, by } => Some(Feature::Maintenance),
             Self::Apply { items, prune, keep_until, unchanged_after } => items.needs(),
-            Self::StartOperation { operation, work, text } => work.needs().max(text.needs()),
+            Self::StartOperation { operation, work, definition } => {
+                work.needs().max(definition.needs())
+            }
             Self::PutNetwork { name, if_index, network } => network.needs(),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
@@ -114,7 +116,7 @@ impl Needs for BackupCommand {
             Self::Initialize { target } => Some(Feature::Verification),
             Self::SetOrigin { origin } => Some(Feature::Verification),
             Self::ReportDamage { target, node, disk, error } => Some(Feature::Verification),
-            Self::Restore { operation, backup, grain, text } => text.needs(),
+            Self::Restore { operation, backup, grain, definition } => definition.needs(),
             Self::DeleteTarget { name, if_index } => None,
             Self::SetRecoveryKey { sealed } => None,
             Self::Unlock { target } => None,
@@ -133,7 +135,7 @@ impl Needs for BackupCommand {
 impl Needs for ApplyItem {
     fn needs(&self) -> Option<Feature> {
         match self {
-            Self::Grain { new_id, operation, text } => text.needs(),
+            Self::Grain { new_id, operation, definition } => definition.needs(),
             Self::Policy { name, policy } => policy.needs(),
             Self::Node { name, labels, spec } => spec.needs(),
             Self::Target { name, spec } => spec.needs(),

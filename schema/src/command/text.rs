@@ -55,7 +55,7 @@ impl fmt::Display for Command {
             }
             Self::PutPolicy { name, .. } => write!(f, "put policy {name}"),
             Self::DeletePolicy { name, .. } => write!(f, "delete policy {name}"),
-            Self::CreateGrain { text, .. } => write!(f, "create grain {}", text.name),
+            Self::CreateGrain { definition, .. } => write!(f, "create grain {}", definition.name),
             Self::UpdateGrain { grain, .. } => write!(f, "update grain {grain}"),
             Self::RenameGrain { from, to, .. } => write!(f, "rename grain {from} to {to}"),
             Self::TrashGrain { grain, .. } => write!(f, "put grain {grain} into the trash"),

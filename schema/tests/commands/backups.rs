@@ -61,7 +61,7 @@ fn requests() -> Vec<BackupCommand> {
         },
         BackupCommand::Unlock { target: name("s3") },
         BackupCommand::Discard { backups: vec![backup] },
-        BackupCommand::Restore { operation, backup, grain: OTHER, text: Some(text()) },
+        BackupCommand::Restore { operation, backup, grain: OTHER, definition: Some(text()) },
         BackupCommand::Adopt {
             operation,
             grain: OTHER,

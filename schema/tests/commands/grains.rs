@@ -12,7 +12,7 @@ use crate::values::{
 };
 
 pub(crate) fn of_operations() -> Vec<Command> {
-    let start = |work| Command::StartOperation { operation: OPERATION, work, text: None };
+    let start = |work| Command::StartOperation { operation: OPERATION, work, definition: None };
     let summary = Summary {
         message: "moved".to_owned(),
         code: None,
@@ -37,7 +37,7 @@ pub(crate) fn of_operations() -> Vec<Command> {
         start(Work::Drain { node: NODE }),
         start(Work::Snapshot { grain: GRAIN, name: name("before") }),
         start(Work::Restore { grain: GRAIN, snapshot: Guid(5) }),
-        Command::StartOperation { operation: OPERATION, work: clone, text: Some(text()) },
+        Command::StartOperation { operation: OPERATION, work: clone, definition: Some(text()) },
         Command::CancelOperation { operation: OPERATION },
         Command::EnterPhase { operation: OPERATION, phase: Phase::Warm },
         Command::FinishOperation { operation: OPERATION, failed: true, cancelled: false, summary },
@@ -125,7 +125,7 @@ pub(crate) fn of_facts() -> Vec<Command> {
 
 pub(crate) fn of_orphans() -> Vec<Command> {
     let (of, epoch, node) = (GRAIN, EPOCH, NODE);
-    let begin = |work| Command::StartOperation { operation: OPERATION, work, text: None };
+    let begin = |work| Command::StartOperation { operation: OPERATION, work, definition: None };
     let head = Snapshot {
         name: SnapshotName { epoch: EPOCH, seq: 9, purpose: Purpose::Orphan },
         guid: Guid(9),

@@ -16,7 +16,7 @@ use crate::values::{
 pub(crate) fn of_people() -> Vec<Command> {
     let policy = Policy::standard();
     let items = vec![
-        ApplyItem::Grain { new_id: GRAIN, operation: OPERATION, text: text() },
+        ApplyItem::Grain { new_id: GRAIN, operation: OPERATION, definition: text() },
         ApplyItem::Policy { name: name("gold"), policy: policy.clone() },
         ApplyItem::Node {
             name: name("n2"),
@@ -60,7 +60,7 @@ pub(crate) fn of_people() -> Vec<Command> {
                 times: 3,
             }],
         },
-        Command::CreateGrain { grain: GRAIN, operation: OPERATION, text: text() },
+        Command::CreateGrain { grain: GRAIN, operation: OPERATION, definition: text() },
         Command::UpdateGrain {
             grain: GRAIN,
             if_index: Some(1),
@@ -104,11 +104,11 @@ pub(crate) fn of_systems() -> Vec<Command> {
     }))
     .unwrap();
     let addresses = new_node().addresses;
-    let text = GrainDefinition { spec, ..text() };
+    let definition = GrainDefinition { spec, ..text() };
     let items = vec![ApplyItem::Network { name: name("grains"), network: network.clone() }];
     vec![
         register(addresses, facts),
-        Command::CreateGrain { grain: GRAIN, operation: OPERATION, text },
+        Command::CreateGrain { grain: GRAIN, operation: OPERATION, definition },
         Command::Apply { items, prune: None, keep_until: AT, unchanged_after: None },
         Command::PutNetwork { name: network_name.clone(), if_index: Some(1), network },
         Command::DeleteNetwork { name: network_name, if_index: None },

@@ -67,7 +67,7 @@ fn plan_drain(view: PlannerInput<'_>, node: &Node) -> Option<Command> {
     // An operator may have cancelled the drain.
     let begins = alone >= grace && node.drain.is_none() && operation.is_none();
     let work = Work::Drain { node: node.id };
-    begins.then_some(Command::StartOperation { operation: id, work, text: None })
+    begins.then_some(Command::StartOperation { operation: id, work, definition: None })
 }
 
 /// Returns when the grains begin to stop if power has failed for all nodes.

@@ -346,7 +346,7 @@ impl Cluster {
         keys.extend(self.secrets.keys().cloned().map(Key::Secret));
         keys.extend(self.targets.keys().cloned().map(Key::Target));
         keys.extend(self.series.keys().cloned().map(Key::Series));
-        keys.extend(self.idempotency_cache.keys().cloned().map(Key::Answer));
+        keys.extend(self.idempotency_cache.keys().cloned().map(Key::Idempotency));
         for (kind, entries) in &self.audit {
             keys.extend(entries.keys().map(|(index, place)| Key::Audit(*kind, *index, *place)));
         }

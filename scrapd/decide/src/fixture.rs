@@ -74,7 +74,7 @@ impl TestCluster {
     /// Adds a grain that answers on a node, with copies on other nodes.
     pub(crate) fn grain(&mut self, id: GrainId, name: &str, owner: u64, copies: &[u64]) {
         let operation = OperationId(id.0 + 1000);
-        self.apply_ok(Command::CreateGrain { grain: id, operation, text: text(name) });
+        self.apply_ok(Command::CreateGrain { grain: id, operation, definition: text(name) });
         let (to, epoch) = (NodeId(owner), Epoch(0));
         self.apply_ok(Command::AssignGrain {
             grain: id,
@@ -169,7 +169,7 @@ impl TestCluster {
     /// Starts an operation.
     pub(crate) fn begin(&mut self, work: Work) -> OperationId {
         let operation = OperationId(5000 + u128::from(self.cluster.index));
-        self.apply_ok(Command::StartOperation { operation, work, text: None });
+        self.apply_ok(Command::StartOperation { operation, work, definition: None });
         operation
     }
 
@@ -229,7 +229,7 @@ pub(crate) fn rows(cluster: &Cluster) -> BTreeMap<Key, Value> {
         Key::Secret(name) => json!(cluster.secrets.get(name)),
         Key::Target(name) => json!(cluster.targets.get(name)),
         Key::Series(key) => json!(cluster.series.get(key).map(Arc::as_ref)),
-        Key::Answer(key) => json!(cluster.idempotency_cache.get(key)),
+        Key::Idempotency(key) => json!(cluster.idempotency_cache.get(key)),
         Key::Audit(kind, index, place) => json!(cluster.audited(*kind, (*index, *place))),
         Key::Event(index, place) => json!(cluster.events.get(&(*index, *place)).map(Arc::as_ref)),
     };

@@ -352,8 +352,8 @@ mod tests {
     #[test]
     fn creation_fails_when_no_node_can_take_the_grain() {
         let mut world = TestCluster::nodes(1);
-        let (grain, operation, text) = (WEB, OperationId(7), text("web"));
-        world.apply_ok(Command::CreateGrain { grain, operation, text });
+        let (grain, operation, definition) = (WEB, OperationId(7), text("web"));
+        world.apply_ok(Command::CreateGrain { grain, operation, definition });
         world.observed.refresh(&world.cluster, world.now);
         let reason = BlockedReason::NoPlace { refusals: "n1 is cordoned".to_owned() };
         let failure = |world: &TestCluster| {
@@ -377,9 +377,9 @@ mod tests {
     #[test]
     fn hint_names_a_label_that_no_node_has() {
         let mut world = TestCluster::nodes(1);
-        let (grain, operation, mut text) = (WEB, OperationId(7), text("web"));
-        text.spec.placement.require.insert("disk".to_owned(), "ssd".to_owned());
-        world.apply_ok(Command::CreateGrain { grain, operation, text });
+        let (grain, operation, mut definition) = (WEB, OperationId(7), text("web"));
+        definition.spec.placement.require.insert("disk".to_owned(), "ssd".to_owned());
+        world.apply_ok(Command::CreateGrain { grain, operation, definition });
         let reason = BlockedReason::NoPlace { refusals: "n1 lacks it".to_owned() };
         let blocked = Blocked { subject: Subject::Grain(WEB), reason };
         let has_hint = |world: &TestCluster| {

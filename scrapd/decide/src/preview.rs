@@ -340,7 +340,7 @@ fn common_limit(one: &Loss, other: &Loss) -> Loss {
 /// Returns why the state does not permit it.
 pub fn state_with_request(cluster: &Cluster, now: Now, work: &Work) -> Result<Cluster, Refusal> {
     let (operation, work) = (OperationId(u128::MAX), work.clone());
-    state_after(cluster, now, Command::StartOperation { operation, work, text: None })
+    state_after(cluster, now, Command::StartOperation { operation, work, definition: None })
 }
 
 /// Returns a copy of the state after a command.

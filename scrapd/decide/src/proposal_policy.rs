@@ -69,13 +69,13 @@ pub fn require_platform(cluster: &Cluster, command: &Command) -> Result<(), Refu
     {
         return require_platform_at_target(cluster, *backup);
     }
-    let Command::StartOperation { work, text, .. } = command else { return Ok(()) };
-    let (grain, spec, node) = match (work, text) {
+    let Command::StartOperation { work, definition, .. } = command else { return Ok(()) };
+    let (grain, spec, node) = match (work, definition) {
         (Work::Promote { grain, node, .. }, _) => {
             let Some(grain) = cluster.grains.get(grain) else { return Ok(()) };
             (Some(grain), &grain.spec, node)
         }
-        (Work::Fork { node, .. }, Some(text)) => (None, &text.spec, node),
+        (Work::Fork { node, .. }, Some(definition)) => (None, &definition.spec, node),
         _ => return Ok(()),
     };
     // `apply` rejects the other roles.
@@ -291,9 +291,9 @@ mod tests {
     fn new_commands_wait_until_all_members_can_decode_them() {
         let mut world = TestCluster::web(&[2]);
         let create = |change: &dyn Fn(&mut GrainSpec)| {
-            let mut text = text("mail");
-            change(&mut text.spec);
-            Command::CreateGrain { grain: GrainId(7), operation: OperationId(7), text }
+            let mut definition = text("mail");
+            change(&mut definition.spec);
+            Command::CreateGrain { grain: GrainId(7), operation: OperationId(7), definition }
         };
         let with_health = |health: serde_json::Value| {
             create(&|spec| spec.health = serde_json::from_value(health.clone()).unwrap())

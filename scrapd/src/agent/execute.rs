@@ -269,7 +269,7 @@ async fn write_metadata(local: &LocalNode, grain: GrainId, generation: u64) -> A
     });
     let Some((name, manifest, options)) = described else { return Ok(Vec::new()) };
     let mut properties = BTreeMap::from([
-        ("scrap:cluster".to_owned(), local.keeper.cluster.to_string()),
+        ("scrap:cluster".to_owned(), local.certificates.cluster.to_string()),
         ("scrap:name".to_owned(), name),
         ("scrap:manifest".to_owned(), manifest),
         (PROPERTY_GENERATION.to_owned(), generation.to_string()),

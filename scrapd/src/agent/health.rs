@@ -32,7 +32,7 @@ const SERVICES_MAX: usize = 3;
 const INSTALLING_MAX: Duration = Duration::from_secs(30 * 60);
 /// Longest pause between two checks of a grain that is starting. The pause grows, so that a slow start does not cause a
 /// hundred checks per second.
-const CLOSELY_MAX: Duration = Duration::from_secs(1);
+const STARTUP_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Starts a task for every running grain that has none.
 pub(super) fn start_watchers(
@@ -99,7 +99,7 @@ impl CheckTarget {
     /// Returns the interval of the checks.
     fn every(&self) -> Duration {
         let every = self.health.as_ref().map(|health| Duration::from_millis(health.every.ms()));
-        every.unwrap_or(CLOSELY_MAX).max(STARTUP_INTERVAL)
+        every.unwrap_or(STARTUP_INTERVAL_MAX).max(STARTUP_INTERVAL)
     }
 }
 
@@ -131,7 +131,7 @@ struct Watcher {
     start: u64,
     prober: Prober,
     /// Next pause while the grain is starting.
-    closely: Duration,
+    startup_pause: Duration,
     services: ServiceStatus,
     /// End of the last restart of a service that the prober takes into account.
     service_restarted: Option<BootTime>,
@@ -145,7 +145,7 @@ impl Watcher {
             grain,
             start,
             prober: Prober::new(grain),
-            closely: STARTUP_INTERVAL,
+            startup_pause: STARTUP_INTERVAL,
             services: ServiceStatus::default(),
             service_restarted: None,
             installing_since: None,
@@ -210,8 +210,8 @@ impl Watcher {
 
     /// Returns the next pause while the grain is starting.
     fn next_startup_pause(&mut self) -> Duration {
-        let pause = self.closely;
-        self.closely = (pause * 5 / 4).min(CLOSELY_MAX);
+        let pause = self.startup_pause;
+        self.startup_pause = (pause * 5 / 4).min(STARTUP_INTERVAL_MAX);
         pause
     }
 

@@ -139,7 +139,7 @@ fn full_data_folder(local: &LocalNode) -> Option<String> {
     if matches!(local.host.datasets, AnyDatasets::Dir(_)) {
         return None;
     }
-    let folder = local.keeper.files.folder();
+    let folder = local.certificates.files.folder();
     let stat = rustix::fs::statvfs(folder).ok()?;
     let size = |blocks: u64| Bytes(blocks.saturating_mul(stat.f_frsize));
     let folder = folder.display();

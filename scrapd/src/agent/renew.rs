@@ -111,7 +111,7 @@ async fn exit_when_removed(local: &LocalNode) {
         // A node that the leader reaches receives the entry that removes it.
         let pause = if local.consensus.live_leader().is_some() { REMOVAL_CHECK } else { RETRY };
         clock::sleep_aligned(pause).await;
-        if local.consensus.live_leader().is_none() && local.keeper.is_removed().await {
+        if local.consensus.live_leader().is_none() && local.certificates.is_removed().await {
             return;
         }
     }
@@ -186,13 +186,13 @@ async fn end_removed_node(renewer: &Renewer, shutdown: &CancellationToken) {
             () = shutdown.cancelled() => return,
         }
     }
-    local.keeper.release_ca_key().await;
+    local.certificates.release_ca_key().await;
     renewer.daemon.cancel();
 }
 
 /// Returns when another node reports that this one was removed.
 async fn wait_until_removed(local: &LocalNode) {
-    while !local.keeper.is_removed().await {
+    while !local.certificates.is_removed().await {
         tokio::time::sleep(RETRY).await;
     }
 }

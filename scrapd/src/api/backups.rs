@@ -17,7 +17,7 @@ use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
     OperationView, SimulationView,
 };
-use scrap_schema::command::{BackupCommand, GrainDefinition};
+use scrap_schema::command::BackupCommand;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
@@ -191,24 +191,30 @@ fn plan_restore(
                 .to_owned(),
         });
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
-        return (BackupCommand::Restore { operation, backup, grain: grain.id, text: None }, steps);
+        return (
+            BackupCommand::Restore { operation, backup, grain: grain.id, definition: None },
+            steps,
+        );
     }
-    let mut text: GrainDefinition = definition.clone();
+    let mut new = definition.clone();
     if let Some(name) = &body.name {
-        (text.name, text.spec.running) = (name.clone(), body.running);
+        (new.name, new.spec.running) = (name.clone(), body.running);
         // An address belongs to one grain, so the new grain gets its own.
-        for network in [&mut text.spec.network, &mut text.spec.second_network].into_iter().flatten()
-        {
+        for network in [&mut new.spec.network, &mut new.spec.second_network].into_iter().flatten() {
             (network.address, network.address6) = (None, None);
         }
     }
     let create = format!(
         "create grain {} with the manifest that {} had at its last backup",
-        text.name, definition.name
+        new.name, definition.name
     );
-    let last = if text.spec.running { "start it" } else { "leave it stopped" };
-    let command =
-        BackupCommand::Restore { operation, backup, grain: GrainId(new_id()), text: Some(text) };
+    let last = if new.spec.running { "start it" } else { "leave it stopped" };
+    let command = BackupCommand::Restore {
+        operation,
+        backup,
+        grain: GrainId(new_id()),
+        definition: Some(new),
+    };
     (command, vec![create, read, last.to_owned()])
 }
 

@@ -31,7 +31,7 @@ pub struct Daemon {
     /// The id of its cluster.
     pub cluster_id: ClusterId,
     /// Keeps the keys and certificates of this node up to date.
-    pub keeper: CertificateManager,
+    pub certificates: CertificateManager,
     /// The replicated state, and the proposals to change it.
     pub consensus: Consensus,
     /// The reports that the leader has received, and its blocked work. Empty on a node that does not lead.
@@ -69,7 +69,7 @@ impl Daemon {
         Arc::new(LocalNode {
             me: self.me,
             name: self.name.clone(),
-            keeper: self.keeper.clone(),
+            certificates: self.certificates.clone(),
             consensus: self.consensus.clone(),
             peers: self.peers.clone(),
             agent: self.agent.clone(),

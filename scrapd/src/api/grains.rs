@@ -92,11 +92,11 @@ pub(super) async fn create(
 ) -> ApiResult {
     let query = request.query(&["wait"])?;
     let wait = request.wait(&query)?;
-    let text = grain_definition(request.manifest()?)?;
-    request.principal.check_labels(&text.labels)?;
-    request.principal.check_secrets(&text.spec.secrets, &[])?;
+    let definition = grain_definition(request.manifest()?)?;
+    request.principal.check_labels(&definition.labels)?;
+    request.principal.check_secrets(&definition.spec.secrets, &[])?;
     let (grain, operation) = (GrainId(new_id()), fresh_operation());
-    let command = Command::CreateGrain { grain, operation, text: text.clone() };
+    let command = Command::CreateGrain { grain, operation, definition: definition.clone() };
     let outcome = api.try_propose(&request, command).await?;
     let outcome = outcome
         .map_err(|refusal| api.read(|cluster| invalid_manifest(cluster, refusal, |_| None)))?;
@@ -183,9 +183,9 @@ async fn update(
     request: &ApiRequest,
     grain: GrainId,
     if_index: Option<u64>,
-    text: GrainDefinition,
+    definition: GrainDefinition,
 ) -> ApiResult<ApiResult> {
-    let GrainDefinition { name: _, labels, annotations, spec } = text;
+    let GrainDefinition { name: _, labels, annotations, spec } = definition;
     request.principal.check_labels(&labels)?;
     let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.secrets.clone()));
     request.principal.check_secrets(&spec.secrets, &has.unwrap_or_default())?;
@@ -213,17 +213,18 @@ fn apply_patch(grain: &Grain, patch: &serde_json::Value) -> ApiResult<GrainDefin
         bad_manifest(errors.field_errors().into_iter().map(nowhere).collect())
     })?;
     let manifest = manifests.into_iter().next().ok_or_else(|| bad_manifest(Vec::new()))?;
-    let text = grain_definition(manifest)?;
-    check_same_name(grain, &text)?;
-    Ok(text)
+    let definition = grain_definition(manifest)?;
+    check_same_name(grain, &definition)?;
+    Ok(definition)
 }
 
-fn check_same_name(grain: &Grain, text: &GrainDefinition) -> ApiResult<()> {
-    if grain.name == text.name {
+fn check_same_name(grain: &Grain, definition: &GrainDefinition) -> ApiResult<()> {
+    if grain.name == definition.name {
         return Ok(());
     }
-    let detail = format!("a manifest cannot rename grain `{}` to `{}`", grain.name, text.name);
-    let hint = format!("use `scrapctl rename {} {}`", grain.name, text.name);
+    let detail =
+        format!("a manifest cannot rename grain `{}` to `{}`", grain.name, definition.name);
+    let hint = format!("use `scrapctl rename {} {}`", grain.name, definition.name);
     Err(bad_manifest(vec![FieldError::new("/metadata/name", detail).with_hint(hint)]))
 }
 

@@ -133,7 +133,7 @@ pub(super) async fn join(State(api): State<Api>, api_request: ApiRequest) -> Api
         ApiError::bad_value(Code::BadRequest, "/request", &chain(&error))
             .hint("`scrapd join` creates the certificate request")
     })?;
-    let files = &api.daemon.keeper.files;
+    let files = &api.daemon.certificates.files;
     let authority = files.authority().map_err(signing_error)?.ok_or_else(|| {
         ApiError::unavailable(
             "the leader cannot sign certificates yet: it does not have the CA key",
@@ -239,7 +239,7 @@ pub(super) async fn drain(
         return Ok(json_response(index, dry));
     }
     let work = Work::Drain { node };
-    let command = Command::StartOperation { operation: fresh_operation(), work, text: None };
+    let command = Command::StartOperation { operation: fresh_operation(), work, definition: None };
     let outcome = api.propose(&request, command).await?;
     api.operation_started(outcome, wait, &closing).await
 }

@@ -207,7 +207,8 @@ pub(super) async fn discard_orphans(
     });
     for OrphanKey { grain: of, epoch, node } in keys {
         let work = Work::Discard { of, epoch, node, by: Some(client_name(request)) };
-        let command = Command::StartOperation { operation: fresh_operation(), work, text: None };
+        let command =
+            Command::StartOperation { operation: fresh_operation(), work, definition: None };
         match api.try_propose(request, command).await? {
             Err(refusal @ Refusal::InUse { .. }) => return Err(refusal.into()),
             // It stays in the list, for example because its node is gone and a node has an older version.

@@ -59,7 +59,7 @@ pub(super) async fn put(
         tracing::error!(error = chain(&error), "cannot encrypt a secret");
         ApiError::unavailable("the leader cannot encrypt secrets: see its log")
     };
-    let sealer = api.daemon.keeper.files.sealer().map_err(unsealed)?.ok_or_else(|| {
+    let sealer = api.daemon.certificates.files.sealer().map_err(unsealed)?.ok_or_else(|| {
         ApiError::unavailable("the leader cannot encrypt secrets yet: it does not have the CA key")
     })?;
     let sealed = sealer.seal(&name, &request.body).map_err(unsealed)?;

@@ -30,9 +30,10 @@ pub(super) fn local_error(error: impl std::error::Error) -> BackupError {
 ///
 /// # Errors
 /// Returns an error if the key cannot be read or decrypted.
-pub fn recovery_key(keeper: &CertificateManager) -> Result<Option<RecoveryKey>, BackupError> {
-    let sealed = keeper.consensus.read(|cluster| cluster.identity.as_ref()?.recovery_key.clone());
-    keeper.files.recovery_key(sealed.as_deref()).map_err(local_error)
+pub fn recovery_key(certificates: &CertificateManager) -> Result<Option<RecoveryKey>, BackupError> {
+    let sealed =
+        certificates.consensus.read(|cluster| cluster.identity.as_ref()?.recovery_key.clone());
+    certificates.files.recovery_key(sealed.as_deref()).map_err(local_error)
 }
 
 /// Decrypts the secrets that a target needs.
@@ -77,15 +78,15 @@ fn seal_secrets(
 /// # Errors
 /// Returns an error if the target or one of its secrets does not exist.
 pub fn decrypt_keys(
-    keeper: &CertificateManager,
+    certificates: &CertificateManager,
     name: &Name,
 ) -> Result<Option<TargetKeys>, BackupError> {
     let Some((key, cipher)) =
-        recovery_key(keeper)?.zip(keeper.files.sealer().map_err(local_error)?)
+        recovery_key(certificates)?.zip(certificates.files.sealer().map_err(local_error)?)
     else {
         return Ok(None);
     };
-    keeper.consensus.read(|cluster| {
+    certificates.consensus.read(|cluster| {
         let target = cluster.targets.get(name).ok_or_else(|| no_target(name))?;
         let maintains = target
             .job
@@ -102,13 +103,13 @@ fn no_target(name: &Name) -> BackupError {
     BackupError::new(format!("there is no target `{name}`"))
 }
 
-async fn keys(keeper: &CertificateManager, name: &Name) -> Result<TargetKeys, BackupError> {
-    if let Some(keys) = decrypt_keys(keeper, name)? {
+async fn keys(certificates: &CertificateManager, name: &Name) -> Result<TargetKeys, BackupError> {
+    if let Some(keys) = decrypt_keys(certificates, name)? {
         return Ok(keys);
     }
     let mut last = "no other node has it".to_owned();
-    for node in keeper.signers() {
-        match keeper.peers.target_keys(node, name).await {
+    for node in certificates.signers() {
+        match certificates.peers.target_keys(node, name).await {
             Ok(keys) => return Ok(keys),
             Err(error) => last = chain(&error),
         }
@@ -147,7 +148,7 @@ impl OpenTarget {
     ) -> Result<Self, BackupError> {
         let state = local.consensus.read(|cluster| cluster.targets.get(name).cloned());
         let state = state.ok_or_else(|| no_target(name))?;
-        let TargetKeys { secrets, of_grains } = keys(&local.keeper, name).await?;
+        let TargetKeys { secrets, of_grains } = keys(&local.certificates, name).await?;
         // Each removable disk is new once, and a ZFS dataset cannot be created while its pool is missing.
         let is_new = !state.initialized || state.spec.restic.is_none();
         let create = writes && is_new && !state.spec.read_only;

@@ -182,7 +182,7 @@ pub(super) async fn save(
     changes: &CatalogChanges,
 ) -> Result<(), BackupError> {
     let secrets = open.secrets_of_grains.clone();
-    let authorities = local.keeper.files.roots().map_err(local_error)?;
+    let authorities = local.certificates.files.roots().map_err(local_error)?;
     let configuration = local
         .consensus
         .read(|cluster| Configuration::of(cluster, &open.name, secrets?, authorities));
@@ -191,7 +191,7 @@ pub(super) async fn save(
     let json = serde_json::to_vec_pretty(&configuration).map_err(local_error)?;
     let folder = Scratch::create(&local.host.datasets).await.map_err(local_error)?;
     tokio::fs::write(folder.path().join(FILE), json).await.map_err(local_error)?;
-    let (cluster, time) = (local.keeper.cluster, clock::wall());
+    let (cluster, time) = (local.certificates.cluster, clock::wall());
     // The ids order the configurations, also after a clock was ahead.
     let last = saved_by(stored, cluster).last().map_or(0, |last| last.id.0);
     let id = Guid(time.0.unsigned_abs().max(last.saturating_add(1)));

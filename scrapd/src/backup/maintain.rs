@@ -37,7 +37,7 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
     }
     let stored = open.target.list().await.map_err(explain)?;
     let (me, may_prune) =
-        (local.keeper.cluster, state.as_ref().is_some_and(TargetState::may_prune));
+        (local.certificates.cluster, state.as_ref().is_some_and(TargetState::may_prune));
     let backups = backups_of_grains(&stored, open.disk.as_ref(), me);
     let described = match local.consensus.read(|cluster| needs_description(cluster, &backups)) {
         true => configuration::load_last(local, open, &saved_by(&stored, me)).await?,
@@ -95,7 +95,7 @@ async fn prune(
     changes: &mut CatalogChanges,
     must_prune: bool,
 ) -> Result<(), BackupError> {
-    let configurations = saved_by(stored, local.keeper.cluster);
+    let configurations = saved_by(stored, local.certificates.cluster);
     let times: Vec<_> = configurations.iter().map(|stored| stored.time).collect();
     let rules = configurations.into_iter().zip(kept(&configuration_retention(), &times));
     let mut expired: Vec<&Stored> =
@@ -143,7 +143,7 @@ async fn save_templates(
         }
         // The template is being removed, or reported. The next maintenance saves it if it still exists.
         let Some(_lock) = local.agent.reserve(ActionLock::Template(template.id)) else { continue };
-        let (cluster, time) = (local.keeper.cluster, clock::wall());
+        let (cluster, time) = (local.certificates.cluster, clock::wall());
         let (name, is_trial) = (template.name, local.consensus.read(is_trial));
         let label = Label { subject, name, cluster, is_trial, id: template.guid, time };
         let source = Source::Snapshot { id, previous: None, bases: &[] };

@@ -146,7 +146,7 @@ pub(super) async fn save(
         let label = Label {
             subject: Subject::Grain(series_id(grain)),
             name: grain.name.clone(),
-            cluster: local.keeper.cluster,
+            cluster: local.certificates.cluster,
             is_trial: is_trial(cluster),
             id,
             time,

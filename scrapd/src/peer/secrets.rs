@@ -58,11 +58,13 @@ fn encrypted_secrets(
 /// # Errors
 /// Returns an error if a secret is missing, or if its key is lost.
 pub fn open(
-    keeper: &CertificateManager,
+    certificates: &CertificateManager,
     grain: GrainId,
 ) -> Result<Option<DecryptedSecrets>, SecretError> {
-    let Some(sealer) = keeper.files.sealer().map_err(SecretError::Keys)? else { return Ok(None) };
-    let sealed = keeper.consensus.read(|cluster| encrypted_secrets(cluster, grain))?;
+    let Some(sealer) = certificates.files.sealer().map_err(SecretError::Keys)? else {
+        return Ok(None);
+    };
+    let sealed = certificates.consensus.read(|cluster| encrypted_secrets(cluster, grain))?;
     let open = |(name, sealed): (Name, String)| match sealer.open(&name, &sealed) {
         Some(secret) => Ok((name, secret)),
         None => Err(SecretError::Lost(name)),
@@ -76,18 +78,18 @@ pub fn open(
 /// # Errors
 /// Returns an error if the grain cannot get all its secrets. It must not start without them.
 pub async fn deliver(
-    keeper: &CertificateManager,
+    certificates: &CertificateManager,
     place: &SecretsDir,
     grain: GrainId,
     owner: Option<u32>,
 ) -> Result<PathBuf, SecretError> {
-    let mut opened = open(keeper, grain)?;
+    let mut opened = open(certificates, grain)?;
     let mut last = "no other node has it".to_owned();
-    for node in keeper.signers() {
+    for node in certificates.signers() {
         if opened.is_some() {
             break;
         }
-        match keeper.peers.secrets(node, grain).await {
+        match certificates.peers.secrets(node, grain).await {
             Ok(secrets) => opened = Some(secrets),
             Err(error) => last = chain(&error),
         }

@@ -29,7 +29,7 @@ pub(super) async fn target_keys(
     {
         return *response;
     }
-    match backup::access::decrypt_keys(&local.keeper, &target) {
+    match backup::access::decrypt_keys(&local.certificates, &target) {
         Ok(Some(keys)) => Json(keys).into_response(),
         Ok(None) => refusal(StatusCode::CONFLICT, "this node does not have the CA key".to_owned()),
         Err(error) => refusal(StatusCode::CONFLICT, error.to_string()),

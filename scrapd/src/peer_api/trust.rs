@@ -24,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const QUESTION_MAX: usize = 64 << 10;
 
 /// Returns the routes. They read and write files, so their requests move to the runtime that calls this function.
-pub fn routes(keeper: CertificateManager) -> Router {
-    let cluster_guard = from_fn_with_state(keeper.consensus.clone(), require_cluster_node);
+pub fn routes(certificates: CertificateManager) -> Router {
+    let cluster_guard = from_fn_with_state(certificates.consensus.clone(), require_cluster_node);
     let with_time_limit = from_fn(limit_time);
     Router::new()
         .route("/peer/authority", get(authority).post(take_authority))
@@ -36,7 +36,7 @@ pub fn routes(keeper: CertificateManager) -> Router {
         .route("/peer/certificate", post(certificate).layer(with_time_limit))
         .layer(DefaultBodyLimit::max(QUESTION_MAX))
         .layer(from_fn_with_state(Handle::current(), move_connection))
-        .with_state(keeper)
+        .with_state(certificates)
 }
 
 /// Limits the time of a request, so that clients without a certificate cannot keep connections open.
@@ -45,9 +45,9 @@ async fn limit_time(request: Request, next: Next) -> Response {
     answer.unwrap_or_else(|_| StatusCode::REQUEST_TIMEOUT.into_response())
 }
 
-fn reject_caller(keeper: &CertificateManager, caller: Caller) -> Response {
+fn reject_caller(certificates: &CertificateManager, caller: Caller) -> Response {
     tracing::warn!(
-        caller = keeper.consensus.describe_caller(caller),
+        caller = certificates.consensus.describe_caller(caller),
         "rejected a transfer of the CA key: the caller does not sign certificates"
     );
     refusal(
@@ -58,13 +58,13 @@ fn reject_caller(keeper: &CertificateManager, caller: Caller) -> Response {
 
 /// Returns the CA key to a node that must be able to sign certificates.
 async fn authority(
-    State(keeper): State<CertificateManager>,
+    State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
-    if !caller.node().is_some_and(|node| keeper.must_sign(node)) {
-        return reject_caller(&keeper, caller);
+    if !caller.node().is_some_and(|node| certificates.must_sign(node)) {
+        return reject_caller(&certificates, caller);
     }
-    match keeper.files.authority_key() {
+    match certificates.files.authority_key() {
         Ok(key) => Json(key).into_response(),
         Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
     }
@@ -72,14 +72,14 @@ async fn authority(
 
 /// Accepts the CA key from a node that can sign certificates, before this node becomes a voter.
 async fn take_authority(
-    State(keeper): State<CertificateManager>,
+    State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
     Json(key): Json<String>,
 ) -> Response {
-    if !caller.node().is_some_and(|node| keeper.must_sign(node)) {
-        return reject_caller(&keeper, caller);
+    if !caller.node().is_some_and(|node| certificates.must_sign(node)) {
+        return reject_caller(&certificates, caller);
     }
-    match keeper.files.keep_authority(&key) {
+    match certificates.files.keep_authority(&key) {
         Ok(()) => Json(()).into_response(),
         Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
     }
@@ -87,23 +87,23 @@ async fn take_authority(
 
 /// Returns the membership status to any node that has a certificate of this cluster, even if it was removed.
 async fn membership_status(
-    State(keeper): State<CertificateManager>,
+    State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
     let Some(node) = caller.node() else {
         return refusal(StatusCode::UNAUTHORIZED, "only nodes may request this".to_owned());
     };
-    match keeper.membership_status(node) {
+    match certificates.membership_status(node) {
         Ok(standing) => Json(standing).into_response(),
         Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
     }
 }
 
 async fn certificate(
-    State(keeper): State<CertificateManager>,
+    State(certificates): State<CertificateManager>,
     Json(request): Json<CertificateRequest>,
 ) -> Response {
-    match keeper.renew_for_member(&request) {
+    match certificates.renew_for_member(&request) {
         Ok(certificate) => Json(certificate).into_response(),
         Err(why) => refusal(StatusCode::FORBIDDEN, why),
     }

@@ -140,15 +140,15 @@ fn clone_listener(listener: &StdListener) -> anyhow::Result<TcpListener> {
 /// Returns an error if only an operator can remove the cause, or if the consensus of this node has failed.
 pub(crate) async fn open(
     config: &Config,
-    keeper: &CertificateManager,
+    certificates: &CertificateManager,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
     failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
-    let consensus = &keeper.consensus;
+    let consensus = &certificates.consensus;
     let opened = tokio::select! {
-        opened = open_with_retries(config, keeper, listeners, core, failed, shutdown) => opened,
+        opened = open_with_retries(config, certificates, listeners, core, failed, shutdown) => opened,
         // A leader without backends cannot renew leases, and prevents nodes that can from leading.
         never = consensus.avoid_leadership() => match never {},
     };
@@ -160,13 +160,13 @@ pub(crate) async fn open(
 
 async fn open_with_retries(
     config: &Config,
-    keeper: &CertificateManager,
+    certificates: &CertificateManager,
     listeners: &Listeners,
     core: &tokio::runtime::Handle,
     failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
-    let consensus = &keeper.consensus;
+    let consensus = &certificates.consensus;
     let mut waiting: Option<NotReadyListeners> = None;
     let mut last = String::new();
     loop {
@@ -181,7 +181,7 @@ async fn open_with_retries(
                 warn!(
                     "{why}; if this takes minutes, a disk may hang (for ZFS, check `zpool status`)"
                 );
-                waiting = Some(NotReadyListeners::begin(listeners, keeper, core, why)?);
+                waiting = Some(NotReadyListeners::begin(listeners, certificates, core, why)?);
             }
             anyhow::Ok(opening.await)
         };
@@ -207,7 +207,7 @@ async fn open_with_retries(
                 "cannot open the storage and the runtime of this node; retrying every {} s",
                 RETRY.as_secs()
             );
-            waiting = Some(NotReadyListeners::begin(listeners, keeper, core, &why)?);
+            waiting = Some(NotReadyListeners::begin(listeners, certificates, core, &why)?);
             last = why;
         }
         tokio::select! {
@@ -230,16 +230,17 @@ struct NotReadyListeners {
 impl NotReadyListeners {
     fn begin(
         listeners: &Listeners,
-        keeper: &CertificateManager,
+        certificates: &CertificateManager,
         core: &tokio::runtime::Handle,
         why: &str,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
-        let routes = peer_api::trust::routes(keeper.clone()).merge(keeper.consensus.routes());
-        core.spawn(api::serve(listeners.peer(&keeper.consensus)?, routes, stop.clone()));
-        core.spawn(report_reason(keeper.clone(), why.to_owned(), stop.clone()));
-        for api_listener in listeners.api(&keeper.consensus)? {
-            let routes = api::not_ready(&keeper.consensus, why);
+        let routes =
+            peer_api::trust::routes(certificates.clone()).merge(certificates.consensus.routes());
+        core.spawn(api::serve(listeners.peer(&certificates.consensus)?, routes, stop.clone()));
+        core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
+        for api_listener in listeners.api(&certificates.consensus)? {
+            let routes = api::not_ready(&certificates.consensus, why);
             listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
         }
         Ok(Self { stop })
@@ -253,12 +254,13 @@ impl Drop for NotReadyListeners {
 }
 
 /// Reports to the leader why this node is not ready, until `stop` is cancelled.
-async fn report_reason(keeper: CertificateManager, why: String, stop: CancellationToken) {
+async fn report_reason(certificates: CertificateManager, why: String, stop: CancellationToken) {
     while !stop.is_cancelled() {
-        let leader = keeper.consensus.live_leader().filter(|leader| *leader != keeper.me);
+        let leader =
+            certificates.consensus.live_leader().filter(|leader| *leader != certificates.me);
         let report = async {
             if let Some(leader) = leader
-                && let Err(error) = keeper.peers.report_not_ready(leader, &why).await
+                && let Err(error) = certificates.peers.report_not_ready(leader, &why).await
             {
                 debug!(error = chain(&error), "cannot report why this node is not ready");
             }

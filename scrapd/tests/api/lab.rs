@@ -288,7 +288,7 @@ impl Node {
         let settings = RaftSettings { timers, ..RaftSettings::new(dir, me, CLUSTER, trust) };
         let consensus = Consensus::open(settings).await.unwrap();
         let peers = PeerClient::new(consensus.clone()).unwrap();
-        let keeper = CertificateManager {
+        let certificates = CertificateManager {
             me,
             cluster: CLUSTER,
             files,
@@ -299,7 +299,7 @@ impl Node {
             me,
             name: format!("n{number}").parse().unwrap(),
             cluster_id: CLUSTER,
-            keeper,
+            certificates,
             consensus: consensus.clone(),
             leader: leader::LeaderState::default(),
             agent: scrapd::local::agent_state::handle::Handle::default(),
@@ -325,7 +325,7 @@ impl Node {
         };
         let routes =
             consensus.routes().merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));
-        let routes = routes.merge(peer_api::trust::routes(daemon.keeper.clone()));
+        let routes = routes.merge(peer_api::trust::routes(daemon.certificates.clone()));
         tokio::spawn(api::serve(tls(peer), routes, stop.clone()));
         let router = api::routes(daemon.clone());
         tokio::spawn(api::serve(tls(acceptor), router.clone(), stop.clone()));

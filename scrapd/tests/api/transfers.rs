@@ -226,7 +226,7 @@ async fn final_increment_skips_the_stream_limit() {
     let waits = || wait_reason(&lab, grain);
     let (epoch, to, operation) = (Epoch(1), NodeId(2), OperationId(77));
     let work = Work::Drain { node: NodeId(1) };
-    lab.propose(Command::StartOperation { operation, work, text: None }).await;
+    lab.propose(Command::StartOperation { operation, work, definition: None }).await;
     lab.propose(Command::BeginMigration { grain, epoch, operation, to }).await;
     assert!(waits().is_some(), "the grain still runs, so the stream is queued");
     lab.propose(Command::QuiesceGrain { grain, epoch, operation }).await;

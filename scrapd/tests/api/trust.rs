@@ -123,16 +123,21 @@ async fn only_voters_get_ca_key_and_removed_node_is_rejected_at_once() {
 
     let daemon = &lab.nodes[3].daemon;
     let asked = CertificateRequest {
-        certificate: daemon.keeper.files.certificate().unwrap(),
-        request: daemon.keeper.files.key().unwrap().request().unwrap(),
+        certificate: daemon.certificates.files.certificate().unwrap(),
+        request: daemon.certificates.files.key().unwrap().request().unwrap(),
     };
-    assert!(lab.nodes[0].daemon.keeper.renew_for_member(&asked).unwrap().is_some());
+    assert!(lab.nodes[0].daemon.certificates.renew_for_member(&asked).unwrap().is_some());
     let node = NodeId(4);
     lab.propose(Command::RemoveNode { node, if_index: None, leave_orphans: false }).await;
     let (status, why) = authority(&lab, 4).await;
     assert_eq!((status, why.as_str()), (410, "node 4 was removed from this cluster"));
     assert!(
-        lab.nodes[0].daemon.keeper.renew_for_member(&asked).unwrap_err().contains("not a member")
+        lab.nodes[0]
+            .daemon
+            .certificates
+            .renew_for_member(&asked)
+            .unwrap_err()
+            .contains("not a member")
     );
 }
 
@@ -141,7 +146,7 @@ async fn only_voters_get_ca_key_and_removed_node_is_rejected_at_once() {
 async fn node_renews_certificate_and_gets_ca_key_as_voter() {
     let lab = Lab::three().await;
     let daemon = lab.nodes[2].daemon.clone();
-    let (files, trust) = (daemon.keeper.files.clone(), daemon.consensus.trust().clone());
+    let (files, trust) = (daemon.certificates.files.clone(), daemon.consensus.trust().clone());
     let authority = files.authority_key().unwrap().unwrap();
     let long_ago = Timestamp(scrap_host::os::clock::wall().0 - 60 * 24 * 3_600_000);
     let subject = subject(&daemon);
@@ -151,7 +156,7 @@ async fn node_renews_certificate_and_gets_ca_key_as_voter() {
     let (_, until) = trust.validity().unwrap();
     // Delete the CA key, as if the node had never voted.
     files.forget_authority().unwrap();
-    tokio::spawn(daemon.keeper.clone().run(daemon.shutdown.clone()));
+    tokio::spawn(daemon.certificates.clone().run(daemon.shutdown.clone()));
     wait_for("a new certificate", async || trust.validity().is_some_and(|(_, end)| end > until))
         .await;
     assert_ne!(files.certificate().unwrap(), old);
@@ -187,7 +192,7 @@ async fn certificate_renewal_breaks_no_connection() {
             }
         });
     }
-    let (files, trust) = (&daemon.keeper.files, daemon.consensus.trust().clone());
+    let (files, trust) = (&daemon.certificates.files, daemon.consensus.trust().clone());
     let signer = files.authority().unwrap().unwrap();
     let subject = subject(&daemon);
     for days in [25, 26, 27] {
@@ -196,7 +201,7 @@ async fn certificate_renewal_breaks_no_connection() {
         files.renew(&trust, &old, aged).unwrap();
         let (_, until) = trust.validity().unwrap();
         let (ends, before) = (CancellationToken::new(), answered.load(Ordering::Relaxed));
-        let keeps = tokio::spawn(daemon.keeper.clone().run(ends.clone()));
+        let keeps = tokio::spawn(daemon.certificates.clone().run(ends.clone()));
         let is_new = async || trust.validity().is_some_and(|(_, end)| end > until);
         wait_for("a new certificate", is_new).await;
         let goes_on = async || answered.load(Ordering::Relaxed) > before + 50;
@@ -226,24 +231,26 @@ async fn nonvoter_deletes_ca_key() {
     let (voters, peers) = ([1, 2, 3].map(NodeId), peers.collect());
     lab.nodes[0].daemon.consensus.set_members(voters.into(), peers).await.unwrap();
     let daemon = &lab.nodes[3].daemon;
-    let files = &daemon.keeper.files;
+    let files = &daemon.certificates.files;
     assert!(files.authority_key().unwrap().is_some(), "a former voter has the CA key");
-    tokio::spawn(daemon.keeper.clone().run(daemon.shutdown.clone()));
+    tokio::spawn(daemon.certificates.clone().run(daemon.shutdown.clone()));
     wait_for("the deletion of the CA key", async || files.authority_key().unwrap().is_none()).await;
-    assert!(lab.nodes[0].daemon.keeper.files.authority_key().unwrap().is_some());
+    assert!(lab.nodes[0].daemon.certificates.files.authority_key().unwrap().is_some());
 }
 
 /// Without the CA key, no machine can join and no certificate can be renewed.
 #[tokio::test(flavor = "multi_thread")]
 async fn last_ca_key_is_copied_before_deletion() {
     let lab = Lab::three().await;
-    let keepers = lab.nodes.iter().map(|node| &node.daemon.keeper).collect::<Vec<_>>();
+    let keepers = lab.nodes.iter().map(|node| &node.daemon.certificates).collect::<Vec<_>>();
     let has = || {
-        let has = keepers.iter().map(|keeper| keeper.files.authority_key().unwrap().is_some());
+        let has = keepers
+            .iter()
+            .map(|certificates| certificates.files.authority_key().unwrap().is_some());
         has.collect::<Vec<_>>()
     };
-    for keeper in &keepers[1..] {
-        keeper.files.forget_authority().unwrap();
+    for certificates in &keepers[1..] {
+        certificates.files.forget_authority().unwrap();
     }
     keepers[0].release_ca_key().await;
     assert_eq!(has(), [true, false, false]);

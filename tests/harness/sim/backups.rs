@@ -43,15 +43,15 @@ impl Sim {
                 let of = self.grain(grain)?;
                 let newest = self.backups.values().rfind(|(grain, ..)| *grain == of);
                 let backup = newest.context("the grain has no backup")?.1.id;
-                let (mut grain, mut text) = (of, None);
+                let (mut grain, mut definition) = (of, None);
                 if let Some(new) = new.first() {
-                    let definition = describe_grain(&self.committed.grains[&of]).definition;
-                    text = Some(GrainDefinition { name: new.parse()?, ..definition });
+                    let old = describe_grain(&self.committed.grains[&of]).definition;
+                    definition = Some(GrainDefinition { name: new.parse()?, ..old });
                     grain = GrainId(self.next_id());
                     self.names.insert(grain, (*new).to_owned());
                 }
                 let operation = OperationId(self.next_id());
-                BackupCommand::Restore { operation, backup, grain, text }.into()
+                BackupCommand::Restore { operation, backup, grain, definition }.into()
             }
             _ => return Ok(false),
         };

@@ -21,12 +21,14 @@ impl Sim {
         let at = from.map_or(wall(self.now), |from| self.machines[from].now(self.now).wall);
         let proposal = Proposal::own(at, command);
         let index = u64::try_from(self.entries.len()).unwrap() + 1;
-        if let Command::CreateGrain { grain, text, .. }
+        if let Command::CreateGrain { grain, definition, .. }
         | Command::StartOperation {
-            work: Work::Clone { grain, .. }, text: Some(text), ..
+            work: Work::Clone { grain, .. },
+            definition: Some(definition),
+            ..
         } = &proposal.command
         {
-            self.names.insert(*grain, text.name.to_string());
+            self.names.insert(*grain, definition.name.to_string());
         }
         // Only these checks compare the state with the previous one.
         let before = (self.judge.compare_rows

@@ -343,14 +343,14 @@ impl InitialCluster {
             if !is_there || grain.operation.is_some() {
                 bail!("grain {name} does not run on its home node: {grain:?}");
             }
-            let text = GrainSetting { home: None, ..setting.clone() }.text(name);
-            let (id, labels, annotations) = (grain.id, text.labels, text.annotations);
+            let definition = GrainSetting { home: None, ..setting.clone() }.text(name);
+            let (id, labels, annotations) = (grain.id, definition.labels, definition.annotations);
             sim.request(Command::UpdateGrain {
                 grain: id,
                 if_index: None,
                 labels,
                 annotations,
-                spec: text.spec,
+                spec: definition.spec,
             });
         }
         for _ in 0..20 {
@@ -437,7 +437,7 @@ impl Sim {
         if setting.quiet {
             self.quiet.insert(grain);
         }
-        self.request(Command::CreateGrain { grain, operation, text: setting.text(name) });
+        self.request(Command::CreateGrain { grain, operation, definition: setting.text(name) });
     }
 
     /// Returns a node by its name.

@@ -21,7 +21,7 @@ pub(super) fn differs(a: &Cluster, b: &Cluster, key: &Key) -> bool {
         Key::Orphan(key) => a.orphans.get(key) != b.orphans.get(key),
         Key::Token(name) => a.tokens.get(name) != b.tokens.get(name),
         Key::Secret(name) => a.secrets.get(name) != b.secrets.get(name),
-        Key::Answer(key) => a.idempotency_cache.get(key) != b.idempotency_cache.get(key),
+        Key::Idempotency(key) => a.idempotency_cache.get(key) != b.idempotency_cache.get(key),
         Key::Audit(kind, index, place) => {
             let at = (*index, *place);
             a.audited(*kind, at) != b.audited(*kind, at)

@@ -290,7 +290,7 @@ impl Sim {
 
     /// Runs a command that starts an operation.
     fn run_operation_command(&mut self, parts: &[&str]) -> Result<()> {
-        let mut text = None;
+        let mut definition = None;
         let work = match parts {
             ["migrate", grain] => Work::Migrate { grain: self.grain(grain)?, to: None },
             ["migrate", grain, "to", node] => {
@@ -329,13 +329,13 @@ impl Sim {
                 let grain = GrainId(self.next_id());
                 let spec = GrainSpec { running: true, ..self.committed.grains[&from].spec.clone() };
                 let (labels, annotations) = (Labels::new(), Labels::new());
-                text = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
+                definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Clone { from, snapshot: None, grain }
             }
             _ => return self.run_orphan_command(parts),
         };
         let operation = OperationId(self.next_id());
-        self.request(Command::StartOperation { operation, work, text });
+        self.request(Command::StartOperation { operation, work, definition });
         Ok(())
     }
 
@@ -353,7 +353,7 @@ impl Sim {
 
     /// Runs a command for an orphan.
     fn run_orphan_command(&mut self, parts: &[&str]) -> Result<()> {
-        let mut text = None;
+        let mut definition = None;
         let work = match parts {
             ["promote", orphan] => {
                 let key = self.orphan(orphan)?;
@@ -369,7 +369,7 @@ impl Sim {
                 let spec =
                     GrainSpec { running: true, ..self.committed.grains[&key.grain].spec.clone() };
                 let (labels, annotations) = (Labels::new(), Labels::new());
-                text = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
+                definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Fork { grain, of: key.grain, epoch: key.epoch, node: key.node }
             }
             ["orphan", grain, action] => {
@@ -386,7 +386,7 @@ impl Sim {
             _ => bail!("unknown command"),
         };
         let operation = OperationId(self.next_id());
-        self.request(Command::StartOperation { operation, work, text });
+        self.request(Command::StartOperation { operation, work, definition });
         Ok(())
     }
 

@@ -92,7 +92,7 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
         },
         Command::Apply { items, .. } => {
             let item = |item: &'a ApplyItem| match item {
-                ApplyItem::Grain { text, .. } => named(&text.name),
+                ApplyItem::Grain { definition, .. } => named(&definition.name),
                 ApplyItem::Policy { name, .. } => Some(AuditedObject::Policy(name)),
                 ApplyItem::Network { name, .. } => Some(AuditedObject::Network(name)),
                 ApplyItem::Target { name, .. } => Some(AuditedObject::Target(name)),

@@ -62,8 +62,8 @@ pub(super) fn apply(
             Ok(Outcome::Done)
         }
         BackupCommand::Discard { backups } => discard(change, backups),
-        BackupCommand::Restore { operation, backup, grain, text } => {
-            restores::begin(change, *operation, *backup, *grain, text.as_ref())
+        BackupCommand::Restore { operation, backup, grain, definition } => {
+            restores::begin(change, *operation, *backup, *grain, definition.as_ref())
         }
         BackupCommand::Adopt { operation, grain, record, node, epoch, base } => {
             restores::adopt(change, *operation, *grain, record, (*node, *epoch), base.as_ref())

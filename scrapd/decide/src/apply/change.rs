@@ -150,7 +150,7 @@ impl StateChange<'_> {
         }
         for key in gone {
             answers.remove(&key);
-            self.changed_rows.insert(Key::Answer(key));
+            self.changed_rows.insert(Key::Idempotency(key));
         }
         let answer = IdempotentResponse {
             fingerprint: key.fingerprint.clone(),
@@ -159,7 +159,7 @@ impl StateChange<'_> {
             outcome: outcome.clone(),
         };
         self.cluster.idempotency_cache.insert(key.key.clone(), answer);
-        self.changed_rows.insert(Key::Answer(key.key.clone()));
+        self.changed_rows.insert(Key::Idempotency(key.key.clone()));
     }
 }
 

@@ -25,26 +25,26 @@ use crate::rules::{changes_needing_restart, has_changed_owner, may_run};
 pub(super) fn insert(
     change: &mut StateChange<'_>,
     id: GrainId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
     stage: Stage,
 ) -> Result<(), Refusal> {
-    if change.cluster.names.contains_key(&text.name) {
-        return Err(Refusal::NameTaken { what: "grain".to_owned(), name: text.name.clone() });
+    if change.cluster.names.contains_key(&definition.name) {
+        return Err(Refusal::NameTaken { what: "grain".to_owned(), name: definition.name.clone() });
     }
     if change.cluster.grains.contains_key(&id) || change.cluster.purged.contains(&id) {
         return Err(Refusal::out_of_date("the id of the grain is already in use"));
     }
-    known_policy(change, &text.spec)?;
-    secrets::require_secrets(change, &text.spec.secrets)?;
-    let allocation = Allocation::of(change.cluster, id, None, &text.spec)?;
+    known_policy(change, &definition.spec)?;
+    secrets::require_secrets(change, &definition.spec.secrets)?;
+    let allocation = Allocation::of(change.cluster, id, None, &definition.spec)?;
     let Allocation { template, first, second, mac, ids } = allocation;
     let grain = Grain {
         id,
-        name: text.name.clone(),
+        name: definition.name.clone(),
         former_names: BTreeSet::new(),
-        labels: text.labels.clone(),
-        annotations: text.annotations.clone(),
-        spec: text.spec.clone(),
+        labels: definition.labels.clone(),
+        annotations: definition.annotations.clone(),
+        spec: definition.spec.clone(),
         generation: 1,
         created: change.at,
         modified: change.index,
@@ -81,8 +81,8 @@ pub(super) fn insert(
     };
     change.cluster.grains.insert(id, grain);
     change.touch(Key::Grain(id));
-    claim(change, &text.name, id)?;
-    let message = format!("grain {} was created", text.name);
+    claim(change, &definition.name, id)?;
+    let message = format!("grain {} was created", definition.name);
     change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
     Ok(())
 }
@@ -161,7 +161,9 @@ pub(super) fn not_trashed(grain: &Grain) -> Result<(), Refusal> {
 )]
 pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     match command {
-        Command::CreateGrain { grain, operation, text } => create(change, *grain, *operation, text),
+        Command::CreateGrain { grain, operation, definition } => {
+            create(change, *grain, *operation, definition)
+        }
         Command::UpdateGrain { grain, if_index, labels, annotations, spec } => {
             update(change, *grain, *if_index, labels, annotations, spec)
         }
@@ -178,13 +180,13 @@ pub(super) fn create(
     change: &mut StateChange<'_>,
     id: GrainId,
     operation: OperationId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Result<Outcome, Refusal> {
     if change.cluster.operations.contains_key(&operation) {
         return Err(Refusal::out_of_date(format!("operation id {operation} is already in use")));
     }
-    insert(change, id, text, Stage::Unplaced)?;
-    begin(change, operation, Work::Create { grain: id }, &text.name, Phase::Prepare);
+    insert(change, id, definition, Stage::Unplaced)?;
+    begin(change, operation, Work::Create { grain: id }, &definition.name, Phase::Prepare);
     change.grain_mut(id)?.operation = Some(operation);
     Ok(Outcome::Grain { grain: id, operation: Some(operation) })
 }

@@ -73,9 +73,9 @@ fn apply_all(
                 let outcome = nodes::update(change, id, None, labels, spec)?;
                 results.push(result("Node", name, true, &outcome, None));
             }
-            ApplyItem::Grain { new_id, operation, text } => {
-                named.insert(text.name.clone());
-                results.push(grain(change, *new_id, *operation, text)?);
+            ApplyItem::Grain { new_id, operation, definition } => {
+                named.insert(definition.name.clone());
+                results.push(grain(change, *new_id, *operation, definition)?);
             }
         }
     }
@@ -93,8 +93,8 @@ fn require_unchanged(
     index: u64,
 ) -> Result<(), Refusal> {
     let named = items.iter().filter_map(|item| match item {
-        ApplyItem::Grain { text, .. } => {
-            let grain = cluster.grain_named(&text.name)?;
+        ApplyItem::Grain { definition, .. } => {
+            let grain = cluster.grain_named(&definition.name)?;
             Some(("grain", &grain.name, grain.modified))
         }
         ApplyItem::Policy { name, .. } => {
@@ -127,16 +127,23 @@ fn grain(
     change: &mut StateChange<'_>,
     new_id: GrainId,
     operation: OperationId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Result<ApplyResult, Refusal> {
-    let Some(id) = change.cluster.names.get(&text.name).copied() else {
-        refuse_former_name(change.cluster, &text.name)?;
-        let outcome = grains::create(change, new_id, operation, text)?;
-        return Ok(result("Grain", &text.name, false, &outcome, Some(operation)));
+    let Some(id) = change.cluster.names.get(&definition.name).copied() else {
+        refuse_former_name(change.cluster, &definition.name)?;
+        let outcome = grains::create(change, new_id, operation, definition)?;
+        return Ok(result("Grain", &definition.name, false, &outcome, Some(operation)));
     };
-    let outcome = grains::update(change, id, None, &text.labels, &text.annotations, &text.spec)?;
+    let outcome = grains::update(
+        change,
+        id,
+        None,
+        &definition.labels,
+        &definition.annotations,
+        &definition.spec,
+    )?;
     let operation = operations::follow_start(change, id, operation)?;
-    Ok(result("Grain", &text.name, true, &outcome, operation))
+    Ok(result("Grain", &definition.name, true, &outcome, operation))
 }
 
 /// Refuses to create a grain with the former name of another one. The manifest is older than the new name, and would

@@ -23,8 +23,8 @@ mod allowed;
 )]
 pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     match command {
-        Command::StartOperation { operation, work, text } => {
-            start(change, *operation, work, text.as_ref())
+        Command::StartOperation { operation, work, definition } => {
+            start(change, *operation, work, definition.as_ref())
         }
         Command::CancelOperation { operation } => cancel(change, *operation),
         Command::EnterPhase { operation, phase } => enter(change, *operation, *phase),
@@ -51,7 +51,7 @@ pub(super) fn start(
     change: &mut StateChange<'_>,
     id: OperationId,
     work: &Work,
-    text: Option<&GrainDefinition>,
+    definition: Option<&GrainDefinition>,
 ) -> Result<Outcome, Refusal> {
     if change.cluster.operations.contains_key(&id) {
         return Ok(Outcome::Operation { operation: id });
@@ -59,14 +59,14 @@ pub(super) fn start(
     match work {
         Work::Drain { node } => drain(change, id, *node)?,
         Work::Clone { from, snapshot, grain } => {
-            let text =
-                text.ok_or_else(|| Refusal::Invalid { why: "a clone needs a spec".into() })?;
-            clone(change, id, (*from, *snapshot), *grain, text)?;
+            let definition = definition
+                .ok_or_else(|| Refusal::Invalid { why: "a clone needs a spec".into() })?;
+            clone(change, id, (*from, *snapshot), *grain, definition)?;
         }
         Work::Fork { grain, .. } => {
-            let text =
-                text.ok_or_else(|| Refusal::Invalid { why: "a fork needs a spec".into() })?;
-            orphans::fork(change, id, work, *grain, text)?;
+            let definition =
+                definition.ok_or_else(|| Refusal::Invalid { why: "a fork needs a spec".into() })?;
+            orphans::fork(change, id, work, *grain, definition)?;
         }
         Work::Discard { by, .. } => orphans::discard(change, id, work, by.as_deref())?,
         Work::Create { .. } => {
@@ -254,7 +254,7 @@ fn clone(
     id: OperationId,
     from: (GrainId, Option<scrap_schema::snapshot::Guid>),
     grain: GrainId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Result<(), Refusal> {
     let source = change.grain(from.0)?;
     not_trashed(source)?;
@@ -264,9 +264,14 @@ fn clone(
     }
     let (owner, epoch) = (source.owner, source.epoch);
     let (snapshot, orphan) = (from.1, None);
-    insert(change, grain, text, Stage::Cloning { operation: id, from: from.0, snapshot, orphan })?;
+    insert(
+        change,
+        grain,
+        definition,
+        Stage::Cloning { operation: id, from: from.0, snapshot, orphan },
+    )?;
     let work = Work::Clone { from: from.0, snapshot: from.1, grain };
-    begin(change, id, work, &text.name, Phase::Data);
+    begin(change, id, work, &definition.name, Phase::Data);
     let armed = change.grain(grain).map(|new| change.cluster.needs_lease(new))?;
     let new = change.grain_mut(grain)?;
     new.operation = Some(id);

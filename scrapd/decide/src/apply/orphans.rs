@@ -171,7 +171,7 @@ pub(super) fn fork(
     id: OperationId,
     work: &Work,
     grain: GrainId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Result<(), Refusal> {
     let Some(key) = orphan_of(work) else {
         return Err(Refusal::out_of_date("the operation concerns no orphan"));
@@ -180,8 +180,8 @@ pub(super) fn fork(
     runs_grains(change.cluster, key.node)?;
     let (snapshot, orphan) = (Some(head.guid), Some(key.epoch));
     let stage = Stage::Cloning { operation: id, from: key.grain, snapshot, orphan };
-    insert(change, grain, text, stage)?;
-    begin(change, id, work.clone(), &text.name, Phase::Data);
+    insert(change, grain, definition, stage)?;
+    begin(change, id, work.clone(), &definition.name, Phase::Data);
     let armed = change.grain(grain).map(|new| change.cluster.needs_lease(new))?;
     let new = change.grain_mut(grain)?;
     new.operation = Some(id);

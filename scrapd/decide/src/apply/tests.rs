@@ -116,7 +116,7 @@ fn drain_continues_after_a_failover() {
     let mut world = TestCluster::web(&[2]);
     let operation = OperationId(7);
     let work = Work::Drain { node: NodeId(1) };
-    world.apply_ok(Command::StartOperation { operation, work, text: None });
+    world.apply_ok(Command::StartOperation { operation, work, definition: None });
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
     world.apply_ok(Command::BeginMigration { grain, epoch, operation, to });
     world.apply_ok(Command::QuiesceGrain { grain, epoch, operation });
@@ -154,7 +154,7 @@ fn release_is_refused_for_another_order() {
     let mut world = TestCluster::web(&[2]);
     let operation = OperationId(7);
     let work = Work::Drain { node: NodeId(1) };
-    world.apply_ok(Command::StartOperation { operation, work, text: None });
+    world.apply_ok(Command::StartOperation { operation, work, definition: None });
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
     let order = |world: &mut TestCluster| {
         world.apply_ok(Command::BeginMigration { grain, epoch, operation, to });
@@ -192,8 +192,8 @@ fn create_is_refused_with_a_used_operation_id() {
     let mut world = TestCluster::web(&[2]);
     let operation = migration(&mut world);
     let (grain, new_id) = (GrainId(77), GrainId(77));
-    world.apply_refused(Command::CreateGrain { grain, operation, text: text("new") });
-    let items = vec![ApplyItem::Grain { new_id, operation, text: text("new") }];
+    world.apply_refused(Command::CreateGrain { grain, operation, definition: text("new") });
+    let items = vec![ApplyItem::Grain { new_id, operation, definition: text("new") }];
     let (prune, keep_until) = (None, AT);
     world.apply_refused(Command::Apply { items, prune, keep_until, unchanged_after: None });
     assert_eq!(world.cluster.operations[&operation].work.grain(), Some(WEB));
@@ -203,7 +203,7 @@ fn create_is_refused_with_a_used_operation_id() {
 fn grain_can_be_removed_during_creation() {
     let mut world = TestCluster::nodes(3);
     let (grain, operation, keep_until) = (WEB, OperationId(7), AT);
-    world.apply_ok(Command::CreateGrain { grain, operation, text: text("web") });
+    world.apply_ok(Command::CreateGrain { grain, operation, definition: text("web") });
     world.apply_ok(Command::TrashGrain { grain, if_index: None, keep_until });
     let message = "the grain was removed".to_owned();
     assert_eq!(ended(&world, operation), (OperationState::Cancelled, message));

@@ -38,7 +38,7 @@ pub enum Key {
     /// The backups of one grain on one target.
     Series(SeriesKey),
     /// An entry of [`super::Cluster::idempotency_cache`].
-    Answer(String),
+    Idempotency(String),
     /// An entry of the audit log.
     Audit(AuditKind, u64, u32),
     /// An event.

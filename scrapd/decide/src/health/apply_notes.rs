@@ -34,12 +34,12 @@ pub fn apply_notes(
             continue;
         }
         match item {
-            ApplyItem::Grain { text, .. } => {
-                policies.insert(&text.spec.policy);
-                notes.extend(unknown_preferred_node(before, text));
+            ApplyItem::Grain { definition, .. } => {
+                policies.insert(&definition.spec.policy);
+                notes.extend(unknown_preferred_node(before, definition));
                 notes.extend(match action == ApplyAction::Created {
-                    true => removed_data(before, &text.name, exist),
-                    false => lowered_memory(input, before, text),
+                    true => removed_data(before, &definition.name, exist),
+                    false => lowered_memory(input, before, definition),
                 });
             }
             ApplyItem::Policy { name, policy } => {
@@ -54,11 +54,12 @@ pub fn apply_notes(
 }
 
 /// Describes a preferred node that is no member. This is allowed, because the node can join later.
-fn unknown_preferred_node(before: &Cluster, text: &GrainDefinition) -> Option<String> {
-    let node = text.spec.placement.prefer.as_ref().filter(|it| before.node_named(it).is_none())?;
+fn unknown_preferred_node(before: &Cluster, definition: &GrainDefinition) -> Option<String> {
+    let node =
+        definition.spec.placement.prefer.as_ref().filter(|it| before.node_named(it).is_none())?;
     Some(format!(
         "grain {} prefers node {node}, which does not exist; to list the nodes: scrapctl node ls",
-        text.name
+        definition.name
     ))
 }
 
@@ -109,10 +110,10 @@ fn removed_data(before: &Cluster, name: &Name, exists: bool) -> Option<String> {
 fn lowered_memory(
     input: &ViewInput<'_>,
     before: &Cluster,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Option<String> {
-    let grain = before.grain_named(&text.name)?;
-    let limit = text.spec.limits()?.memory;
+    let grain = before.grain_named(&definition.name)?;
+    let limit = definition.spec.limits()?.memory;
     let is_changed = grain.spec.limits().is_none_or(|old| old.memory != limit);
     // Some nodes can limit only containers.
     let owner = grain.owner.and_then(|owner| input.observed.nodes.get(&owner))?;

@@ -205,10 +205,10 @@ fn age_of_copies_is_unknown_until_a_returned_owner_has_checked_them() {
 #[test]
 fn unplaced_grain_is_reported() {
     let mut world = Fixture::new();
-    let mut text = fixture::text("web");
-    text.spec.policy = Policy::standard_name();
+    let mut definition = fixture::text("web");
+    definition.spec.policy = Policy::standard_name();
     let operation = OperationId(70);
-    world.state.apply_ok(Command::CreateGrain { grain: WEB, operation, text });
+    world.state.apply_ok(Command::CreateGrain { grain: WEB, operation, definition });
     world.check_cluster(expect![[r#"
         Healthy, 0/1 running, 3/3 online
     "#]]);

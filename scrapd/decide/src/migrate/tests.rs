@@ -125,7 +125,7 @@ fn migration_rolls_back_once_when_grain_fails_on_both_nodes() {
         world.apply_ok(Command::StartOperation {
             operation: OperationId(8),
             work: Work::Stop { grain: WEB },
-            text: None,
+            definition: None,
         });
         let (failed, cancelled, summary) = (false, false, Default::default());
         let operation = OperationId(8);

@@ -227,7 +227,7 @@ fn promotion_waits_for_a_suspected_owner_but_not_for_a_fenced_one() {
         world.apply_refused(Command::StartOperation {
             operation: OperationId(77),
             work: promote(),
-            text: None
+            definition: None
         }),
         Refusal::OwnerGone { .. }
     ));
@@ -267,8 +267,8 @@ fn orphan_operations_wait_for_an_offline_node() {
 
 fn fork(world: &mut TestCluster) -> Result<(), Refusal> {
     let work = Work::Fork { grain: GrainId(9), of: WEB, epoch: Epoch(1), node: NodeId(1) };
-    let (operation, text) = (OperationId(99), Some(text("web-2")));
-    world.try_apply(Command::StartOperation { operation, work, text }).map(|_| ())
+    let (operation, definition) = (OperationId(99), Some(text("web-2")));
+    world.try_apply(Command::StartOperation { operation, work, definition }).map(|_| ())
 }
 
 #[test]
@@ -286,7 +286,8 @@ fn fork_creates_a_grain_on_the_node_of_the_orphan() {
     };
     assert_eq!(new.stage, stage);
     // The orphan cannot be used for anything else until the fork has its data.
-    let busy = Command::StartOperation { operation: OperationId(5), work: discard(), text: None };
+    let busy =
+        Command::StartOperation { operation: OperationId(5), work: discard(), definition: None };
     assert!(matches!(world.apply_refused(busy.clone()), Refusal::InUse { .. }));
     world.apply_ok(Command::DatasetCreated { grain: GrainId(9), epoch: Epoch(1) });
     world.apply_ok(Command::GrainStarted {
@@ -333,7 +334,8 @@ fn discard_ends_with_the_report_and_names_the_user() {
 
 #[test]
 fn second_operation_on_an_orphan_is_refused() {
-    let start = |work| Command::StartOperation { operation: OperationId(5), work, text: None };
+    let start =
+        |work| Command::StartOperation { operation: OperationId(5), work, definition: None };
     let mut world = diverged();
     report_all_nodes(&mut world);
     for work in [

@@ -201,7 +201,7 @@ fn quiescing() -> TestCluster {
     let mut world = TestCluster::web(&[2]);
     let operation = OperationId(1);
     let work = Work::Migrate { grain: WEB, to: Some(NodeId(2)) };
-    world.apply_ok(Command::StartOperation { operation, work, text: None });
+    world.apply_ok(Command::StartOperation { operation, work, definition: None });
     let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));
     world.apply_ok(Command::BeginMigration { grain, epoch, operation, to });
     world.apply_ok(Command::QuiesceGrain { grain, epoch, operation });

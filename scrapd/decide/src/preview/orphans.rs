@@ -19,10 +19,10 @@ fn preview_request(
     cluster: &Cluster,
     now: Now,
     work: Work,
-    text: Option<GrainDefinition>,
+    definition: Option<GrainDefinition>,
 ) -> Preview {
     let operation = OperationId(u128::MAX);
-    let command = Command::StartOperation { operation, work, text };
+    let command = Command::StartOperation { operation, work, definition };
     let checked = require_platform(cluster, &command);
     match checked.and_then(|()| state_after(cluster, now, command)) {
         Ok(_) => Preview::default(),
@@ -175,19 +175,19 @@ pub fn fork(
     observed: &Observed,
     now: Now,
     orphan: &Orphan,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
 ) -> Preview {
     let view = PlannerInput { cluster, observed, now };
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(u128::MAX), of, epoch, node };
-    let mut preview = preview_request(cluster, now, work, Some(text.clone()));
-    let (name, at) = (&text.name, cluster.node_name(node));
+    let mut preview = preview_request(cluster, now, work, Some(definition.clone()));
+    let (name, at) = (&definition.name, cluster.node_name(node));
     preview.steps.extend(offline_node_step(view, node));
     preview.steps.push(format!(
         "create grain {name} on node {at} with the state of {}",
         orphan.written_until()
     ));
-    if text.spec.running {
+    if definition.spec.running {
         preview.steps.push(format!("start it on node {at}"));
     }
     preview.steps.push("keep the orphan".to_owned());

@@ -350,7 +350,11 @@ fn bases_and_snapshots_of_operations_are_kept() {
     assert_eq!(pruned(&world), [103, 102, 101]);
     let operation = OperationId(1);
     let work = Work::Migrate { grain: WEB, to: Some(NodeId(2)) };
-    world.apply_ok(scrap_schema::command::Command::StartOperation { operation, work, text: None });
+    world.apply_ok(scrap_schema::command::Command::StartOperation {
+        operation,
+        work,
+        definition: None,
+    });
     assert_eq!(pruned(&world), [103, 101]);
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
     web.stage = Stage::Restoring { operation, snapshot: Guid(101) };

@@ -82,7 +82,7 @@ pub(super) async fn start(
     let secrets = match desired.spec.secrets.is_empty() {
         true => None,
         false => Some(
-            secrets::deliver(&local.keeper, &host.secrets, grain, users.map(|ids| ids.base))
+            secrets::deliver(&local.certificates, &host.secrets, grain, users.map(|ids| ids.base))
                 .await?,
         ),
     };

@@ -211,7 +211,7 @@ async fn authenticate_forwarded(api: &Api, node: NodeId, headers: &HeaderMap) ->
     else {
         return none();
     };
-    let signs = api.daemon.keeper.must_sign(node);
+    let signs = api.daemon.certificates.must_sign(node);
     // A node cannot forward an invitation in this way.
     let has_access = |role: &Role| *role != Role::Join;
     if credential == TOKEN {

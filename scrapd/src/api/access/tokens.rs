@@ -125,7 +125,7 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
         (name, servers.take(SERVERS_MAX).collect())
     });
     let cluster = cluster.ok_or_else(|| ApiError::unavailable("there is no cluster yet"))?;
-    let roots = api.daemon.keeper.files.roots().map_err(|error| {
+    let roots = api.daemon.certificates.files.roots().map_err(|error| {
         tracing::error!(error = chain(&error), "cannot read the CA certificates");
         ApiError::internal("this node cannot read the CA certificates of the cluster: see its log")
     })?;
@@ -154,7 +154,7 @@ pub(crate) async fn revoke(
     responses((status = 200, description = "Certificates", body = String, content_type = "application/x-pem-file")))]
 pub(crate) async fn authority(State(api): State<Api>, head: Head) -> ApiResult {
     head.query(&[])?;
-    let roots = api.daemon.keeper.files.roots();
+    let roots = api.daemon.certificates.files.roots();
     let roots =
         roots.map_err(|_| ApiError::unavailable("this node cannot read the CA certificates"))?;
     let kind = [(header::CONTENT_TYPE, "application/x-pem-file")];

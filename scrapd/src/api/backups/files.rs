@@ -53,8 +53,9 @@ impl Wanted {
 
 /// Returns the node that reads the files of a target without a node of its own: one that has storage and the CA key.
 fn reader(api: &Api) -> Option<NodeId> {
-    let (keeper, me) = (&api.daemon.keeper, api.daemon.me);
-    let signers = keeper.must_sign(me).then_some(me).into_iter().chain(keeper.signers());
+    let (certificates, me) = (&api.daemon.certificates, api.daemon.me);
+    let signers =
+        certificates.must_sign(me).then_some(me).into_iter().chain(certificates.signers());
     let is_able = |cluster: &Cluster, node: &NodeId| {
         cluster
             .nodes

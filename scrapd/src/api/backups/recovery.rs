@@ -25,7 +25,7 @@ fn no_ca_key() -> ApiError {
     responses((status = 200, description = "The key", body = RecoveryKeyBody)))]
 pub(crate) async fn get_key(State(api): State<Api>, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
-    let key = recovery_key(&api.daemon.keeper)?.ok_or_else(no_ca_key)?;
+    let key = recovery_key(&api.daemon.certificates)?.ok_or_else(no_ca_key)?;
     api.daemon.audit_buffer.record(&request.principal.who, "read the recovery key", None);
     Ok(json_response(api.read(|cluster| cluster.index), RecoveryKeyBody { key: key.reveal() }))
 }
@@ -42,7 +42,7 @@ pub(crate) async fn put_key(State(api): State<Api>, request: ApiRequest) -> ApiR
     let key =
         key.map_err(|error| ApiError::bad_value(Code::BadRequest, "/key", &error.to_string()))?;
     let failed = |error| ApiError::internal(chain(&error));
-    let cipher = api.daemon.keeper.files.sealer().map_err(failed)?.ok_or_else(no_ca_key)?;
+    let cipher = api.daemon.certificates.files.sealer().map_err(failed)?.ok_or_else(no_ca_key)?;
     let sealed = key.seal(&cipher).map_err(failed)?;
     api.propose(&request, BackupCommand::SetRecoveryKey { sealed }.into()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -33,11 +33,11 @@ pub(crate) async fn start_operation(
     closing: &StreamGuard,
     request: &ApiRequest,
     work: Work,
-    text: Option<GrainDefinition>,
+    definition: Option<GrainDefinition>,
 ) -> ApiResult {
     let wait = request.wait(&request.query(&["wait"])?)?;
     let operation = fresh_operation();
-    let command = Command::StartOperation { operation, work, text };
+    let command = Command::StartOperation { operation, work, definition };
     let outcome = api.propose(request, command).await?;
     api.operation_started(outcome, wait, closing).await
 }
@@ -85,7 +85,7 @@ pub(crate) async fn restart_failed_grain(
         return None;
     }
     let (operation, work) = (fresh_operation(), Work::Restart { grain });
-    let command = Command::StartOperation { operation, work, text: None };
+    let command = Command::StartOperation { operation, work, definition: None };
     // The manifest is applied, whatever the result is. The node starts the program again in any case.
     let outcome = api.propose_next(request, command).await.ok()?;
     outcome.is_ok().then_some(operation)
@@ -352,7 +352,7 @@ pub(crate) async fn clone(
     let body: CloneBody = request.json()?;
     let source = api.read(|cluster| find_grain(cluster, &name).cloned())?;
     let snapshot = match &body.snapshot {
-        Some(text) => Some(snapshots::reserve(&api, &source, text).await?.guid),
+        Some(definition) => Some(snapshots::reserve(&api, &source, definition).await?.guid),
         None => None,
     };
     let mut spec = source.spec.clone();
@@ -374,14 +374,14 @@ pub(crate) async fn clone(
     if !faults.is_empty() {
         return Err(crate::api::error::bad_manifest(faults));
     }
-    let text = GrainDefinition {
+    let definition = GrainDefinition {
         name: body.name,
         labels: source.labels.clone(),
         annotations: source.annotations.clone(),
         spec,
     };
     let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()) };
-    start_operation(&api, &closing, &request, work, Some(text)).await
+    start_operation(&api, &closing, &request, work, Some(definition)).await
 }
 
 /// Rates all nodes as places for a grain.
@@ -407,10 +407,10 @@ pub(crate) async fn placement(State(api): State<Api>, Named(name): Named, head: 
     responses((status = 200, description = "Best first. No grain is created", body = PlacementView)))]
 pub(crate) async fn place_new(State(api): State<Api>, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
-    let text = grain_definition(request.manifest()?)?;
+    let definition = grain_definition(request.manifest()?)?;
     api.ensure_linearizable().await?;
     api.with_view_input(|input| {
-        let GrainDefinition { spec, labels, .. } = &text;
+        let GrainDefinition { spec, labels, .. } = &definition;
         let wanted = PlacementRequest { purpose: PlacementPurpose::Run, grain: None, spec, labels };
         let ranking = place(input.cluster, input.observed, wanted);
         Ok(json_response(input.cluster.index, view::placement(input, &ranking, None)))

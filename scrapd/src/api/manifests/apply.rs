@@ -111,7 +111,7 @@ fn to_apply_item(manifest: Manifest) -> ApplyItem {
         ManifestKind::Grain(spec) => ApplyItem::Grain {
             new_id: GrainId(new_id()),
             operation: fresh_operation(),
-            text: GrainDefinition { name, labels, annotations: metadata.annotations, spec },
+            definition: GrainDefinition { name, labels, annotations: metadata.annotations, spec },
         },
         ManifestKind::Policy(policy) => ApplyItem::Policy { name, policy },
         ManifestKind::Node(spec) => ApplyItem::Node { name, labels, spec },
@@ -150,19 +150,20 @@ fn apply_results(outcome: Outcome) -> ApiResult<Vec<ApplyResult>> {
 
 /// Returns the changed fields that restart a grain, as JSON pointers.
 fn restart_causes(before: &Cluster, item: &ApplyItem) -> Vec<String> {
-    let ApplyItem::Grain { text, .. } = item else { return Vec::new() };
-    let Some(grain) = before.grain_named(&text.name) else { return Vec::new() };
-    let causes = preview::restart_causes(before, grain, &text.spec);
+    let ApplyItem::Grain { definition, .. } = item else { return Vec::new() };
+    let Some(grain) = before.grain_named(&definition.name) else { return Vec::new() };
+    let causes = preview::restart_causes(before, grain, &definition.spec);
     causes.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns the differences between an object in the previous state and in the set.
 fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
     let (old, new) = match item {
-        ApplyItem::Grain { text, .. } => {
-            let old =
-                before.grain_named(&text.name).map(|grain| json(&view::grain_manifest(grain)));
-            (old, json(&as_manifest(text)))
+        ApplyItem::Grain { definition, .. } => {
+            let old = before
+                .grain_named(&definition.name)
+                .map(|grain| json(&view::grain_manifest(grain)));
+            (old, json(&as_manifest(definition)))
         }
         ApplyItem::Policy { name, policy } => {
             let old = before.policies.get(name).map(|state| spec_as_json(&state.policy));
@@ -188,14 +189,14 @@ fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
     old.map_or_else(Vec::new, |old| differences(&old, &new))
 }
 
-fn as_manifest(text: &GrainDefinition) -> Manifest {
+fn as_manifest(definition: &GrainDefinition) -> Manifest {
     Manifest {
         metadata: scrap_schema::manifest::Metadata {
-            name: text.name.clone(),
-            labels: text.labels.clone(),
-            annotations: text.annotations.clone(),
+            name: definition.name.clone(),
+            labels: definition.labels.clone(),
+            annotations: definition.annotations.clone(),
         },
-        kind: ManifestKind::Grain(text.spec.clone()),
+        kind: ManifestKind::Grain(definition.spec.clone()),
         line: 1,
     }
 }

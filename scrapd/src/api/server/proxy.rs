@@ -110,7 +110,7 @@ async fn trusted_forwarder(api: &Api) -> Option<NodeId> {
     if leader.is_some() {
         return leader;
     }
-    for node in api.daemon.keeper.signers() {
+    for node in api.daemon.certificates.signers() {
         if api.daemon.peers.membership_status(node).await.is_ok() {
             return Some(node);
         }
@@ -119,11 +119,11 @@ async fn trusted_forwarder(api: &Api) -> Option<NodeId> {
 }
 
 fn on_behalf_of(api: &Api, node: NodeId, request: &Request) -> OnBehalfOf {
-    let keeper = &api.daemon.keeper;
+    let certificates = &api.daemon.certificates;
     forwarded_identity(
         request.extensions().get(),
-        keeper.must_sign(node),
-        keeper.must_sign(keeper.me),
+        certificates.must_sign(node),
+        certificates.must_sign(certificates.me),
     )
 }
 

@@ -124,7 +124,7 @@ fn grain_view_contains_all_fields() {
 fn migration_contains_its_progress() {
     let mut input = Fixture::with_web();
     let work = Work::Migrate { grain: WEB, to: Some(NodeId(2)) };
-    input.run(Command::StartOperation { operation: MOVE, work, text: None });
+    input.run(Command::StartOperation { operation: MOVE, work, definition: None });
     let (epoch, operation, to) = (Epoch(1), MOVE, NodeId(2));
     input.run(Command::BeginMigration { grain: WEB, epoch, operation, to });
     let mut report = running();

@@ -153,15 +153,15 @@ impl Recovery<'_> {
             }
         }
         restores.sort_by_key(|(it, backup)| (Reverse(it.spec.stop.order), backup.size));
-        for (mut text, Backup { id, time, warning, .. }) in restores {
+        for (mut definition, Backup { id, time, warning, .. }) in restores {
             if *rehearse {
-                text.spec = isolated(text.spec);
+                definition.spec = isolated(definition.spec);
             }
             let warning = warning.as_ref().map(|it| format!(", but {it}")).unwrap_or_default();
-            let (name, data) = (text.name.clone(), format!("the backup of {time}{warning}"));
-            let (grain, backup, text) = (GrainId(new_id()), *id, Some(text));
+            let (name, data) = (definition.name.clone(), format!("the backup of {time}{warning}"));
+            let (grain, backup, definition) = (GrainId(new_id()), *id, Some(definition));
             let restore =
-                |operation| BackupCommand::Restore { operation, backup, grain, text }.into();
+                |operation| BackupCommand::Restore { operation, backup, grain, definition }.into();
             self.create_grain(&name, data, restore).await?;
             if at.is_some() {
                 // Otherwise the newest backup has the data that the operator has rejected. A grain without a target

@@ -43,7 +43,7 @@ pub(super) async fn choose(
     body: &RecoverBody,
 ) -> Result<Source, BackupError> {
     let mut all = Vec::new();
-    let others = stored.iter().map(|it| it.cluster).filter(|it| *it != local.keeper.cluster);
+    let others = stored.iter().map(|it| it.cluster).filter(|it| *it != local.certificates.cluster);
     for id in others.collect::<BTreeSet<_>>() {
         let candidates = configurations(stored, id, body.at);
         let Some((used, saved)) = load_last(local, open, &candidates).await? else { continue };

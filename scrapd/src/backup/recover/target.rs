@@ -46,7 +46,7 @@ pub async fn from_target(
         local_error(error)
             .with_hint("`scrapd init` has printed it on the first node of the lost cluster")
     })?;
-    let cipher = local.keeper.files.sealer().map_err(local_error)?.ok_or_else(|| {
+    let cipher = local.certificates.files.sealer().map_err(local_error)?.ok_or_else(|| {
         BackupError::new("this node does not vote")
             .with_hint("use a node that `scrapctl cluster` lists as a voter")
     })?;
@@ -102,7 +102,7 @@ pub async fn from_target(
 
 impl Recovery<'_> {
     fn has_key(&self, key: &RecoveryKey) -> bool {
-        recovery_key(&self.local.keeper).ok().flatten().as_ref() == Some(key)
+        recovery_key(&self.local.certificates).ok().flatten().as_ref() == Some(key)
     }
 
     fn target_in_use(&self) -> Option<Name> {

@@ -42,7 +42,7 @@ pub(crate) fn name_of(key: &Key) -> RowName {
         Key::Secret(name) => ("secret", name.to_string()),
         Key::Target(name) => ("target", name.to_string()),
         Key::Series((target, series)) => ("series", format!("{target}.{series}")),
-        Key::Answer(key) => ("answer", key.clone()),
+        Key::Idempotency(key) => ("answer", key.clone()),
         Key::Audit(kind, index, place) => {
             let kind = match kind {
                 AuditKind::Done => "audit",
@@ -79,7 +79,7 @@ pub(crate) fn body_of(cluster: &Cluster, key: &Key) -> Result<Option<Vec<u8>>, s
         Key::Secret(name) => body(cluster.secrets.get(name)),
         Key::Target(name) => body(cluster.targets.get(name)),
         Key::Series(key) => body(cluster.series.get(key).map(Arc::as_ref)),
-        Key::Answer(key) => body(cluster.idempotency_cache.get(key)),
+        Key::Idempotency(key) => body(cluster.idempotency_cache.get(key)),
         Key::Audit(kind, index, place) => body(cluster.audited(*kind, (*index, *place))),
         Key::Event(index, place) => body(cluster.events.get(&(*index, *place)).map(Arc::as_ref)),
     }
@@ -146,7 +146,7 @@ fn put(cluster: &mut Cluster, kind: &str, id: &str, body: &[u8]) -> Result<Key, 
             cluster.series.insert(key.clone(), Arc::new(serde_json::from_slice(body)?));
             Key::Series(key)
         }
-        "answer" => Key::Answer(insert(&mut cluster.idempotency_cache, id, body)?),
+        "answer" => Key::Idempotency(insert(&mut cluster.idempotency_cache, id, body)?),
         "audit" | "told" | "refusal" => {
             let entry: AuditEntry = serde_json::from_slice(body)?;
             let (kind, index, place) = (entry.kind(), entry.index, entry.place);
@@ -221,7 +221,7 @@ mod tests {
             "labels": {}, "addresses": {"api": "a:1", "peer": "a:2"}, "facts": {"cpu": "4",
             "memory": "8GiB", "disk": "8GiB", "arch": "x86_64", "os": "linux", "templates": [],
             "version": "0"}}});
-        let text = GrainDefinition {
+        let definition = GrainDefinition {
             name: "web".parse().unwrap(),
             labels: Labels::new(),
             annotations: Labels::new(),
@@ -230,7 +230,7 @@ mod tests {
         let policy = Policy::standard();
         let commands = [
             serde_json::from_value(form).unwrap(),
-            Command::CreateGrain { grain: GRAIN, operation: OperationId(8), text },
+            Command::CreateGrain { grain: GRAIN, operation: OperationId(8), definition },
             Command::PutPolicy { name: "gold".parse().unwrap(), if_index: None, policy },
             Command::PutSecret {
                 name: "db".parse().unwrap(),

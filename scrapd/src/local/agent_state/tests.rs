@@ -310,9 +310,9 @@ fn failed_start_is_cleared_when_grain_is_trashed() {
     }
     let (name, labels, annotations) = ("web".parse().unwrap(), Labels::new(), Labels::new());
     let spec = serde_json::from_str("{}").unwrap();
-    let text = GrainDefinition { name, labels, annotations, spec };
+    let definition = GrainDefinition { name, labels, annotations, spec };
     let (grain, operation) = (WEB, OperationId(1));
-    commit(&mut cluster, Command::CreateGrain { grain, operation, text });
+    commit(&mut cluster, Command::CreateGrain { grain, operation, definition });
     let (failed, cancelled, summary) = (true, false, Summary::default());
     commit(&mut cluster, Command::FinishOperation { operation, failed, cancelled, summary });
     let (mut state, lock) = (AgentState::default(), ActionLock::Run(WEB));

@@ -39,14 +39,14 @@ pub(super) fn begin(
     operation: OperationId,
     backup: Guid,
     grain: GrainId,
-    text: Option<&GrainDefinition>,
+    definition: Option<&GrainDefinition>,
 ) -> Result<Outcome, Refusal> {
     if change.cluster.operations.contains_key(&operation) {
         return Ok(Outcome::Operation { operation });
     }
     let (source, record) = source(change.cluster, operation, backup)?;
-    match text {
-        Some(text) => create(change, operation, grain, text, &record)?,
+    match definition {
+        Some(definition) => create(change, operation, grain, definition, &record)?,
         None => {
             require_restorable(change, grain, &source, &record)?;
             operations::start(change, operation, &Work::Restore { grain, snapshot: backup }, None)?;
@@ -123,17 +123,17 @@ fn create(
     change: &mut StateChange<'_>,
     operation: OperationId,
     id: GrainId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
     record: &SeriesRecord,
 ) -> Result<(), Refusal> {
-    let name = &text.name;
+    let name = &definition.name;
     match (*name == record.definition.name, grain_of_series(change.cluster, record.id)) {
-        (true, None) => create_successor(change, operation, id, text, record),
+        (true, None) => create_successor(change, operation, id, definition, record),
         (true, Some(grain)) if grain.trashed_until.is_some() => Err(Refusal::Impossible {
             why: format!("grain {name} is in the trash, with its newest data and its addresses"),
             hint: format!("bring it back with `scrapctl undelete {name}`, or add `--as NEW`"),
         }),
-        (true, Some(_)) | (false, _) => grains::create(change, id, operation, text).map(drop),
+        (true, Some(_)) | (false, _) => grains::create(change, id, operation, definition).map(drop),
     }
 }
 
@@ -142,20 +142,20 @@ fn create_successor(
     change: &mut StateChange<'_>,
     operation: OperationId,
     id: GrainId,
-    text: &GrainDefinition,
+    definition: &GrainDefinition,
     record: &SeriesRecord,
 ) -> Result<(), Refusal> {
-    let mut with_addresses = text.clone();
+    let mut with_addresses = definition.clone();
     let spec = &mut with_addresses.spec;
     for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
         let former = record.networks.iter().find(|former| former.name == network.name);
         *network = former.unwrap_or(network).clone();
     }
     if grains::create(change, id, operation, &with_addresses).is_err() {
-        grains::create(change, id, operation, text)?;
+        grains::create(change, id, operation, definition)?;
     }
     let grain = change.grain_mut(id)?;
-    grain.spec = text.spec.clone();
+    grain.spec = definition.spec.clone();
     grain.backups.series = Some(record.id).filter(|series| *series != id);
     Ok(())
 }
@@ -200,8 +200,8 @@ pub(super) fn begin_test(
     let name = name.map_err(|_| Refusal::out_of_date("the copy has no valid name"))?;
     let annotations = [("restore-test".to_owned(), record.definition.name.to_string())].into();
     let spec = spec_of_copy(record.definition.spec, source.backup.size);
-    let text = GrainDefinition { name, labels: Labels::new(), annotations, spec };
-    if let Err(refusal) = grains::create(change, copy, operation, &text) {
+    let definition = GrainDefinition { name, labels: Labels::new(), annotations, spec };
+    if let Err(refusal) = grains::create(change, copy, operation, &definition) {
         return Ok(Err((record.id, refusal)));
     }
     change.grain_mut(copy)?.backups =

@@ -24,7 +24,7 @@ fn rename_node(node: u64, from: &str, to: &str) -> Command {
 
 fn apply_manifest(named: &str) -> Command {
     let (new_id, operation) = (GrainId(77), OperationId(77));
-    let items = vec![ApplyItem::Grain { new_id, operation, text: text(named) }];
+    let items = vec![ApplyItem::Grain { new_id, operation, definition: text(named) }];
     Command::Apply { items, prune: None, keep_until: Timestamp(5), unchanged_after: None }
 }
 

@@ -39,7 +39,8 @@ fn removed_snapshot_cannot_be_used() {
     world.apply_ok(remove(104));
     let work = Work::Restore { grain: WEB, snapshot: Guid(104) };
     let operation = OperationId(77);
-    let refusal = world.apply_refused(Command::StartOperation { operation, work, text: None });
+    let refusal =
+        world.apply_refused(Command::StartOperation { operation, work, definition: None });
     assert_eq!(refusal.to_string(), format!("there is no snapshot `{}`", Guid(104)));
 }
 

@@ -30,7 +30,7 @@ fn system(name: &str, requested: Value) -> GrainDefinition {
 
 fn create(id: u128, requested: Value) -> Command {
     let (grain, operation) = (GrainId(id), OperationId(id + 1000));
-    Command::CreateGrain { grain, operation, text: system(&format!("g{id}"), requested) }
+    Command::CreateGrain { grain, operation, definition: system(&format!("g{id}"), requested) }
 }
 
 fn world(pools: Value) -> TestCluster {
@@ -126,8 +126,8 @@ fn values_are_not_reused_until_the_grain_is_purged() {
 /// Returns the command that creates a grain with this number of user ids. `None`: with the default.
 fn create_with_ids(id: u128, count: Option<u32>) -> Command {
     let mut command = create(id, Value::Null);
-    if let Command::CreateGrain { text, .. } = &mut command {
-        text.spec.resources.ids = count;
+    if let Command::CreateGrain { definition, .. } = &mut command {
+        definition.spec.resources.ids = count;
     }
     command
 }
@@ -227,14 +227,14 @@ fn mac_address_is_local_and_stable() {
 }
 
 fn update(id: u128, requested: Value) -> Command {
-    let text = system("any", requested);
-    let (labels, annotations) = (text.labels, text.annotations);
+    let definition = system("any", requested);
+    let (labels, annotations) = (definition.labels, definition.annotations);
     Command::UpdateGrain {
         grain: GrainId(id),
         if_index: None,
         labels,
         annotations,
-        spec: text.spec,
+        spec: definition.spec,
     }
 }
 
@@ -258,12 +258,12 @@ fn address_changes_only_while_grain_is_stopped() {
     stopped.spec.running = false;
     let mut off = system("any", json!({"name": "grains"}));
     off.spec.running = false;
-    let to = |text: GrainDefinition| Command::UpdateGrain {
+    let to = |definition: GrainDefinition| Command::UpdateGrain {
         grain,
         if_index: None,
-        labels: text.labels,
-        annotations: text.annotations,
-        spec: text.spec,
+        labels: definition.labels,
+        annotations: definition.annotations,
+        spec: definition.spec,
     };
     world.apply_ok(to(off));
     world.apply_ok(Command::GrainStopped { grain, epoch, at: world.now.wall, seen: None });
@@ -291,10 +291,10 @@ fn template_of_grain_with_data_cannot_change() {
     world.apply_ok(Command::AssignGrain { grain, epoch: Epoch(0), to, base: None, cause });
     let refusal = alpine(&mut world).unwrap_err().to_string();
     assert!(refusal.starts_with("grain g1 was created from `debian-13`"), "{refusal}");
-    if let Command::CreateGrain { grain, operation, text } = &mut new {
+    if let Command::CreateGrain { grain, operation, definition } = &mut new {
         (*grain, *operation) = (GrainId(2), OperationId(2));
-        text.name = "other".parse().unwrap();
-        text.spec.template = "gentoo".parse().unwrap();
+        definition.name = "other".parse().unwrap();
+        definition.spec.template = "gentoo".parse().unwrap();
     }
     assert_eq!(world.apply_refused(new).to_string(), "there is no template `gentoo`");
 }
@@ -345,8 +345,9 @@ fn networks_share_no_addresses() {
 /// Returns the command that creates grain 1 in the networks `grains` and `devices`.
 fn with_second_network() -> Command {
     let mut command = create(1, json!({"name": "grains"}));
-    if let Command::CreateGrain { text, .. } = &mut command {
-        text.spec.second_network = serde_json::from_value(json!({"name": "devices"})).unwrap();
+    if let Command::CreateGrain { definition, .. } = &mut command {
+        definition.spec.second_network =
+            serde_json::from_value(json!({"name": "devices"})).unwrap();
     }
     command
 }
@@ -382,9 +383,9 @@ fn apply_creates_networks_first() {
     let mut world = TestCluster::nodes(1);
     world.apply_ok(add_template(DEBIAN, "debian-13"));
     let (name, network) = ("grains".parse().unwrap(), network(json!({"v4": "10.0.0.0/24"})));
-    let text = system("web", json!({"name": "grains"}));
+    let definition = system("web", json!({"name": "grains"}));
     let items = vec![
-        ApplyItem::Grain { new_id: GrainId(1), operation: OperationId(1), text },
+        ApplyItem::Grain { new_id: GrainId(1), operation: OperationId(1), definition },
         ApplyItem::Network { name, network },
     ];
     let (prune, keep_until, unchanged_after) = (None, Timestamp(0), None);

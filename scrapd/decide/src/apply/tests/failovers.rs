@@ -97,7 +97,7 @@ fn owner_is_off_counts_only_after_the_fence() {
     world.cluster.grains.get_mut(&WEB).unwrap().armed = false;
     let ask = Work::Failover { grain: WEB, to: None, accept_loss: None, owner_is_off: true };
     let (operation, work) = (OperationId(7), ask);
-    let command = Command::StartOperation { operation, work: work.clone(), text: None };
+    let command = Command::StartOperation { operation, work: work.clone(), definition: None };
     assert!(matches!(world.apply_refused(command.clone()), Refusal::OwnerAlive { .. }));
     world.apply_ok(Command::SuspectNode { node: NodeId(1), boot: BootId(1), last_contact: AT });
     world.apply_ok(command);
@@ -133,7 +133,8 @@ fn requested_failover_ends_the_operation_of_the_lost_owner() {
     let mut world = TestCluster::web(&[2]);
     migration(&mut world);
     world.fence(1);
-    let command = |work| Command::StartOperation { operation: OperationId(7), work, text: None };
+    let command =
+        |work| Command::StartOperation { operation: OperationId(7), work, definition: None };
     assert!(matches!(world.apply_refused(command(failover)), Refusal::Busy { .. }));
 }
 
@@ -149,7 +150,7 @@ fn operations_of_the_owner_are_refused_while_it_is_offline() {
         Work::Migrate { grain: WEB, to: None },
     ];
     for work in works {
-        let command = Command::StartOperation { operation: OperationId(7), work, text: None };
+        let command = Command::StartOperation { operation: OperationId(7), work, definition: None };
         assert!(matches!(world.apply_refused(command), Refusal::OwnerGone { .. }));
     }
 }

@@ -67,7 +67,7 @@ fn work() -> impl Strategy<Value = Work> {
 fn wishes() -> BoxedStrategy<Command> {
     prop_oneof![
         3 => (grain(), operation(), name()).prop_map(|(grain, operation, name)| {
-            Command::CreateGrain { grain, operation, text: text(name.as_str()) }
+            Command::CreateGrain { grain, operation, definition: text(name.as_str()) }
         }),
         1 => (grain(), name(), any::<bool>()).prop_map(|(grain, name, running)| {
             let mut new = text(name.as_str());
@@ -85,7 +85,7 @@ fn wishes() -> BoxedStrategy<Command> {
         1 => grain().prop_map(|grain| Command::UndeleteGrain { grain }),
         1 => grain().prop_map(|grain| Command::PurgeGrain { grain, if_index: None }),
         4 => (operation(), work(), name()).prop_map(|(operation, work, name)| {
-            Command::StartOperation { operation, work, text: Some(text(name.as_str())) }
+            Command::StartOperation { operation, work, definition: Some(text(name.as_str())) }
         }),
         1 => operation().prop_map(|operation| Command::CancelOperation { operation }),
         2 => (operation(), any::<bool>(), any::<bool>()).prop_map(|(operation, failed, cancelled)| {
@@ -99,7 +99,7 @@ fn wishes() -> BoxedStrategy<Command> {
         1 => (grain(), operation(), name(), any::<bool>()).prop_map(|(new_id, operation, name, prune)| {
             let items = vec![
                 ApplyItem::Policy { name: "mine".parse().unwrap(), policy: Policy::standard() },
-                ApplyItem::Grain { new_id, operation, text: text(name.as_str()) },
+                ApplyItem::Grain { new_id, operation, definition: text(name.as_str()) },
             ];
             let prune = prune.then(Labels::new);
             Command::Apply { items, prune, keep_until: AT, unchanged_after: None }

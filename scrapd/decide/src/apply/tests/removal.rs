@@ -157,7 +157,8 @@ fn orphan_of_a_removed_node_is_taken_off_the_list_at_once() {
     let node = NodeId(3);
     world.apply_ok(Command::RemoveNode { node, if_index: None, leave_orphans: true });
     let promoted = Work::Promote { grain: WEB, epoch: Epoch(1), node };
-    let promote = Command::StartOperation { operation: OperationId(7), work: promoted, text: None };
+    let promote =
+        Command::StartOperation { operation: OperationId(7), work: promoted, definition: None };
     assert!(matches!(world.apply_refused(promote), Refusal::NodeUnfit { .. }));
     let operation = world.begin(Work::Discard { of: WEB, epoch: Epoch(1), node, by: None });
     assert!(world.cluster.orphans.is_empty());

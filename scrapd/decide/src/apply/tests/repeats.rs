@@ -24,7 +24,7 @@ fn repeated_request_returns_first_response() {
     let mut world = TestCluster::nodes(2);
     let create = |number| {
         let (grain, operation) = (GrainId(number), OperationId(number));
-        Command::CreateGrain { grain, operation, text: text("web") }
+        Command::CreateGrain { grain, operation, definition: text("web") }
     };
     let first = keyed(&mut world, "k", "body", 0, create(1));
     assert!(!first.repeated && first.outcome.is_ok());

@@ -137,10 +137,10 @@ fn restart_waits_until_no_operation_works_on_the_grain() {
 
 /// Applies the manifest of the grain with another program. Returns the operation that the client follows.
 fn apply(world: &mut TestCluster, program: &str) -> Option<(OperationId, Work)> {
-    let mut text = text("web");
-    text.spec.command = vec![program.to_owned()];
+    let mut definition = text("web");
+    definition.spec.command = vec![program.to_owned()];
     let operation = OperationId(9_000 + u128::from(world.cluster.index));
-    let items = vec![ApplyItem::Grain { new_id: GrainId(9), operation, text }];
+    let items = vec![ApplyItem::Grain { new_id: GrainId(9), operation, definition }];
     let (prune, keep_until, unchanged_after) = (None, AT, None);
     let outcome = world.apply_ok(Command::Apply { items, prune, keep_until, unchanged_after });
     let Outcome::Items { items } = outcome else { panic!("{outcome:?}") };

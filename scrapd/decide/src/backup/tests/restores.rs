@@ -16,7 +16,8 @@ use crate::proposal_policy::require_platform;
 
 fn restore(backup: Guid, new: Option<&str>) -> Command {
     let grain = if new.is_some() { GrainId(9) } else { WEB };
-    BackupCommand::Restore { operation: OperationId(9), backup, grain, text: new.map(text) }.into()
+    BackupCommand::Restore { operation: OperationId(9), backup, grain, definition: new.map(text) }
+        .into()
 }
 
 /// Changes the template in the catalog of backups.

@@ -85,7 +85,7 @@ fn grain_fails_over_within_loss_limit_when_owner_lost_its_data() {
     let ask = Work::Failover { grain, to: None, accept_loss: None, owner_is_off: false };
     let start = |work: &Work| {
         let (operation, work) = (OperationId(77), work.clone());
-        Command::StartOperation { operation, work, text: None }
+        Command::StartOperation { operation, work, definition: None }
     };
     assert!(matches!(world.apply_refused(start(&ask)), Refusal::OwnerAlive { .. }));
     for verified in [false, true] {

@@ -56,17 +56,18 @@ fn preview_of_a_drain_waits_for_a_grain_that_no_other_node_can_run() {
 fn apply_warns_of_a_preferred_node_that_does_not_exist() {
     let world = Fixture::with_web();
     for (node, is_unknown) in [("n2", false), ("n9", true)] {
-        let mut text = text("blog");
-        text.spec.placement.prefer = Some(node.parse().unwrap());
+        let mut definition = text("blog");
+        definition.spec.placement.prefer = Some(node.parse().unwrap());
         let result = ApplyResult {
             kind: "Grain".to_owned(),
-            name: text.name.clone(),
+            name: definition.name.clone(),
             action: ApplyAction::Created,
             operation: None,
             changes: Vec::new(),
             restart: Vec::new(),
         };
-        let items = [ApplyItem::Grain { new_id: GrainId(8), operation: OperationId(80), text }];
+        let items =
+            [ApplyItem::Grain { new_id: GrainId(8), operation: OperationId(80), definition }];
         let notes = world
             .with_view_input(|input| apply_notes(input, input.cluster, &items, &[result], true));
         let is_named = notes.iter().any(|note| note.starts_with("grain blog prefers node n9"));

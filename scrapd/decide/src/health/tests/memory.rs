@@ -51,8 +51,9 @@ fn apply_warns_of_a_memory_limit_below_the_used_memory() {
             restart: Vec::new(),
         };
         let (labels, annotations) = (Labels::new(), Labels::new());
-        let text = GrainDefinition { name, labels, annotations, spec };
-        let items = [ApplyItem::Grain { new_id: GrainId(8), operation: OperationId(80), text }];
+        let definition = GrainDefinition { name, labels, annotations, spec };
+        let items =
+            [ApplyItem::Grain { new_id: GrainId(8), operation: OperationId(80), definition }];
         let before = &world.state.cluster;
         let notes =
             world.with_view_input(|input| apply_notes(input, before, &items, &[result], true));

@@ -191,11 +191,11 @@ fn orphan_starts_only_on_a_node_that_can_run_it() {
         let mut fork = text("blog");
         fork.spec = web.spec.clone();
         let (node, epoch) = (NodeId(node), Epoch(1));
-        for (work, text) in [
+        for (work, definition) in [
             (Work::Promote { grain: WEB, epoch, node }, None),
             (Work::Fork { grain: GrainId(2), of: WEB, epoch, node }, Some(fork)),
         ] {
-            let command = Command::StartOperation { operation: OperationId(9), work, text };
+            let command = Command::StartOperation { operation: OperationId(9), work, definition };
             let refusal = require_platform(&cluster, &command).err();
             assert_eq!(
                 matches!(refusal, Some(Refusal::Impossible { .. })),

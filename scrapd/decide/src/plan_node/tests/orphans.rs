@@ -212,7 +212,7 @@ fn discard_is_repeated_after_a_crash() {
     let mut world = diverged();
     let work = Work::Discard { of: WEB, epoch: Epoch(1), node: NodeId(1), by: None };
     let operation = OperationId(7);
-    world.apply_ok(Command::StartOperation { operation, work, text: None });
+    world.apply_ok(Command::StartOperation { operation, work, definition: None });
     let remove = "remove the orphan of web from epoch 1";
     let gone = "report: the orphan of grain web, epoch 1, on node 1 is removed";
     let mut host = orphaned(&world);

@@ -142,13 +142,13 @@ impl Fixture {
         let spec = serde_json::from_value::<GrainSpec>(serde_json::json!({
             "command": ["web"], "health": {"tcp": {"port": 80}}, "protect": "standard",
         }));
-        let text = GrainDefinition {
+        let definition = GrainDefinition {
             name: "web".parse().unwrap(),
             labels: Labels::new(),
             annotations: Labels::new(),
             spec: spec.unwrap(),
         };
-        input.run(Command::CreateGrain { grain: WEB, operation: CREATE, text });
+        input.run(Command::CreateGrain { grain: WEB, operation: CREATE, definition });
         let (to, cause) = (NodeId(1), AssignCause::Place);
         input.run(Command::AssignGrain { grain: WEB, epoch: Epoch(0), to, base: None, cause });
         let standbys: BTreeSet<_> = [NodeId(2), NodeId(3)].into();
