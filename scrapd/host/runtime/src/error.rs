@@ -111,3 +111,11 @@ pub type Result<T> = std::result::Result<T, RuntimeError>;
 
 /// Result of a step of such a method. Its error does not name the grain yet.
 pub(crate) type CauseResult<T> = std::result::Result<T, RuntimeCause>;
+
+/// Returns the error for restarting a service of a grain without an init.
+pub(crate) fn no_services() -> RuntimeCause {
+    RuntimeCause::NotPossible {
+        what: "a grain with `template: process` has no services",
+        hint: "restart the grain with `scrapctl restart GRAIN` instead",
+    }
+}

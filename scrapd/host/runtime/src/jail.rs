@@ -23,6 +23,7 @@ use scrap_host_os::processes::ScopeKind;
 use scrap_host_os::{cgroups, jail_kernel};
 
 use crate::keepers::{Keepers, OpenError, blocking};
+use crate::supervised::Supervised;
 
 mod commands;
 mod exec;
@@ -30,7 +31,7 @@ mod inside;
 mod launcher;
 mod packages;
 mod resources;
-mod runtime;
+mod sandbox;
 mod services;
 mod spec;
 mod start;
@@ -39,8 +40,11 @@ mod start;
 pub const IS_EMULATED: bool = jail_kernel::IS_EMULATED;
 
 /// Runtime that runs grains as jails.
+pub type JailRuntime = Supervised<Jails>;
+
+/// The sandbox of [`JailRuntime`].
 #[derive(Debug, Clone)]
-pub struct JailRuntime {
+pub struct Jails {
     keepers: Arc<Keepers>,
     /// What the kernel lacks, with a hint.
     missing_feature: Option<&'static str>,
@@ -67,15 +71,15 @@ impl JailRuntime {
         if let Some(why) = missing_feature {
             tracing::error!(%why, "this machine cannot start jails");
         }
-        Ok(Self {
+        Ok(Self(Jails {
             keepers: Arc::new(keepers.with_scopes(ScopeKind::Jail, prefix)),
             missing_feature,
-        })
+        }))
     }
 
     /// Returns why this machine cannot start jails, with a hint, or `None` if it can.
     pub(crate) fn problem(&self) -> Option<String> {
-        Some(format!("cannot start jails: {}", self.missing_feature?))
+        Some(format!("cannot start jails: {}", self.0.missing_feature?))
     }
 }
 

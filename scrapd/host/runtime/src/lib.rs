@@ -37,10 +37,12 @@ pub mod log;
 pub mod lxc;
 pub mod mem;
 pub mod process;
+mod sandbox;
 pub mod secrets;
+pub mod supervised;
 mod terminal;
 
-pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console};
+pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
 
 /// Parameters of a start.
@@ -371,10 +373,7 @@ pub trait Runtime: Send + Sync + 'static {
         grain: GrainId,
         _service: &str,
     ) -> impl Future<Output = Result<()>> + Send {
-        let cause = RuntimeCause::NotPossible {
-            what: "a grain with `template: process` has no services",
-            hint: "restart the grain with `scrapctl restart GRAIN` instead",
-        };
+        let cause = no_services();
         std::future::ready(Err(RuntimeError { work: "restart a service of", grain, cause }))
     }
 

@@ -27,6 +27,7 @@ use scrap_host_os::cgroups;
 use scrap_host_os::processes::ScopeKind;
 
 use crate::keepers::Keepers;
+use crate::supervised::Supervised;
 
 pub use crate::keepers::OpenError;
 pub(crate) use copy::enter;
@@ -43,7 +44,7 @@ mod limits;
 mod machine;
 mod processors;
 mod rootfs;
-mod runtime;
+mod sandbox;
 mod seccomp;
 mod services;
 mod start;
@@ -53,8 +54,11 @@ use machine::HostFeatures;
 use processors::Processors;
 
 /// Runtime that runs grains as LXC containers.
+pub type LxcRuntime = Supervised<Containers>;
+
+/// The sandbox of [`LxcRuntime`].
 #[derive(Debug, Clone)]
-pub struct LxcRuntime {
+pub struct Containers {
     keepers: Arc<Keepers>,
     tools: Arc<Tools>,
     machine: Arc<HostFeatures>,
@@ -113,12 +117,12 @@ impl LxcRuntime {
         machine::raise_inotify_limits();
         let keepers = Arc::new(keepers.with_scopes(ScopeKind::Cgroup, groups));
         let processors = Arc::new(Processors::detect(&hierarchies));
-        Ok(Self { keepers, tools, machine: Arc::new(machine), processors })
+        Ok(Self(Containers { keepers, tools, machine: Arc::new(machine), processors }))
     }
 
     /// Returns why this machine cannot start containers, with a hint, or `None` if it can.
     pub(crate) fn problem(&self) -> Option<String> {
-        let why = self.machine.missing_controllers()?;
+        let why = self.0.machine.missing_controllers()?;
         Some(format!("cannot start containers: {why}"))
     }
 }

@@ -22,16 +22,20 @@ use scrap_schema::id::GrainId;
 
 pub use crate::keepers::OpenError;
 use crate::keepers::{Keepers, blocking};
+use crate::supervised::Supervised;
 use scrap_host_os::cgroups::{self, programs};
 
 mod listeners;
-mod runtime;
+mod sandbox;
 
 use listeners::KnownSockets;
 
 /// Runtime for grains that are processes of this machine.
+pub type ProcessRuntime = Supervised<Processes>;
+
+/// The sandbox of [`ProcessRuntime`].
 #[derive(Debug, Clone)]
-pub struct ProcessRuntime {
+pub struct Processes {
     keepers: Arc<Keepers>,
     known_sockets: Arc<KnownSockets>,
     cgroups: Arc<ProgramCgroups>,
@@ -77,15 +81,15 @@ impl ProcessRuntime {
         if let Err(why) = &cgroups.parents {
             tracing::info!(%why, "limits do not apply to grains on this node");
         }
-        Ok(Self {
+        Ok(Self(Processes {
             keepers: Arc::new(keepers),
             cgroups: Arc::new(cgroups),
             known_sockets: Arc::default(),
-        })
+        }))
     }
 
     /// Returns why this machine cannot limit programs, or `None` if it can.
     pub(crate) fn limits_error(&self) -> Option<String> {
-        self.cgroups.parents.as_ref().err().cloned()
+        self.0.cgroups.parents.as_ref().err().cloned()
     }
 }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::inside::{self, Task};
-use super::{JailRuntime, commands};
+use super::{Jails, commands};
 use crate::file_copy::FileCopy;
 use crate::keepers::exec::{self, ANSWER, Account, program_failed};
 use crate::keepers::{blocking, io_cause};
@@ -23,7 +23,7 @@ use crate::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, Window};
 /// Time limit for a helper. The jail can suspend it.
 const HELPER: Duration = Duration::from_secs(30);
 
-impl JailRuntime {
+impl Jails {
     /// Runs a program in the jail.
     pub(super) async fn run_program(&self, exec: &Exec) -> CauseResult<ExecChild> {
         self.keepers.running_record(exec.grain).await?;

@@ -4,7 +4,7 @@
 use scrap_host_os::{processes, sys};
 use scrap_schema::id::GrainId;
 
-use super::JailRuntime;
+use super::Jails;
 use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, RuntimeCause};
 
@@ -13,7 +13,7 @@ const PROGRAMS: [&str; 3] = ["pkg", "pkg-static", "freebsd-update"];
 const CHANGES: [&str; 7] =
     ["add", "autoremove", "delete", "install", "remove", "rollback", "upgrade"];
 
-impl JailRuntime {
+impl Jails {
     /// Returns whether `pkg` or `freebsd-update` is changing the jail.
     pub(super) async fn runs_installer(&self, grain: GrainId) -> CauseResult<bool> {
         let scope = self.keepers.running_record(grain).await?.scope;

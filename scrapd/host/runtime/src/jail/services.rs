@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use scrap_schema::id::GrainId;
 
-use super::JailRuntime;
+use super::Jails;
 use super::inside::Task;
 use crate::{Activity, CauseResult, RuntimeCause, ServiceState};
 
@@ -57,7 +57,7 @@ fn failed() -> RuntimeCause {
     }
 }
 
-impl JailRuntime {
+impl Jails {
     async fn has_rc_scripts(&self, grain: GrainId) -> CauseResult<bool> {
         self.keepers.running_record(grain).await?;
         Ok(self.run_helper(grain, &Task::Find(SERVICE.to_owned()), Stdio::null()).await?.is_ok())

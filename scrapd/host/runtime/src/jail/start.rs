@@ -15,9 +15,10 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::spec::{self, JailLimits, JailSpec, SPEC, START_RESULT};
-use super::{JailRuntime, launcher, resources};
+use super::{Jails, launcher, resources};
 use crate::keeper::protocol::{StartReply, SystemOrder};
 use crate::keepers::{blocking, io_cause, start_result};
+use crate::sandbox::Sandbox as _;
 use crate::{CauseResult, RuntimeCause, Start, System, etc_files};
 
 /// Time limit for the creation of a jail.
@@ -80,7 +81,7 @@ fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpe
     })
 }
 
-impl JailRuntime {
+impl Jails {
     /// Starts the jail unless it is running already. The caller must hold the slot of the grain.
     pub(super) async fn start_jail(&self, mut start: Start) -> CauseResult<()> {
         let (grain, folder) = (start.grain, self.keepers.folder(start.grain));
@@ -166,7 +167,7 @@ impl JailRuntime {
 
     /// See [`crate::Runtime::set_limits`]. The caller must hold the slot of the grain.
     pub(super) async fn change_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
-        let used = match self.measure(grain).await {
+        let used = match self.usage(grain).await {
             Err(RuntimeCause::NotRunning) => return Ok(()),
             usage => usage?.memory,
         };

@@ -1,7 +1,6 @@
 //! Operations that are the same for all runtimes with keepers: listing, starting, stopping, and requests to keepers.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -162,16 +161,6 @@ impl Keepers {
         groups: Vec<PathBuf>,
     ) -> CauseResult<()> {
         start::start(self, order, system, groups).await
-    }
-
-    /// Stops the grain with [`Self::run_detached`].
-    pub(crate) async fn stop_detached(
-        self: &Arc<Self>,
-        grain: GrainId,
-        grace: Span,
-    ) -> CauseResult<StopOutcome> {
-        let keepers = Arc::clone(self);
-        self.run_detached(grain, async move { keepers.stop(grain, grace).await }).await
     }
 
     /// Runs work in a separate task that holds the slot of the grain, after other work on the grain has ended. So it

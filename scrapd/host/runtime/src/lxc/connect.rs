@@ -13,14 +13,14 @@ use scrap_schema::id::GrainId;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use super::LxcRuntime;
+use super::Containers;
 use crate::CauseResult;
 use crate::keepers::io_cause;
 
 /// Time limit for a connection to one address.
 const CONNECT: Duration = Duration::from_secs(5);
 
-impl LxcRuntime {
+impl Containers {
     /// Connects to a TCP port in the container, at the first of these addresses that accepts the connection.
     pub(super) async fn connect_inside(
         &self,

@@ -12,7 +12,7 @@ use tokio::net::unix::pipe;
 use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 
-use super::{LxcRuntime, rootfs};
+use super::{Containers, rootfs};
 use crate::keeper::protocol::InstanceRecord;
 use crate::keepers::exec::{ANSWER, program_failed};
 use crate::keepers::{blocking, exec, io_cause};
@@ -33,7 +33,7 @@ pub(super) fn check_not_frozen(record: &InstanceRecord) -> CauseResult<()> {
     Ok(())
 }
 
-impl LxcRuntime {
+impl Containers {
     /// Returns the record and the init of a running grain. Waits a limited time if the grain is starting.
     pub(super) async fn running_init(
         &self,

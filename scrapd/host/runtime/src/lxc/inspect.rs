@@ -5,14 +5,14 @@ use std::net::IpAddr;
 use scrap_host_os::processes;
 use scrap_schema::id::GrainId;
 
-use super::{LxcRuntime, rootfs};
+use super::{Containers, rootfs};
 use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, Listener};
 
 /// The file that dpkg and apt lock while they change packages.
 const DPKG_LOCK: &str = "/var/lib/dpkg/lock-frontend";
 
-impl LxcRuntime {
+impl Containers {
     /// See [`crate::Runtime::listener`]. The container has a network of its own.
     pub(super) async fn find_listener(
         &self,

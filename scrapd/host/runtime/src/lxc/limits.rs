@@ -9,14 +9,14 @@ use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Bytes;
 
-use super::LxcRuntime;
+use super::Containers;
 use super::config::{limit_files, replace_limits};
 use super::start::write;
 use crate::keeper::protocol::{KeeperRequest, KeeperState, KeeperStatus};
 use crate::keepers::{blocking, call, io_cause};
 use crate::{CauseResult, RuntimeCause};
 
-impl LxcRuntime {
+impl Containers {
     /// See [`crate::Runtime::set_limits`]. The caller must hold the slot of the grain.
     pub(super) async fn change_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
         let record = match self.keepers.running_record(grain).await {

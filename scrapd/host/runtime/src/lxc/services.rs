@@ -7,7 +7,7 @@ use scrap_schema::id::GrainId;
 use serde::Deserialize;
 
 use super::exec::check_not_frozen;
-use super::{LxcRuntime, rootfs};
+use super::{Containers, rootfs};
 use crate::keepers::blocking;
 use crate::{Activity, CauseResult, RuntimeCause, ServiceState};
 
@@ -122,7 +122,7 @@ fn parse_runit(text: &str) -> Vec<ServiceState> {
     text.lines().filter_map(state).collect()
 }
 
-impl LxcRuntime {
+impl Containers {
     /// Runs the tool of the container's init. Returns no services if there is none.
     pub(super) async fn list_services(
         &self,

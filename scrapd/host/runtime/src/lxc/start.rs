@@ -13,7 +13,7 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::config::Description;
-use super::{LxcRuntime, idmap, machine, rootfs, seccomp};
+use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
@@ -58,7 +58,7 @@ fn is_traversable(path: &Path) -> CauseResult<()> {
     Ok(())
 }
 
-impl LxcRuntime {
+impl Containers {
     /// Returns the folder in which LXC looks for containers.
     pub(super) fn lxc_folder(&self) -> PathBuf {
         self.keepers.run.join("lxc")

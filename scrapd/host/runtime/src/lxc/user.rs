@@ -6,7 +6,7 @@ use std::fs;
 use scrap_host_os::processes::Process;
 use scrap_schema::id::GrainId;
 
-use super::{LxcRuntime, rootfs};
+use super::{Containers, rootfs};
 use crate::keepers::exec::{self, Account, login_env, passwd_entry};
 use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, Exec};
@@ -20,7 +20,7 @@ if setpriv --reuid "$user" --regid "$group" --groups "$groups" true 2>/dev/null;
 fi
 exec su -m -s /bin/sh -- "$name" -c 'exec "$0" "$@"' "$@""#;
 
-impl LxcRuntime {
+impl Containers {
     /// Returns the order with the variables of its user, and the ids with which `lxc-attach` has to start it.
     pub(super) async fn with_user(
         &self,

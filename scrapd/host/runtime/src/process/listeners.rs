@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use scrap_host_os::processes::{Process, listening_sockets, open_sockets};
 use scrap_schema::id::GrainId;
 
-use super::ProcessRuntime;
+use super::Processes;
 use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, Listener};
 
@@ -32,7 +32,7 @@ impl KnownSockets {
     }
 }
 
-impl ProcessRuntime {
+impl Processes {
     /// See [`crate::Runtime::listener`].
     pub(super) async fn find_listener(
         &self,

@@ -1,0 +1,125 @@
+//! Implements [`Sandbox`] with jails.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use scrap_host_os::ids::IdRange;
+use scrap_host_os::processes::{ProcessTable, Usage};
+use scrap_schema::id::GrainId;
+use scrap_schema::spec::Limits;
+use tokio::net::TcpStream;
+
+use super::{Jails, start};
+use crate::file_copy::FileCopy;
+use crate::keepers::{GrainRunState, Keepers, blocking, io_cause};
+use crate::sandbox::Sandbox;
+use crate::{
+    CauseResult, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause, ServiceState,
+    Start, Window,
+};
+
+impl Jails {
+    /// Removes the mounts and limits of a jail if it has ended. The caller must hold the slot of the grain.
+    async fn clean_up_if_ended(&self, grain: GrainId) -> CauseResult<()> {
+        match self.keepers.run_state(grain).await? {
+            GrainRunState::Ended(_) | GrainRunState::Nothing => self.clean_up(grain).await,
+            GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => Ok(()),
+        }
+    }
+}
+
+impl Sandbox for Jails {
+    fn keepers(&self) -> &Arc<Keepers> {
+        &self.keepers
+    }
+
+    async fn start(&self, order: Start) -> CauseResult<()> {
+        self.start_jail(order).await
+    }
+
+    async fn after_stop(&self, grain: GrainId) -> CauseResult<()> {
+        self.clean_up(grain).await
+    }
+
+    /// The mounts of a jail that has ended keep its dataset busy.
+    async fn after_listing(&self, listing: &Listing) {
+        let stopped = listing.instances.iter().filter(|it| it.state == InstanceState::Stopped);
+        for grain in stopped.map(|it| it.grain).filter(|grain| self.has_resources(*grain)) {
+            let Ok(_guard) = self.keepers.grain_lock(grain).try_lock_owned() else { continue };
+            if let Err(cause) = self.clean_up_if_ended(grain).await {
+                tracing::warn!(%grain, ?cause, "cannot clean up after its jail; retrying");
+            }
+        }
+    }
+
+    async fn forget(&self, grain: GrainId) -> CauseResult<()> {
+        self.clean_up_if_ended(grain).await?;
+        self.keepers.forget(grain).await
+    }
+
+    /// Measures the processes in the process table, because the figures of rctl lag behind.
+    async fn usage(&self, grain: GrainId) -> CauseResult<Usage> {
+        let record = self.keepers.running_record(grain).await?;
+        let name = record.scope.ok_or(RuntimeCause::NotRunning)?.group;
+        let usage = blocking(move || ProcessTable::read()?.usage_of_jail(record.keeper, &name));
+        usage.await.map_err(|error| io_cause("cannot read the usage of its processes", error))
+    }
+
+    async fn prepare(&self, _grain: GrainId, data: &Path, _ids: IdRange) -> CauseResult<()> {
+        let folder = data.to_owned();
+        let prepared = blocking(move || start::prepare(&folder)).await;
+        prepared.map_err(|error| {
+            io_cause(format!("cannot prepare {} for a jail", data.display()), error)
+        })
+    }
+
+    async fn console(&self, grain: GrainId, _window: Window) -> CauseResult<ExecChild> {
+        let (what, hint) =
+            ("a jail has no console", "open a shell with `scrapctl shell GRAIN` instead");
+        self.if_running(grain, Err(RuntimeCause::NotPossible { what, hint })).await
+    }
+
+    async fn freeze(&self, grain: GrainId) -> CauseResult<()> {
+        let what = "a jail cannot be frozen";
+        let hint = "its snapshots are crash-consistent; stop it first if that is not enough";
+        self.if_running(grain, Err(RuntimeCause::NotPossible { what, hint })).await
+    }
+
+    async fn exec(&self, exec: &Exec) -> CauseResult<ExecChild> {
+        self.run_program(exec).await
+    }
+
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
+        self.run_copy(grain, copy).await
+    }
+
+    async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
+        self.change_limits(grain, limits).await
+    }
+
+    async fn services(&self, grain: GrainId) -> CauseResult<Vec<ServiceState>> {
+        self.list_services(grain).await
+    }
+
+    async fn restart_service(&self, grain: GrainId, service: &str) -> CauseResult<()> {
+        self.restart_by_script(grain, service).await
+    }
+
+    async fn listener(
+        &self,
+        grain: GrainId,
+        port: u16,
+        to: Option<IpAddr>,
+    ) -> CauseResult<Listener> {
+        self.find_listener(grain, port, to).await
+    }
+
+    async fn connect(&self, grain: GrainId, port: u16, to: Vec<IpAddr>) -> CauseResult<TcpStream> {
+        self.connect_inside(grain, port, to).await
+    }
+
+    async fn is_installing(&self, grain: GrainId) -> CauseResult<bool> {
+        self.runs_installer(grain).await
+    }
+}

@@ -1,0 +1,162 @@
+//! Implements [`Sandbox`] with LXC containers.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_host_os::ids::IdRange;
+use scrap_host_os::processes::{ContainerScope, Usage};
+use scrap_schema::id::GrainId;
+use scrap_schema::spec::Limits;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep};
+
+use super::{Containers, idmap};
+use crate::file_copy::FileCopy;
+use crate::keepers::{self, Keepers, io_cause};
+use crate::sandbox::Sandbox;
+use crate::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceState, Start, Window};
+
+/// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
+const FREEZE: Duration = Duration::from_secs(10);
+
+/// Runs work on cgroups and files on a thread that may block. `what` describes its failure.
+async fn blocking<T: Send + 'static>(
+    what: &str,
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> CauseResult<T> {
+    keepers::blocking(work).await.map_err(|error| io_cause(what, error))
+}
+
+/// Runs work on a tree, which returns its own causes, on a thread that may block.
+async fn blocking_on_tree(
+    work: impl FnOnce() -> CauseResult<()> + Send + 'static,
+) -> CauseResult<()> {
+    blocking("the task was aborted", move || Ok(work())).await?
+}
+
+impl Containers {
+    async fn scope(&self, grain: GrainId) -> CauseResult<ContainerScope> {
+        let record = self.keepers.running_record(grain).await?;
+        record.scope.ok_or(RuntimeCause::NotRunning)
+    }
+}
+
+impl Sandbox for Containers {
+    fn keepers(&self) -> &Arc<Keepers> {
+        &self.keepers
+    }
+
+    async fn start(&self, order: Start) -> CauseResult<()> {
+        self.start_container(order).await
+    }
+
+    async fn after_stop(&self, grain: GrainId) -> CauseResult<()> {
+        self.processors.release(grain);
+        Ok(())
+    }
+
+    /// Also removes a cgroup that could not be removed when the grain ended.
+    async fn forget(&self, grain: GrainId) -> CauseResult<()> {
+        self.keepers.forget(grain).await?;
+        self.processors.release(grain);
+        let folder = self.lxc_folder().join(grain.to_string());
+        let what = format!("cannot remove {}", folder.display());
+        let remove = move || match std::fs::remove_dir_all(&folder) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => Ok(()),
+        };
+        blocking(&what, remove).await?;
+        let Some(scope) = self.keepers.scope(grain) else { return Ok(()) };
+        blocking("cannot remove its cgroup", move || scope.group().remove()).await
+    }
+
+    async fn usage(&self, grain: GrainId) -> CauseResult<Usage> {
+        let scope = self.scope(grain).await?;
+        let measured =
+            blocking("cannot read the usage of its cgroup", move || scope.group().usage());
+        let (cpu_ms, memory, processes) = measured.await?;
+        Ok(Usage { cpu_ms, memory, processes })
+    }
+
+    async fn prepare(&self, grain: GrainId, data: &Path, ids: IdRange) -> CauseResult<()> {
+        let folder = data.to_owned();
+        blocking_on_tree(move || idmap::map_owners(&folder, grain, ids)).await
+    }
+
+    async fn record_attributes(&self, template: &Path, users: u32) -> CauseResult<()> {
+        let folder = template.to_owned();
+        blocking_on_tree(move || idmap::record_attributes(&folder, users)).await
+    }
+
+    async fn console(&self, grain: GrainId, window: Window) -> CauseResult<ExecChild> {
+        self.open_console(grain, window).await
+    }
+
+    async fn freeze(&self, grain: GrainId) -> CauseResult<()> {
+        self.running_init(grain).await?;
+        let scope = self.scope(grain).await?;
+        let what = "cannot freeze its cgroup";
+        let freeze = scope.clone();
+        blocking(what, move || freeze.group().freeze()).await?;
+        let limit = Instant::now() + FREEZE;
+        loop {
+            let probe = scope.clone();
+            if blocking(what, move || probe.group().is_frozen()).await? {
+                return Ok(());
+            }
+            if Instant::now() >= limit {
+                self.thaw(grain).await?;
+                return Err(io_cause(what, std::io::ErrorKind::TimedOut.into()));
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    async fn thaw(&self, grain: GrainId) -> CauseResult<()> {
+        let scope = self.scope(grain).await?;
+        let thaw = move || {
+            scope.group().thaw();
+            Ok(())
+        };
+        blocking("cannot thaw its cgroup", thaw).await
+    }
+
+    async fn exec(&self, exec: &Exec) -> CauseResult<ExecChild> {
+        self.run_program(exec).await
+    }
+
+    async fn copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
+        self.run_copy(grain, copy).await
+    }
+
+    async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
+        self.change_limits(grain, limits).await
+    }
+
+    async fn services(&self, grain: GrainId) -> CauseResult<Vec<ServiceState>> {
+        self.list_services(grain).await
+    }
+
+    async fn restart_service(&self, grain: GrainId, service: &str) -> CauseResult<()> {
+        self.restart_by_init(grain, service).await
+    }
+
+    async fn listener(
+        &self,
+        grain: GrainId,
+        port: u16,
+        to: Option<IpAddr>,
+    ) -> CauseResult<Listener> {
+        self.find_listener(grain, port, to).await
+    }
+
+    async fn connect(&self, grain: GrainId, port: u16, to: Vec<IpAddr>) -> CauseResult<TcpStream> {
+        self.connect_inside(grain, port, to).await
+    }
+
+    async fn is_installing(&self, grain: GrainId) -> CauseResult<bool> {
+        self.holds_dpkg_lock(grain).await
+    }
+}
