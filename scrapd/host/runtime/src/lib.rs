@@ -36,6 +36,7 @@ pub mod log;
 #[cfg(target_os = "linux")]
 pub mod lxc;
 pub mod mem;
+mod mounts;
 pub mod process;
 mod sandbox;
 pub mod secrets;
@@ -44,6 +45,7 @@ mod terminal;
 
 pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
+pub use mounts::{Device, Mount};
 
 /// Parameters of a start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,8 +88,10 @@ pub struct System {
     pub pids: u32,
     /// Network interface; `None` for loopback only.
     pub interface: Option<Interface>,
-    /// Directory that is mounted as `/run/secrets`; `None` if the grain has no secrets.
-    pub secrets: Option<PathBuf>,
+    /// Directories of the node, such as that with the secrets.
+    pub mounts: Vec<Mount>,
+    /// Devices in addition to those that every grain has.
+    pub devices: Vec<Device>,
 }
 
 /// A grain that runs on this node, or has run here.

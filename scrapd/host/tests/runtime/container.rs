@@ -158,7 +158,8 @@ impl LxcBench {
             ids: self.ids,
             pids: 0,
             interface: None,
-            secrets: None,
+            mounts: Vec::new(),
+            devices: Vec::new(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use scrap_host::runtime::{Runtime, Start, System};
+use scrap_host::runtime::{Device, Mount, Runtime, Start, System};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use crate::bench::{Bench, WEB, wait_until};
@@ -21,6 +21,7 @@ mod contained_tests {
         container_cannot_modify_host
         links_in_container_change_nothing_outside
         two_grains_share_no_users
+        container_gets_its_mounts_and_devices
         host_users_cannot_access_grain_files
     }
 }
@@ -173,13 +174,15 @@ async fn links_in_container_change_nothing_outside() {
     let up = format!("{}{}", "../".repeat(20), outside.strip_prefix("/").unwrap().display());
     let secrets = bench.root.path().join("secrets");
     fs::create_dir(&secrets).unwrap();
-    let order = |script, has_secrets: bool| {
-        let system = System { secrets: has_secrets.then(|| secrets.clone()), ..bench.system() };
+    let order = |script, target: Option<&str>| {
+        let mounts = target.map(|target| Mount::read_only(&secrets, target)).into_iter().collect();
+        let system = System { mounts, ..bench.system() };
         Start { system: Some(system), ..bench.shell_order(script, 1) }
     };
     let names =
         ["dev", "etc", "proc", "sys", "run", "tmp", "dev/pts", "dev/console", "etc/hostname"];
-    for (name, has_secrets) in names.map(|name| (name, false)).into_iter().chain([("run", true)]) {
+    let mounted = [("run", Some("/run/secrets")), ("srv", Some("/srv/photos"))];
+    for (name, mount) in names.map(|name| (name, None)).into_iter().chain(mounted) {
         for target in [outside.to_str().unwrap(), up.as_str()] {
             let path = bench.rootfs().join(name);
             let moved_to = bench.rootfs().join("aside");
@@ -187,7 +190,7 @@ async fn links_in_container_change_nothing_outside() {
             symlink(target, &path).unwrap();
             // The start may succeed or fail, but it must not affect anything outside.
             let script = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
-            let started = bench.runtime.start(order(script, has_secrets)).await;
+            let started = bench.runtime.start(order(script, mount)).await;
             if started.is_ok() {
                 let _ = bench.runtime.exec(exec(&["true"])).await;
             }
@@ -255,4 +258,23 @@ async fn host_users_cannot_access_grain_files() {
             "files of a stopped grain must be inaccessible"
         );
     }
+}
+
+async fn container_gets_its_mounts_and_devices() {
+    let bench = LxcBench::new().await;
+    let shared = bench.root.path().join("shared");
+    fs::create_dir(&shared).unwrap();
+    fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).unwrap();
+    let writable = Mount { is_writable: true, ..Mount::read_only(&shared, "/srv/in/box") };
+    let mounts = vec![writable, Mount::read_only(&shared, "/photos")];
+    let devices = vec![Device { name: "net/tun".to_owned(), major: 10, minor: 200 }];
+    let system = System { mounts, devices, ..bench.system() };
+    bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
+    let script =
+        "echo new >/srv/in/box/a; cat /photos/a; rm /photos/a 2>/dev/null || echo read-only
+        [ -c /dev/net/tun ] && echo tun; touch /srv/in/own && echo owned";
+    assert_eq!(bench.run_inside(&["sh", "-c", script]).await.0, "new\nread-only\ntun\nowned\n");
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+    bench.assert_gone();
+    assert_eq!(fs::read_to_string(shared.join("a")).unwrap(), "new\n");
 }

@@ -104,7 +104,14 @@ impl JailBench {
 
     fn system(&self) -> System {
         let (hostname, ids) = ("web".to_owned(), IdRange::UNMAPPED);
-        System { hostname, ids, pids: 200, interface: None, secrets: None }
+        System {
+            hostname,
+            ids,
+            pids: 200,
+            interface: None,
+            mounts: Vec::new(),
+            devices: Vec::new(),
+        }
     }
 
     fn shell_order(&self, script: &str) -> Start {

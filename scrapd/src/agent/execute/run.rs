@@ -7,7 +7,7 @@ use scrap_decide::pace::may_have_keepers;
 use scrap_decide::plan_node::StopReason;
 use scrap_host::os::clock;
 use scrap_host::runtime::secrets::INSIDE;
-use scrap_host::runtime::{Runtime, RuntimeError, Start, StopOutcome, System};
+use scrap_host::runtime::{Mount, Runtime, RuntimeError, Start, StopOutcome, System};
 use scrap_host::storage::datasets::Datasets;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
@@ -93,7 +93,8 @@ pub(super) async fn start(
         ids,
         pids: desired.spec.pids(),
         interface,
-        secrets: secrets.clone(),
+        mounts: secrets.iter().map(|folder| Mount::read_only(folder, INSIDE)).collect(),
+        devices: Vec::new(),
     });
     let data = host.datasets.path(grain);
     let limits = desired.spec.limits();

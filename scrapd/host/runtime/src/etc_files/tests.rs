@@ -44,7 +44,8 @@ fn start(data: &tempfile::TempDir, hostname: &str, servers: &[&str]) {
         ids: IdRange { base: 1_000_000, count: 65_536 },
         pids: 0,
         interface: Some(Interface { name_servers, ..interface(&attachment) }),
-        secrets: None,
+        mounts: Vec::new(),
+        devices: Vec::new(),
     };
     update_files(data.path(), &system).unwrap();
 }

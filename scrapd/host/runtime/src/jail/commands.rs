@@ -12,10 +12,8 @@ pub(super) const DEVICES: [&str; 13] = [
     "null", "zero", "random", "urandom", "crypto", "ptmx", "pts", "pts/*", "fd", "fd/*", "stdin",
     "stdout", "stderr",
 ];
-/// The mountpoints in a jail, in the order of their mounts.
 pub(super) const DEV: &str = "/dev";
-pub(super) const DEV_FD: &str = "/dev/fd";
-pub(super) const MOUNTPOINTS: [&str; 3] = [DEV, DEV_FD, INSIDE];
+const DEV_FD: &str = "/dev/fd";
 
 pub(super) fn words(words: &[&str]) -> CommandLine {
     words.iter().map(|word| (*word).to_owned()).collect()
@@ -53,7 +51,7 @@ impl JailSpec {
     }
 
     /// Returns the mountpoints in the jail, each with the command that mounts it.
-    pub(super) fn mounts(&self) -> Vec<(&'static str, CommandLine)> {
+    pub(super) fn mounts(&self) -> Vec<(&str, CommandLine)> {
         let ruleset = format!("ruleset={RULESET}");
         let mount = |inside, options: &[&str]| {
             (inside, words(&[&["mount", "-t"], options, &[&self.path(inside)]].concat()))
@@ -64,7 +62,22 @@ impl JailSpec {
             mount(DEV, &["devfs", "-o", &ruleset, "devfs"]),
             mount(DEV_FD, &["fdescfs", "fdescfs"]),
         ];
-        devices.into_iter().chain(secrets).collect()
+        let folders = self.mounts.iter().map(|it| {
+            let options = if it.is_writable { "nosuid" } else { "ro,nosuid" };
+            mount(it.target.as_str(), &["nullfs", "-o", options, &it.source])
+        });
+        devices.into_iter().chain(secrets).chain(folders).collect()
+    }
+
+    /// Returns the commands that show the additional devices, and the folders above them, in this jail only.
+    pub(super) fn unhide_devices(&self) -> Vec<CommandLine> {
+        let dev = self.path(DEV);
+        let paths = self.devices.iter().flat_map(|name| {
+            name.match_indices('/').map(|(end, _)| name.split_at(end).0).chain([name.as_str()])
+        });
+        paths
+            .map(|it| words(&["devfs", "-m", &dev, "rule", "apply", "path", it, "unhide"]))
+            .collect()
     }
 
     /// Returns the commands that set the limits. A rule replaces the earlier one for its resource.
@@ -118,7 +131,7 @@ pub(super) fn list_sockets(jail: &str) -> CommandLine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::jail::spec::JailLimits;
+    use crate::jail::spec::{JailLimits, JailMount};
 
     #[test]
     fn command_lines_match_the_golden_file() {
@@ -128,11 +141,18 @@ mod tests {
             hostname: "mail".to_owned(),
             limits: JailLimits { memory_bytes: 512 << 20, cpu_millis: 1505, processes: 4096 },
             secrets: Some("/var/run/scrap/secrets/01".to_owned()),
+            mounts: vec![JailMount {
+                source: "/tank/photos".to_owned(),
+                target: "/photos".to_owned(),
+                is_writable: true,
+            }],
+            devices: vec!["usb/0.2.0".to_owned()],
             ..JailSpec::default()
         };
         let mut all = vec![show_device_rules()];
         all.extend(device_rules().iter().map(|rule| add_device_rule(rule)));
         all.extend(spec.mounts().into_iter().map(|(_, command)| command));
+        all.extend(spec.unhide_devices());
         all.extend(spec.set_limits().into_iter().chain(spec.create()));
         all.extend([list_sockets(&spec.name), list_mounts(), unmount(&spec.path(DEV))]);
         all.extend([spec.list_limits(), spec.remove_limits()]);

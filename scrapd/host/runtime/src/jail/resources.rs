@@ -7,8 +7,9 @@ use std::{fs, io};
 use scrap_host_os::jail_kernel::{self, run};
 use scrap_host_os::processes;
 
-use super::commands::{self, DEV, DEVICES, MOUNTPOINTS, RULESET};
+use super::commands::{self, DEV, DEVICES, RULESET};
 use super::spec::{CommandLine, JailSpec};
+use crate::mounts::create_mountpoint;
 
 /// The sysctls that must be 1, each with the problem and the hint if it is not.
 const FEATURES: [(&str, &str); 2] = [
@@ -38,10 +39,11 @@ pub(super) fn set_up(spec: &JailSpec) -> io::Result<()> {
     tear_down(spec)?;
     ensure_ruleset()?;
     for (inside, mount) in spec.mounts() {
-        create_mountpoint(Path::new(&spec.root), inside)?;
+        create_mountpoint(Path::new(&spec.root), inside, 0)?;
         run(&mount)?;
     }
     check_devices(Path::new(&spec.path(DEV)))?;
+    run_all(&spec.unhide_devices())?;
     run_all(&spec.set_limits())?;
     run_all(&spec.create())
 }
@@ -57,7 +59,7 @@ pub(super) fn tear_down(spec: &JailSpec) -> io::Result<()> {
         return Err(io::Error::other(format!("the jail still has {left} processes")));
     }
     let mounted = run(&commands::list_mounts())?;
-    for path in MOUNTPOINTS.iter().rev().map(|inside| spec.path(inside)) {
+    for path in spec.mounts().iter().rev().map(|(inside, _)| spec.path(inside)) {
         let mounts =
             mounted.lines().filter(|it| it.split_ascii_whitespace().skip(1).any(|it| it == path));
         for _ in mounts {
@@ -99,25 +101,6 @@ fn check_devices(dev: &Path) -> io::Result<()> {
             return Err(io::Error::other(format!(
                 "the jail would get the device `{name}` of the host"
             )));
-        }
-    }
-    Ok(())
-}
-
-/// Creates a folder in the root file system. Rejects links, with which a grain could have something mounted on the
-/// host. The jail has no processes that could replace a folder afterwards.
-fn create_mountpoint(root: &Path, inside: &str) -> io::Result<()> {
-    let mut path = root.to_owned();
-    for name in inside.split('/').filter(|name| !name.is_empty()) {
-        path.push(name);
-        match fs::symlink_metadata(&path) {
-            Ok(found) if found.is_dir() => (),
-            Ok(_) => {
-                let path = path.display();
-                return Err(io::Error::other(format!("{path} is not a folder; remove it")));
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => fs::create_dir(&path)?,
-            Err(error) => return Err(error),
         }
     }
     Ok(())

@@ -28,11 +28,24 @@ pub(super) struct JailSpec {
     pub(super) command: CommandLine,
     pub(super) env: BTreeMap<String, String>,
     pub(super) limits: JailLimits,
-    /// Folder of the host with the secrets of the grain.
+    #[serde(default)]
+    pub(super) mounts: Vec<JailMount>,
+    /// Paths below `/dev` that are visible in addition to those of every jail.
+    #[serde(default)]
+    pub(super) devices: Vec<String>,
+    /// Folder of the host with the secrets, if the jail was started by a version without `mounts`.
     pub(super) secrets: Option<String>,
     /// Commands that give the jail its interface, and that take it back.
     pub(super) connect: Vec<CommandLine>,
     pub(super) disconnect: Vec<CommandLine>,
+}
+
+/// A [`crate::Mount`] whose source contains neither links nor white space.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct JailMount {
+    pub(super) source: String,
+    pub(super) target: String,
+    pub(super) is_writable: bool,
 }
 
 /// Limits of a jail. Zero means none.

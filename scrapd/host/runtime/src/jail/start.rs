@@ -14,12 +14,12 @@ use scrap_schema::spec::Limits;
 use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
-use super::spec::{self, JailLimits, JailSpec, SPEC, START_RESULT};
+use super::spec::{self, JailLimits, JailMount, JailSpec, SPEC, START_RESULT};
 use super::{Jails, launcher, resources};
 use crate::keeper::protocol::{StartReply, SystemOrder};
 use crate::keepers::{blocking, io_cause, start_result};
 use crate::sandbox::Sandbox as _;
-use crate::{CauseResult, RuntimeCause, Start, System, etc_files};
+use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the creation of a jail.
 const BEGIN: Duration = Duration::from_secs(30);
@@ -59,6 +59,11 @@ fn plain_path(path: &Path) -> CauseResult<String> {
 }
 
 fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpec> {
+    mounts::check(system)?;
+    let mount = |it: &Mount| {
+        let source = plain_path(&it.source)?;
+        Ok(JailMount { source, target: it.target.clone(), is_writable: it.is_writable })
+    };
     let interface = system.interface.as_ref();
     Ok(JailSpec {
         root: plain_path(&start.data.join("rootfs"))?,
@@ -70,7 +75,9 @@ fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpe
             cpu_millis: start.cpu.0,
             processes: system.pids,
         },
-        secrets: system.secrets.as_deref().map(plain_path).transpose()?,
+        mounts: system.mounts.iter().map(mount).collect::<CauseResult<_>>()?,
+        devices: system.devices.iter().map(|device| device.name.clone()).collect(),
+        secrets: None,
         connect: interface
             .map(|it| scrap_host_net::jail_connect_commands(it, &name))
             .unwrap_or_default(),

@@ -13,11 +13,11 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 use thiserror::Error;
 
 use super::machine::{Controller, HostFeatures, LXCFS};
-use crate::System;
+use crate::{Device, Mount, System};
 
 mod limits;
 
-use limits::{SECRETS_MOUNT, add_limits, memory_mounts};
+use limits::{add_limits, memory_mounts};
 pub(super) use limits::{limit_files, replace_limits};
 
 /// Capabilities that affect the whole machine, and that no container needs in its user namespace.
@@ -163,6 +163,20 @@ fn environment_entry(name: &str, value: &str) -> Result<String, InvalidValue> {
     Ok(format!("\"{name}={value}\""))
 }
 
+/// Returns whether a path in the container lies in the file system `/run`, which is new at each start.
+pub(super) fn is_in_run(target: &str) -> bool {
+    target.starts_with("/run/")
+}
+
+/// LXC may create a mount point only in `/run`. Elsewhere it would follow a link of the grain on the node.
+fn mount_entry(mount: &Mount) -> Result<String, InvalidValue> {
+    let source = checked_path(&mount.source)?;
+    let target = checked_path(Path::new(&mount.target))?.trim_start_matches('/');
+    let mode = if mount.is_writable { "rw" } else { "ro" };
+    let create = if is_in_run(&mount.target) { ",create=dir" } else { "" };
+    Ok(format!("{source} {target} none bind,{mode}{create} 0 0"))
+}
+
 impl Description<'_> {
     /// Returns the configuration.
     ///
@@ -224,7 +238,8 @@ impl Description<'_> {
         for mount in MOUNTS {
             lines.add("lxc.mount.entry", mount);
         }
-        for mount in memory_mounts(self.memory, self.system.secrets.is_some()) {
+        let has_mount_in_run = self.system.mounts.iter().any(|it| is_in_run(&it.target));
+        for mount in memory_mounts(self.memory, has_mount_in_run) {
             lines.add("lxc.mount.entry", mount);
         }
         if self.lxcfs {
@@ -237,9 +252,8 @@ impl Description<'_> {
                 );
             }
         }
-        if let Some(secrets) = &self.system.secrets {
-            let secrets = checked_path(secrets)?;
-            lines.add("lxc.mount.entry", format_args!("{secrets} {SECRETS_MOUNT}"));
+        for mount in &self.system.mounts {
+            lines.add("lxc.mount.entry", mount_entry(mount)?);
         }
         lines.add("lxc.cap.drop", CAPABILITIES);
         lines.add("lxc.seccomp.profile", checked_path(self.seccomp)?);
@@ -253,6 +267,15 @@ impl Description<'_> {
         lines.add(deny, "a");
         for device in DEVICES {
             lines.add(allow, device);
+        }
+        for Device { name, major, minor } in &self.system.devices {
+            let path = format!("/dev/{name}");
+            let path = checked_path(Path::new(&path))?;
+            lines.add(
+                "lxc.mount.entry",
+                format_args!("{path} dev/{name} none bind,create=file 0 0"),
+            );
+            lines.add(allow, format_args!("c {major}:{minor} rw"));
         }
         Ok(())
     }

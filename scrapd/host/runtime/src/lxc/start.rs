@@ -12,13 +12,13 @@ use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
-use super::config::Description;
+use super::config::{Description, is_in_run};
 use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
 use crate::keepers::{blocking, call, io_cause};
-use crate::{CauseResult, RuntimeCause, Start, System, etc_files};
+use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
 const BEGIN: Duration = Duration::from_secs(30);
@@ -120,6 +120,7 @@ impl Containers {
     /// Returns an error if the grain cannot run, before anything changes.
     fn check(&self, start: &Start, system: &System) -> CauseResult<()> {
         machine::check_ids(system.ids)?;
+        mounts::check(system)?;
         // The data folder itself is made accessible below, for this grain only.
         start.data.parent().map_or(Ok(()), is_traversable)?;
         is_traversable(&self.keepers.run)?;
@@ -149,6 +150,10 @@ impl Containers {
         }
         self.check(&start, &system)?;
         etc_files::update(&start.data, &system).await;
+        for Mount { target, .. } in system.mounts.iter().filter(|it| !is_in_run(&it.target)) {
+            mounts::create_mountpoint(&start.data.join("rootfs"), target, system.ids.base)
+                .map_err(|error| io_cause(format!("cannot mount {target}"), error))?;
+        }
         self.write_config(&start, &system)?;
         let program = start.command.first().cloned().unwrap_or_else(|| INIT.to_owned());
         let mut command =

@@ -147,7 +147,8 @@ impl Node {
             ids: IdRange::UNMAPPED,
             pids: 100,
             interface: Some(interface.clone()),
-            secrets: None,
+            mounts: Vec::new(),
+            devices: Vec::new(),
         };
         let start = Start {
             grain: WEB,

@@ -5,7 +5,8 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt as _;
 
 use scrap_host::runtime::{
-    Activity, Exec, InstanceState, Listener, Runtime, RuntimeCause, Start, StopOutcome, System,
+    Activity, Device, Exec, InstanceState, Listener, Mount, Runtime, RuntimeCause, Start,
+    StopOutcome, System,
 };
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -19,6 +20,7 @@ jailed! {
     jail_without_processes_is_started_again
     services_are_listed_and_restarted
     jail_gets_its_name_devices_and_secrets
+    jail_gets_its_mounts_and_additional_devices
     files_are_copied_inside_the_jail
     login_shell_is_started_without_an_option
     package_upgrade_is_detected_while_it_runs
@@ -102,7 +104,8 @@ async fn jail_gets_its_name_devices_and_secrets() {
     let bench = JailBench::new().await;
     let secrets = tempfile::tempdir().unwrap();
     fs::write(secrets.path().join("key"), "secret\n").unwrap();
-    let system = System { secrets: Some(secrets.path().to_owned()), ..bench.system() };
+    let system =
+        System { mounts: vec![Mount::read_only(secrets.path(), "/run/secrets")], ..bench.system() };
     bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
     let script =
         "hostname; cat /run/secrets/key; rm -f /run/secrets/key 2>/dev/null || echo read-only
@@ -114,6 +117,20 @@ async fn jail_gets_its_name_devices_and_secrets() {
     assert_eq!(fs::metadata(bench.data()).unwrap().permissions().mode() & 0o777, 0o700);
     bench.runtime.stop(WEB, GRACE).await.unwrap();
     bench.assert_gone();
+}
+
+async fn jail_gets_its_mounts_and_additional_devices() {
+    let bench = JailBench::new().await;
+    let shared = tempfile::tempdir().unwrap();
+    let mounts = vec![Mount { is_writable: true, ..Mount::read_only(shared.path(), "/srv/box") }];
+    let devices = vec![Device { name: "full".to_owned(), major: 1, minor: 7 }];
+    let system = System { mounts, devices, ..bench.system() };
+    bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
+    let script = "echo new >/srv/box/a; [ -c /dev/full ] && echo full";
+    assert_eq!(bench.run_inside(None, script).await, "full\n");
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+    bench.assert_gone();
+    assert_eq!(fs::read_to_string(shared.path().join("a")).unwrap(), "new\n");
 }
 
 async fn login_shell_is_started_without_an_option() {

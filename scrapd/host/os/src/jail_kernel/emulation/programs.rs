@@ -40,13 +40,20 @@ pub fn run(command: &[String]) -> io::Result<String> {
         ["mount", "-t", "fdescfs", "fdescfs", path] => {
             output(&["mount", "-t", "tmpfs", "fd", path])
         }
-        ["mount", "-t", "nullfs", "-o", "ro,nosuid", from, path] => {
-            output(&["mount", "-o", "bind,ro,nosuid", from, path])
+        ["mount", "-t", "nullfs", "-o", options @ ("ro,nosuid" | "nosuid"), from, path] => {
+            output(&["mount", "-o", &format!("bind,{options}"), from, path])
         }
         ["umount", "-f", path] if Path::new(path).join(BUSY).exists() => {
             Err(io::Error::other(format!("umount: unmount of {path} failed: Device busy")))
         }
         ["umount", "-f", path] => output(&["umount", "-l", path]),
+        ["devfs", "-m", dev, "rule", "apply", "path", name, "unhide"] => {
+            let (from, to) = (format!("/dev/{name}"), format!("{dev}/{name}"));
+            match Path::new(&from).is_dir() {
+                true => silent(fs::create_dir_all(to)),
+                false => output(&["cp", "-a", &from, &to]),
+            }
+        }
         ["devfs", "rule", "-s", set, "show"] => list(&ruleset(set)),
         ["devfs", "rule", "-s", set, "add", rule @ ..] => {
             let number = rule.first().ok_or_else(|| unknown(&words))?;

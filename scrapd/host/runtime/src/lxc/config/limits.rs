@@ -49,15 +49,12 @@ pub(super) fn add_limits(files: &[CgroupFile], lines: &mut Lines) {
     }
 }
 
-/// The mount of the secrets, without its source.
-pub(super) const SECRETS_MOUNT: &str = "run/secrets none bind,ro,create=dir 0 0";
-
 /// Returns the mounts of `/run` and `/dev/shm`. Their files count as memory of the grain, so both together stay below
 /// its limit. As on every Linux system, `/dev/shm` can use half of the memory.
-pub(super) fn memory_mounts(memory: Bytes, has_secrets: bool) -> [String; 2] {
+pub(super) fn memory_mounts(memory: Bytes, has_mount_in_run: bool) -> [String; 2] {
     // If `/run` is a link, its mount fails. The start must end there, because LXC would follow the link on the node to
-    // create the mount point of the secrets.
-    let need = if has_secrets { "create=dir" } else { "optional" };
+    // create a mount point in it.
+    let need = if has_mount_in_run { "create=dir" } else { "optional" };
     let (run, shared) = match memory.0 {
         0 => ("10%".to_owned(), "50%".to_owned()),
         memory => ((memory / 5).max(RUN_MIN).min(memory / 3).to_string(), (memory / 2).to_string()),
@@ -72,10 +69,10 @@ pub(super) fn memory_mounts(memory: Bytes, has_secrets: bool) -> [String; 2] {
 /// unchanged.
 pub(in crate::lxc) fn replace_limits(config: &str, memory: Bytes, files: &[CgroupFile]) -> String {
     let mut lines = Lines::default();
-    let has_secrets = config.lines().any(|line| {
-        line.strip_prefix("lxc.mount.entry = ").is_some_and(|it| it.ends_with(SECRETS_MOUNT))
-    });
-    let mounts = memory_mounts(memory, has_secrets);
+    let entries = config.lines().filter_map(|line| line.strip_prefix("lxc.mount.entry = "));
+    let has_mount_in_run =
+        entries.filter_map(|it| it.split(' ').nth(1)).any(|it| it.starts_with("run/"));
+    let mounts = memory_mounts(memory, has_mount_in_run);
     for line in config.lines() {
         let (key, value) = line.split_once(" = ").unwrap_or((line, ""));
         let name = key.strip_prefix("lxc.cgroup2.").or_else(|| key.strip_prefix("lxc.cgroup."));

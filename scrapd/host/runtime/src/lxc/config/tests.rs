@@ -29,7 +29,8 @@ fn system(hostname: &str, host: &str) -> System {
         ids: IDS,
         pids: 50,
         interface: Some(interface(host)),
-        secrets: None,
+        mounts: Vec::new(),
+        devices: Vec::new(),
     }
 }
 
@@ -168,7 +169,10 @@ fn shared_memory_can_use_half_of_the_memory() {
 
 #[test]
 fn secrets_are_mounted_and_not_in_the_configuration() {
-    let system = |at: &str| System { secrets: Some(at.into()), ..system("web", "sg1") };
+    let system = |at: &str| System {
+        mounts: vec![Mount::read_only(at, "/run/secrets")],
+        ..system("web", "sg1")
+    };
     let text = |at| text(&system(at), "/d/rootfs", &BTreeMap::new(), true);
     let mounts = text("/run/scrap-secrets.1/g").unwrap();
     let last = values(&mounts, "lxc.mount.entry").pop().unwrap();

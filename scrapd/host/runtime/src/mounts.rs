@@ -1,0 +1,126 @@
+//! The directories and devices of the node that a container or a jail gets.
+//!
+//! **Invariant:** no mount lies in another one, so a grain cannot influence a mount point through a shared directory.
+//!
+//! **Never:** follow a link of the grain to create a mount point.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::{CauseResult, RuntimeCause, System};
+
+/// A directory of the node that is visible in a grain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mount {
+    /// Path on the node.
+    pub source: PathBuf,
+    /// Absolute path in the grain.
+    pub target: String,
+    /// Whether the grain can change the files.
+    pub is_writable: bool,
+}
+
+impl Mount {
+    /// Returns a mount whose files the grain cannot change.
+    pub fn read_only(source: impl Into<PathBuf>, target: &str) -> Self {
+        Self { source: source.into(), target: target.to_owned(), is_writable: false }
+    }
+}
+
+/// A character device of the node. It has the same path and mode in the grain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Device {
+    /// Path below `/dev`, such as `net/tun`.
+    pub name: String,
+    /// Major number.
+    pub major: u32,
+    /// Minor number.
+    pub minor: u32,
+}
+
+/// Returns whether LXC and the programs of FreeBSD read a relative path as this program does.
+fn is_plain(path: &str) -> bool {
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "._-+@".contains(letter);
+    path.split('/').all(|name| !matches!(name, "" | "." | "..") && name.chars().all(is_letter))
+}
+
+/// Checks the paths in the grain of all mounts and devices.
+pub(crate) fn check(system: &System) -> CauseResult<()> {
+    let refuse = |path: &str, why: &str| RuntimeCause::NotReady {
+        what: format!("the path {path:?} {why}"),
+        hint: "choose another path".to_owned(),
+    };
+    let mut taken = vec!["/dev", "/proc", "/sys"];
+    for Mount { target, .. } in &system.mounts {
+        if !target.strip_prefix('/').is_some_and(is_plain) {
+            let why = "must be absolute, with only ASCII letters, digits and ./_-+@";
+            return Err(refuse(target, why));
+        }
+        let overlaps = |other: &&&str| {
+            Path::new(target).starts_with(other) || Path::new(other).starts_with(target)
+        };
+        if let Some(other) = taken.iter().find(overlaps).or((target == "/run").then_some(&"/run")) {
+            return Err(refuse(target, &format!("overlaps the mount {other}")));
+        }
+        taken.push(target);
+    }
+    match system.devices.iter().find(|device| !is_plain(&device.name)) {
+        Some(device) => Err(refuse(&device.name, "is not a path below /dev")),
+        None => Ok(()),
+    }
+}
+
+/// Creates a folder in the root file system, owned by the user and group `owner`. Rejects links, with which a grain
+/// could have something mounted on the host. The grain must have no processes, which could replace a folder afterwards.
+pub(crate) fn create_mountpoint(root: &Path, inside: &str, owner: u32) -> io::Result<()> {
+    let mut path = root.to_owned();
+    for name in inside.split('/').filter(|name| !name.is_empty()) {
+        path.push(name);
+        match fs::symlink_metadata(&path) {
+            Ok(found) if found.is_dir() => (),
+            Ok(_) => {
+                let path = path.display();
+                return Err(io::Error::other(format!("{path} is not a folder; remove it")));
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                fs::create_dir(&path)?;
+                std::os::unix::fs::lchown(&path, Some(owner), Some(owner))?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use scrap_host_os::ids::IdRange;
+
+    use super::*;
+
+    fn system(targets: &[&str], devices: &[&str]) -> System {
+        let device = |name: &&str| Device { name: (*name).to_owned(), major: 1, minor: 3 };
+        System {
+            hostname: "web".to_owned(),
+            ids: IdRange::UNMAPPED,
+            pids: 0,
+            interface: None,
+            mounts: targets.iter().map(|target| Mount::read_only("/tank", target)).collect(),
+            devices: devices.iter().map(device).collect(),
+        }
+    }
+
+    #[test]
+    fn unsafe_paths_are_rejected() {
+        check(&system(&["/run/secrets", "/srv/a", "/srv/ab"], &["net/tun"])).unwrap();
+        for target in ["/", "srv", "/a/../..", "/a b", "/a\n", "/a/", "/run", "/dev/a", "/proc"] {
+            check(&system(&[target], &[])).expect_err(target);
+        }
+        for targets in [["/a", "/a"], ["/a", "/a/b"], ["/a/b", "/a"]] {
+            check(&system(&targets, &[])).unwrap_err();
+        }
+        for device in ["", "/dev/null", "../etc/shadow", "tty*"] {
+            check(&system(&[], &[device])).expect_err(device);
+        }
+    }
+}
