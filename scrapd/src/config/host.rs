@@ -15,6 +15,7 @@ const SCRUB_EVERY: Span = Span::from_secs(35 * 24 * 3600);
 const INTERFACE_MAX: usize = 15;
 /// Environment variable that allows emulated jails. They are for tests, and do not protect the host.
 const EMULATION: &str = "SCRAP_JAIL_EMULATION";
+const IS_LINUX: bool = cfg!(target_os = "linux");
 
 pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig {
     let (host, fence) = (&file.host, &file.fence);
@@ -96,6 +97,7 @@ fn check_interface(key: &str, name: &str, faults: &mut Faults<'_>) {
 
 /// Checks that the runtime fits this system and the network: only containers and jails have a network of their own.
 fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<'_>) {
+    let may_emulate = IS_EMULATED && std::env::var_os(EMULATION).is_some();
     let native = &format!("set `runtime = \"{}\"`", system_runtime());
     match runtime {
         RuntimeBackend::Process | RuntimeBackend::Mem if has_uplink => {
@@ -106,13 +108,13 @@ fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<
                 hint,
             );
         }
-        RuntimeBackend::Jail if IS_EMULATED && std::env::var_os(EMULATION).is_none() => {
+        RuntimeBackend::Jail if IS_LINUX && !may_emulate => {
             faults.add("/host/runtime", "jails need FreeBSD", native);
         }
         RuntimeBackend::Jail if IS_EMULATED && has_uplink => {
             faults.add("/network/uplink", "emulated jails have only loopback", "remove `uplink`");
         }
-        RuntimeBackend::Lxc if !IS_EMULATED => {
+        RuntimeBackend::Lxc if !IS_LINUX => {
             faults.add("/host/runtime", "containers need Linux", native);
         }
         RuntimeBackend::Process
@@ -124,5 +126,5 @@ fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<
 
 /// Returns the name of the runtime for whole systems on this kernel.
 pub(crate) fn system_runtime() -> &'static str {
-    if IS_EMULATED { "lxc" } else { "jail" }
+    if IS_LINUX { "lxc" } else { "jail" }
 }

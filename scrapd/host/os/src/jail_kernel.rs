@@ -1,5 +1,6 @@
 //! The interface to the jails of the kernel. `freebsd` calls the kernel and runs its programs. `emulation` provides the
 //! same functions on Linux with namespaces and real processes, so that everything above it can be tested there.
+//! It needs the feature `testing`.
 //!
 //! | function | contract |
 //! |---|---|
@@ -13,22 +14,21 @@
 //!
 //! **Never:** run an emulated jail for a user.
 
-use std::io;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "testing"))]
 mod emulation;
 #[cfg(target_os = "freebsd")]
 mod freebsd;
+#[cfg(all(target_os = "linux", not(feature = "testing")))]
+mod unsupported;
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "testing"))]
 pub use emulation::{IS_EMULATED, attach, has_name, list, remove, run};
 #[cfg(target_os = "freebsd")]
 pub use freebsd::{IS_EMULATED, attach, has_name, list, remove, run};
-
-/// Folders of the programs of the base system.
-const SYSTEM_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
+#[cfg(all(target_os = "linux", not(feature = "testing")))]
+pub use unsupported::{IS_EMULATED, attach, has_name, list, remove, run};
 
 /// A jail of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,14 @@ pub struct Jail {
 
 /// Runs a program of the base system, and returns its output.
 #[expect(clippy::disallowed_methods, reason = "keepers have no runtime for `run::command`")]
-fn output<T: AsRef<str>>(command: &[T]) -> io::Result<String> {
+#[cfg(any(target_os = "freebsd", feature = "testing"))]
+fn output<T: AsRef<str>>(command: &[T]) -> std::io::Result<String> {
+    use std::io;
+    use std::process::{Command, Stdio};
+
+    /// Folders of the programs of the base system.
+    const SYSTEM_PATH: &str = "/sbin:/bin:/usr/sbin:/usr/bin";
+
     let words: Vec<&str> = command.iter().map(AsRef::as_ref).collect();
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let mut process = Command::new(program);

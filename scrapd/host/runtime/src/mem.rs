@@ -32,14 +32,14 @@ use crate::{
     connect_from_here,
 };
 
+#[cfg(any(test, feature = "testing"))]
+mod test_access;
+
 /// Locks a mutex and ignores poisoning. The state is plain data and valid after every statement, so a panic in another
 /// thread cannot have damaged it.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
-
-/// Bytes of log kept per grain.
-const LOG_KEPT: usize = 4 << 20;
 
 type BootClock = Arc<dyn Fn() -> BootTime + Send + Sync>;
 
@@ -133,12 +133,6 @@ fn not_running(work: &'static str, grain: GrainId) -> RuntimeError {
 }
 
 impl MemRuntime {
-    /// Returns the runtime with the path of `scrap-keeper`, which copies files. Their paths are those of the host.
-    #[must_use]
-    pub fn with_keeper(self, keeper: PathBuf) -> Self {
-        Self { keeper, ..self }
-    }
-
     /// Creates a runtime without instances that uses the system clock.
     #[must_use]
     pub fn new() -> Self {
@@ -149,60 +143,6 @@ impl MemRuntime {
     #[must_use]
     pub fn with_clock(clock: impl Fn() -> BootTime + Send + Sync + 'static) -> Self {
         Self { rows: Arc::default(), clock: Arc::new(clock), keeper: "scrap-keeper".into() }
-    }
-
-    /// For tests: the program exits by itself and waits for its restart. Does nothing if it is not running.
-    pub fn crash(&self, grain: GrainId, exit: &str) {
-        self.change(grain, |row| {
-            if row.is_live() {
-                row.instance.state = InstanceState::BackingOff;
-                row.instance.last_exit = Some(exit.to_owned());
-            }
-        });
-    }
-
-    /// For tests: ends the restart delay after a crash.
-    pub fn end_restart_delay(&self, grain: GrainId) {
-        self.change(grain, |row| {
-            if row.instance.state == InstanceState::BackingOff {
-                row.instance.state = InstanceState::Running;
-                row.instance.restarts += 1;
-            }
-        });
-    }
-
-    /// For tests: sets whether the processes of this grain survive every kill.
-    pub fn set_unkillable(&self, grain: GrainId, unkillable: bool) {
-        self.change(grain, |row| row.unkillable = unkillable);
-    }
-
-    /// For tests: sets the resource usage of the grain.
-    pub fn set_usage(&self, grain: GrainId, usage: Usage) {
-        self.change(grain, |row| row.usage = usage);
-    }
-
-    /// For tests: appends text to the log of the grain.
-    pub fn write_log(&self, grain: GrainId, text: &str) {
-        self.change(grain, |row| {
-            let from = row.dropped + row.log.len() as u64;
-            row.marks.push(LogMark { from, at: clock::wall(), epoch: row.instance.epoch });
-            row.log.extend_from_slice(text.as_bytes());
-            let over = row.log.len().saturating_sub(LOG_KEPT);
-            row.log.drain(..over);
-            row.dropped += over as u64;
-        });
-    }
-
-    /// For tests: returns the order that the running instance was started with.
-    #[must_use]
-    pub fn order(&self, grain: GrainId) -> Option<Start> {
-        lock(&self.rows).get(&grain).filter(|row| row.is_live()).map(|row| row.order.clone())
-    }
-
-    /// For tests: returns true if the grain is running and frozen.
-    #[must_use]
-    pub fn is_frozen(&self, grain: GrainId) -> bool {
-        lock(&self.rows).get(&grain).is_some_and(|row| row.is_live() && row.frozen)
     }
 
     fn set_frozen(&self, work: &'static str, grain: GrainId, frozen: bool) -> Result<()> {

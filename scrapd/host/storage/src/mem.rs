@@ -23,6 +23,7 @@ use crate::datasets::{
 
 mod stored;
 mod stream;
+#[cfg(any(test, feature = "testing"))]
 mod test_access;
 
 use stored::{
