@@ -16,6 +16,7 @@ mod values;
 
 use std::path::{Path, PathBuf};
 
+use scrap_schema::node::NodeRole;
 use scrap_schema::problem::FieldError;
 use scrap_schema::strict::{TomlText, decode_text};
 
@@ -43,6 +44,17 @@ impl Config {
         let text = decode_text(&bytes)
             .map_err(|error| BadConfig::with_fault(path, fault::wrong_encoding(&error)))?;
         Self::parse(&text).map_err(|faults| BadConfig { path: path.to_owned(), faults })
+    }
+
+    /// Returns a warning with a hint if the settings are valid, but lose data.
+    #[must_use]
+    pub fn warning(&self) -> Option<&'static str> {
+        let loses_data =
+            self.host.datasets == DatasetsBackend::Mem && self.role != NodeRole::Witness;
+        loses_data.then_some(
+            "`datasets = \"mem\"` is for tests: this node loses all grains and copies when scrapd ends\n  \
+             hint: set `datasets = \"zfs\"` or `datasets = \"dir\"` under `[host]`",
+        )
     }
 
     /// Reads and checks a configuration from a text.

@@ -32,6 +32,15 @@ fn accepted(text: &str) -> Config {
 }
 
 #[test]
+fn datasets_in_memory_get_a_warning_unless_the_node_is_a_witness() {
+    let in_memory = |role| format!("role = \"{role}\"\n{SMALLEST}\n[host]\ndatasets = \"mem\"\n");
+    assert!(accepted(&in_memory("data")).warning().unwrap().contains("loses all grains"));
+    assert!(accepted(&in_memory("storage")).warning().is_some());
+    assert_eq!(accepted(&in_memory("witness")).warning(), None);
+    assert_eq!(accepted(SMALLEST).warning(), None);
+}
+
+#[test]
 fn minimal_configuration_needs_two_keys() {
     let config = accepted(SMALLEST);
     expect![[r#"
