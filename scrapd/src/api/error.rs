@@ -31,7 +31,7 @@ pub(super) const WHOLE_BODY: &str = "send one JSON object; `/v1/openapi.json` de
 
 /// The error of a failed request.
 #[derive(Debug, Clone)]
-pub(super) struct ApiError {
+pub(crate) struct ApiError {
     pub(super) problem: Box<Problem>,
     pub(super) retry_after: Option<u32>,
     /// Whether the audit log already contains it.
