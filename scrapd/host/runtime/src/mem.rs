@@ -133,6 +133,12 @@ fn not_running(work: &'static str, grain: GrainId) -> RuntimeError {
 }
 
 impl MemRuntime {
+    /// Returns the order that the running instance was started with.
+    #[must_use]
+    pub fn order(&self, grain: GrainId) -> Option<Start> {
+        lock(&self.rows).get(&grain).filter(|row| row.is_live()).map(|row| row.order.clone())
+    }
+
     /// Creates a runtime without instances that uses the system clock.
     #[must_use]
     pub fn new() -> Self {

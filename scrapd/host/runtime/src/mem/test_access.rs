@@ -7,7 +7,7 @@ use scrap_host_os::processes::Usage;
 use scrap_schema::id::GrainId;
 
 use super::{MemRuntime, lock};
-use crate::{InstanceState, LogMark, Start};
+use crate::{InstanceState, LogMark};
 
 /// Bytes of log kept per grain.
 const LOG_KEPT: usize = 4 << 20;
@@ -59,12 +59,6 @@ impl MemRuntime {
             row.log.drain(..over);
             row.dropped += over as u64;
         });
-    }
-
-    /// Returns the order that the running instance was started with.
-    #[must_use]
-    pub fn order(&self, grain: GrainId) -> Option<Start> {
-        lock(&self.rows).get(&grain).filter(|row| row.is_live()).map(|row| row.order.clone())
     }
 
     /// Returns true if the grain is running and frozen.
