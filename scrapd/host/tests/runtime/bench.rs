@@ -123,7 +123,7 @@ pub(crate) struct ProcessBench {
 
 const PROGRAM: &str = "while :; do
     if [ -e crash ]; then rm crash; exit 3; fi
-    if [ -e say ]; then cat say; rm say; fi
+    if [ -e say ]; then { rm say; cat; } <say; fi
     sleep 0.01
 done";
 
@@ -131,7 +131,7 @@ done";
 pub(crate) const SYSTEM_PROGRAM: &str = "trap 'exit 0' TERM
 while :; do
     if [ -e /crash ]; then rm -f /crash; exit 3; fi
-    if [ -e /say ]; then cat /say; rm -f /say; fi
+    if [ -e /say ]; then { rm -f /say; cat; } </say; fi
     sleep 0.01
 done";
 
