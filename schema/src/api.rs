@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codes::Finding;
 use crate::event::Event;
 use crate::fence::ConfirmedBy;
 use crate::id::{Epoch, GrainId, Name, OperationId};
@@ -16,6 +17,7 @@ use crate::node::{Addresses, Battery, NodeFacts, NodeRole, NodeUsage, PoolFacts}
 use crate::operation::{OperationBlocker, OperationState, Phase, Summary};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::{Labels, NodeSpec, Policy};
+use crate::text::display_as_serialized;
 use crate::time::Timestamp;
 use crate::unit::Bytes;
 
@@ -117,6 +119,8 @@ pub enum ClusterHealth {
     Critical,
 }
 
+display_as_serialized!(ClusterHealth, GrainState);
+
 /// `GET /v1/cluster`: whether the cluster is healthy, and the reasons if it is not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -131,6 +135,9 @@ pub struct ClusterView {
     /// failover, or the maintenance of a grain. They do not affect `health`.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub notices: Vec<String>,
+    /// The reasons and then the notices, with codes. Absent in responses of older versions.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub findings: Vec<Finding>,
     /// The leader, if one is known.
     pub leader: Option<Name>,
     /// Log index of this response.

@@ -28,7 +28,7 @@ mod needs;
 mod text;
 
 pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord};
-pub use causes::{AssignCause, RestartTarget};
+pub use causes::{AssignCause, Crash, RestartTarget};
 pub use items::{ApplyItem, GrainDefinition};
 
 /// One log entry: a command, the client that requested it, and the time. The proposer sets the time and all ids,
@@ -145,6 +145,9 @@ pub enum Command {
         /// The report is about the end of a problem.
         #[serde(rename = "well", default, skip_serializing_if = "std::ops::Not::not")]
         harmless: bool,
+        /// Set if the report is about a grain. Nodes before version 0.1.6 ignore it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        crash: Option<Crash>,
     },
     /// Sets whether a node gets new grains and copies.
     SetCordon { node: NodeId, cordoned: bool },

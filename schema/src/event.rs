@@ -6,7 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::codes::{EventCode, Values};
 use crate::id::{GrainId, NodeId, OperationId};
+use crate::text::display_as_serialized;
 use crate::time::Timestamp;
 
 /// How important an event is.
@@ -53,6 +55,8 @@ pub enum Topic {
     Backup,
 }
 
+display_as_serialized!(Severity, Topic);
+
 /// An event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -78,4 +82,18 @@ pub struct Event {
     pub operation: Option<OperationId>,
     /// Description of the event in one sentence.
     pub message: String,
+    /// What has happened, such as `node-fenced`. Newer versions add codes. Absent, like the following fields, if a node
+    /// had a version before 0.1.6 at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub code: Option<EventCode>,
+    /// The main object with its name at that time, such as `grains/web`. Absent for the whole cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// Further facts.
+    #[serde(skip_serializing_if = "Values::is_empty", default)]
+    pub values: Values,
+    /// The suggested action. It is not stored: the API adds it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
 }

@@ -11,6 +11,7 @@ pub mod access;
 pub mod api;
 pub mod audit;
 pub mod backup;
+pub mod codes;
 pub mod command;
 pub mod egress;
 pub mod event;

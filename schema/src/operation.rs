@@ -5,8 +5,6 @@
 //!
 //! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Epoch, GrainId, Name, NodeId, OperationId};
@@ -215,17 +213,6 @@ impl OperationState {
     }
 }
 
-impl fmt::Display for OperationState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Running => "running",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-        })
-    }
-}
-
 /// Phase of an operation.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
@@ -250,20 +237,7 @@ pub enum Phase {
     Undo,
 }
 
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Prepare => "prepare",
-            Self::Warm => "warm",
-            Self::Stop => "stop",
-            Self::Final => "final",
-            Self::Start => "start",
-            Self::Move => "move",
-            Self::Data => "data",
-            Self::Undo => "undo",
-        })
-    }
-}
+crate::text::display_as_serialized!(OperationState, Phase);
 
 /// A phase that the operation has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -20,6 +20,18 @@ macro_rules! serde_as_text {
 }
 pub(crate) use serde_as_text;
 
+/// Implements `Display` for enums of words with their serialized form.
+macro_rules! display_as_serialized {
+    ($($name:ident),+) => {$(
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                serde::Serialize::serialize(self, f)
+            }
+        }
+    )+};
+}
+pub(crate) use display_as_serialized;
+
 /// Implements serde with `Display` and `FromStr`, and a schema that is a text with a description and an example.
 macro_rules! as_text {
     ($name:ident, $meaning:literal, $example:literal) => {

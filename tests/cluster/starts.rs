@@ -2,12 +2,13 @@
 
 use anyhow::Context;
 use reqwest::Method;
-use scrap_schema::api::{GrainState, GrainView, OperationView};
+use scrap_schema::api::{EventsView, GrainState, GrainView, OperationView};
+use scrap_schema::codes::EventCode;
 use scrap_schema::operation::OperationState;
 use scrap_schema::problem::Code;
 use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::grain::idle_grain;
-use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON};
+use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
 /// Applies the manifest of a grain, and waits for the end of the operation that starts it.
@@ -51,7 +52,8 @@ async fn grain_is_unhealthy_if_its_program_cannot_be_executed() -> anyhow::Resul
         let is_unhealthy = |grain: &GrainView| grain.status.state == GrainState::Unhealthy;
         cluster.wait_for_grain(name, "is unhealthy", is_unhealthy).await?;
         let conditions = cluster.api.grain(name).await?.status.conditions;
-        let failed = conditions.iter().find(|condition| condition.reason == "StartFailed");
+        let failed =
+            conditions.iter().find(|condition| condition.reason.to_string() == "StartFailed");
         assert!(failed.is_some_and(|it| it.message.contains(program)), "{conditions:#?}");
     }
     cluster.end().await
@@ -119,5 +121,27 @@ async fn repaired_program_runs_after_a_requested_start() -> anyhow::Result<()> {
             if by_manifest { apply(&cluster, &manifest).await? } else { start().await? };
         assert_eq!(repaired.state, OperationState::Succeeded, "{repaired:#?}");
     }
+    cluster.end().await
+}
+
+#[tokio::test]
+async fn single_crash_is_an_event() -> anyhow::Result<()> {
+    let cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
+    let crash = cluster.root().join("crash");
+    let script = format!("until rm {}; do sleep 0.1; done 2>/dev/null; exit 3", crash.display());
+    let manifest = idle_grain("web", "standard")
+        .replace("[sleep, infinity]", &format!("[sh, -c, '{script}']"));
+    assert_eq!(apply(&cluster, &manifest).await?.state, OperationState::Succeeded);
+    std::fs::write(&crash, "")?;
+    let (event, all) = wait_for(SOON, "the event of the crash", async || {
+        let view: EventsView = cluster.api.get("/v1/events").await?;
+        let found = view.events.iter().find(|it| it.code == Some(EventCode::GrainCrashed));
+        Ok(found.cloned().map(|event| (event, view.events)))
+    })
+    .await?;
+    assert_eq!(event.subject.as_deref(), Some("grains/web"));
+    assert_eq!(event.values.exit.as_deref(), Some("exit status 3"));
+    assert_eq!(event.hint.as_deref(), Some("scrapctl logs web"));
+    assert!(all.iter().all(|event| event.code.is_some()), "{all:#?}");
     cluster.end().await
 }

@@ -56,9 +56,9 @@ async fn check_failure_and_recovery(
     })
     .await?;
     lab.wait_for_grain("web", "is healthy again", |grain| {
-        let healthy = grain.status.conditions.iter().find(|it| it.r#type == "Healthy");
-        let passes =
-            healthy.is_some_and(|it| it.status == Some(true) && it.reason == "CheckPassed");
+        let healthy = grain.status.conditions.iter().find(|it| it.r#type.to_string() == "Healthy");
+        let passes = healthy
+            .is_some_and(|it| it.status == Some(true) && it.reason.to_string() == "CheckPassed");
         grain.status.state == GrainState::Running && passes
     })
     .await?;

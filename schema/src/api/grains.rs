@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     BackupStatus, HealthRestartView, MaintenanceView, MetadataView, OrphanView, WaitingView,
 };
+use crate::codes::{ConditionReason, ConditionType};
 use crate::egress::EgressDrops;
+use crate::event::Severity;
 use crate::id::{Epoch, Name, OperationId};
 use crate::node::NodeRestart;
 use crate::operation::Loss;
@@ -146,13 +148,24 @@ pub struct GrainStatus {
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
     /// Type of the condition: `Ready`, `Placed`, `Healthy`, `Replicated`, `Protected`.
-    pub r#type: String,
+    #[schema(value_type = String)]
+    pub r#type: ConditionType,
     /// Whether the condition is met. `null` if this is unknown.
     pub status: Option<bool>,
     /// Reason in one word.
-    pub reason: String,
+    #[schema(value_type = String)]
+    pub reason: ConditionReason,
     /// Reason in one sentence.
     pub message: String,
+    /// How important the reason is. Absent in responses of older versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+    /// Since when the reason holds, if the cluster has recorded this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// The suggested action.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
 }
 
 /// A copy of a grain.

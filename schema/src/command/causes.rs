@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::OperationId;
+use crate::id::{GrainId, OperationId};
 use crate::operation::Loss;
 
 /// What a node restarts because health checks keep failing.
@@ -36,4 +36,15 @@ pub enum AssignCause {
         /// The operation that promotes the orphan.
         operation: OperationId,
     },
+}
+
+/// The end of a process of a grain that nothing has requested.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Crash {
+    /// The grain.
+    pub grain: GrainId,
+    /// How its program has ended. `None`: another process was killed, and the program still runs.
+    pub exit: Option<String>,
+    /// Whether the kernel has killed a process for lack of memory.
+    pub out_of_memory: bool,
 }

@@ -40,7 +40,7 @@ impl Needs for Command {
             Self::AdvanceFenceCountdown { node, boot, tick } => None,
             Self::FenceNode { node, boot } => None,
             Self::LeaveNode { node, boot } => None,
-            Self::ReportHostAlert { node, boot, what, harmless } => None,
+            Self::ReportHostAlert { node, boot, what, harmless, crash } => None,
             Self::SetCordon { node, cordoned } => None,
             Self::UndrainNode { node } => None,
             Self::RemoveNode { node, if_index, leave_orphans } => None,

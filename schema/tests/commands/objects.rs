@@ -128,6 +128,7 @@ pub(crate) fn of_systems() -> Vec<Command> {
         health(Some("port 443 is closed")),
         health(None),
         Command::ReportHostAlert {
+            crash: None,
             node: NODE,
             boot: BOOT,
             what: "a table is gone".to_owned(),

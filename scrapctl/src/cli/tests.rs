@@ -193,3 +193,17 @@ fn commands_in_messages_are_complete() {
     assert!(count > 50, "only {count} commands were found");
     assert!(wrong.is_empty(), "these commands are incomplete or invalid:\n{}", wrong.join("\n"));
 }
+
+#[test]
+fn suggested_actions_of_codes_are_complete_commands() {
+    use scrap_schema::codes::{ConditionReason, EventCode, FindingCode};
+    let events = EventCode::TABLE.iter().map(|row| row.3);
+    let findings = FindingCode::TABLE.iter().map(|row| row.3);
+    let actions = events.chain(findings).chain(ConditionReason::TABLE.iter().map(|row| row.3));
+    let commands: Vec<_> = actions.filter_map(|it| Some(&it[it.find("scrapctl ")?..])).collect();
+    assert!(commands.len() > 50, "{commands:?}");
+    for command in commands {
+        let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+        assert!(is_valid(&mut words, 1), "{command}");
+    }
+}

@@ -45,7 +45,7 @@ async fn past_events(ctx: &Ctx, args: &EventsArgs) -> Result<EventsView, Command
     let limit = if time.is_some() { Some(u32::MAX) } else { args.limit };
     let call = ApiCall::get(&["events"])
         .query_if("since", index)
-        .query_if("topic", args.topic.map(events::topic))
+        .query_if("topic", args.topic)
         .query_if("grain", args.grain.as_ref())
         .query_if("limit", limit);
     let names: Vec<_> = args.grain.iter().map(|grain| (Noun::Grain, grain)).collect();
@@ -111,7 +111,7 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
     };
     operation::update_node_addresses(ctx).await;
     let filter = FollowFilter {
-        topic: args.topic.map(|topic| events::topic(topic).to_owned()),
+        topic: args.topic.map(|topic| topic.to_string()),
         grain: args.grain.as_ref().map(ToString::to_string),
     };
     let names: Vec<_> = args.grain.iter().map(|grain| (Noun::Grain, grain)).collect();

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use scrap_schema::api::{GrainView, data_in_trash};
+use scrap_schema::codes::ConditionReason;
 use scrap_schema::id::{GrainId, Name};
 
 use super::Ctx;
@@ -36,7 +37,7 @@ pub(crate) async fn note_removed_data(ctx: &Ctx, name: &Name) {
         return;
     }
     let has_data = |grain: &GrainView| {
-        !grain.status.conditions.iter().any(|condition| condition.reason == "NoData")
+        !grain.status.conditions.iter().any(|condition| condition.reason == ConditionReason::NoData)
     };
     let removed = removed_grains(ctx, name, false).await.into_iter().find(has_data);
     if let Some(removed) = removed

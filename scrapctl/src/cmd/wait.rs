@@ -6,6 +6,7 @@ use scrap_schema::api::{
     ClusterHealth, ClusterView, Condition, GrainState, GrainView, NodeState, NodeView,
     OperationView,
 };
+use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::id::{Name, OperationId};
 use scrap_schema::problem::Code;
 use scrap_schema::strict::nearest;
@@ -207,18 +208,19 @@ async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String
 fn grain_lacks(grain: &GrainView, wanted: &GrainCondition) -> Option<String> {
     let status = &grain.status;
     // A new leader keeps the last known state until the node of the grain has reported.
-    let is_reported = !status.conditions.iter().any(|condition| condition.reason == "NotHeardYet");
+    let is_reported =
+        !status.conditions.iter().any(|condition| condition.reason == ConditionReason::NotHeardYet);
     let is_running = status.state == GrainState::Running && is_reported;
-    let condition = |name: &str| -> Option<&Condition> {
+    let condition = |name: ConditionType| -> Option<&Condition> {
         status.conditions.iter().find(|condition| condition.r#type == name)
     };
-    let holds = |name: &str| condition(name).and_then(|condition| condition.status);
+    let holds = |name| condition(name).and_then(|condition| condition.status);
     let done = match wanted {
         GrainCondition::Running => is_running,
         GrainCondition::Stopped => status.state == GrainState::Stopped,
-        GrainCondition::Replicated => holds("Replicated") == Some(true),
+        GrainCondition::Replicated => holds(ConditionType::Replicated) == Some(true),
         // A grain without a health check counts as healthy if it runs.
-        GrainCondition::Healthy => is_running && holds("Healthy") != Some(false),
+        GrainCondition::Healthy => is_running && holds(ConditionType::Healthy) != Some(false),
         GrainCondition::Gone => status.state == GrainState::Trashed,
         GrainCondition::MovedTo(node) => {
             let settled = match status.state {
@@ -240,8 +242,10 @@ fn grain_lacks(grain: &GrainView, wanted: &GrainCondition) -> Option<String> {
     let (word, _) = render::grains::state(status.state);
     let place = status.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
     let why = match wanted {
-        GrainCondition::Replicated => condition("Replicated").map(|it| it.message.clone()),
-        GrainCondition::Healthy => condition("Healthy").map(|it| it.message.clone()),
+        GrainCondition::Replicated => {
+            condition(ConditionType::Replicated).map(|it| it.message.clone())
+        }
+        GrainCondition::Healthy => condition(ConditionType::Healthy).map(|it| it.message.clone()),
         GrainCondition::Running
         | GrainCondition::Stopped
         | GrainCondition::Gone

@@ -1,6 +1,6 @@
 //! Formats events as lines and as CSV.
 
-use scrap_schema::event::{Event, Severity, Topic};
+use scrap_schema::event::{Event, Severity};
 
 use super::grid::{Cell, Column, Grid};
 use super::text::{LocalClock, Theme, Tone};
@@ -16,49 +16,31 @@ const COLUMNS: &[Column] = &[
     Column::new("OPERATION", "operation_id").wide(),
 ];
 
-/// Returns a topic as the API writes it.
-pub(crate) fn topic(topic: Topic) -> &'static str {
-    match topic {
-        Topic::Cluster => "cluster",
-        Topic::Node => "node",
-        Topic::Grain => "grain",
-        Topic::Failover => "failover",
-        Topic::Replication => "replication",
-        Topic::Orphan => "orphan",
-        Topic::Operation => "operation",
-        Topic::Policy => "policy",
-        Topic::Network => "network",
-        Topic::Template => "template",
-        Topic::Backup => "backup",
-    }
-}
-
-fn severity(severity: Severity) -> (&'static str, Tone) {
+fn tone(severity: Severity) -> Tone {
     match severity {
-        Severity::Info => ("info", Tone::Plain),
-        Severity::Warning => ("warning", Tone::Warn),
-        Severity::Critical => ("critical", Tone::Bad),
+        Severity::Info => Tone::Plain,
+        Severity::Warning => Tone::Warn,
+        Severity::Critical => Tone::Bad,
     }
 }
 
 /// Returns an event as one line. The columns have fixed widths, so that past and followed events are aligned.
 pub(crate) fn line(event: &Event, clock: &LocalClock, theme: Theme) -> String {
-    let (_, tone) = severity(event.severity);
-    let message = theme.paint(tone, &clock.localize(&event.message));
+    let message = theme.paint(tone(event.severity), &clock.localize(&event.message));
     let index = theme.paint(Tone::Dim, &format!("{:>7}", event.index));
-    format!("{index}  {}  {:<11}  {message}\n", clock.format_time(event.at), topic(event.topic))
+    format!("{index}  {}  {:<11}  {message}\n", clock.format_time(event.at), event.topic)
 }
 
 /// Returns the table for `-o name` and `-o csv`.
 pub(crate) fn grid(events: &[Event], theme: Theme, clock: &LocalClock) -> Grid {
     let row = |event: &Event| {
-        let (word, tone) = severity(event.severity);
+        let tone = tone(event.severity);
         let none = || Cell::empty(theme);
         vec![
             Cell::new(event.index.to_string()),
             Cell::raw(clock.format_time(event.at), event.at),
-            Cell::new(topic(event.topic)),
-            Cell::new(word).tone(tone),
+            Cell::new(event.topic.to_string()),
+            Cell::new(event.severity.to_string()).tone(tone),
             Cell::raw(clock.localize(&event.message), &event.message).tone(tone),
             event.grain.map_or_else(none, |id| Cell::new(id.to_string())),
             event.node.map_or_else(none, |id| Cell::new(id.to_string())),

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use scrap_schema::api::{CopyView, GrainState, GrainStatus, GrainView, TRASH_KEPT};
+use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 
@@ -183,8 +184,12 @@ fn join(v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> String {
 /// Returns whether the copies are as new as the policy requires. `None`: this is unknown, or only nodes for more copies
 /// are missing.
 fn is_replicated(grain: &GrainView) -> Option<bool> {
-    let found = grain.status.conditions.iter().find(|condition| condition.r#type == "Replicated");
-    found.filter(|condition| condition.reason != "TooFewNodes")?.status
+    let found = grain
+        .status
+        .conditions
+        .iter()
+        .find(|condition| condition.r#type == ConditionType::Replicated);
+    found.filter(|condition| condition.reason != ConditionReason::TooFewNodes)?.status
 }
 
 fn node_cell(grain: &GrainView, theme: Theme) -> Cell {
@@ -202,7 +207,8 @@ fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
     if copies.is_empty() {
         return Cell::empty(theme);
     }
-    let lacks_data = status.conditions.iter().any(|condition| condition.reason == "NotCopied");
+    let lacks_data =
+        status.conditions.iter().any(|condition| condition.reason == ConditionReason::NotCopied);
     let has_problem = |copy: &CopyView| !copy.reachable || copy.problem.is_some() || lacks_data;
     let text = copies.iter().map(|copy| {
         let lag = copy.lag_ms.map_or(theme.dash().to_owned(), short_span);
@@ -340,8 +346,10 @@ fn running_since(status: &GrainStatus, started: Timestamp) -> Option<Timestamp> 
     let (since, counted) =
         status.last_node_restart.as_ref().map_or((started, 0), |it| (it.at, it.count));
     let has_ended = status.usage.is_some_and(|used| used.restarts > counted);
-    let is_down =
-        status.conditions.iter().any(|it| it.r#type == "Ready" && it.status == Some(false));
+    let is_down = status
+        .conditions
+        .iter()
+        .any(|it| it.r#type == ConditionType::Ready && it.status == Some(false));
     (!has_ended && !is_down).then_some(since)
 }
 
@@ -395,7 +403,8 @@ fn add_conditions(text: &mut String, grain: &GrainView, clock: &LocalClock, them
             None => ("?", Tone::Warn),
         };
         let word = theme.paint(tone, &format!("{word:<3}"));
-        let (kind, message) = (clean(&condition.r#type), clock.localize(&condition.message));
+        let (kind, message) =
+            (clean(&condition.r#type.to_string()), clock.localize(&condition.message));
         text.push_str(format!("  {kind:<12}{word}  {message}").trim_end());
         text.push('\n');
     }

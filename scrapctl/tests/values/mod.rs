@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::api::*;
+use scrap_schema::codes::{ConditionReason, Values};
 use scrap_schema::event::{Event, Severity, Topic};
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::{Addresses, NodeFacts, NodeRole, NodeUsage, RuntimeKind};
@@ -48,8 +49,17 @@ pub(crate) fn metadata(of: &str, id: Option<String>) -> MetadataView {
 }
 
 fn condition(kind: &str, status: Option<bool>, message: &str) -> Condition {
-    let reason = "Reason".to_owned();
-    Condition { r#type: kind.to_owned(), status, reason, message: message.to_owned() }
+    let r#type = serde_json::from_value(kind.into()).unwrap();
+    let reason = ConditionReason::Unknown("Reason".to_owned());
+    Condition {
+        r#type,
+        status,
+        reason,
+        message: message.to_owned(),
+        severity: None,
+        since: None,
+        hint: None,
+    }
 }
 
 pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
@@ -262,6 +272,7 @@ pub(crate) fn cluster() -> ClusterView {
         health: ClusterHealth::Healthy,
         reasons: Vec::new(),
         notices: Vec::new(),
+        findings: Vec::new(),
         leader: Some(name("ada")),
         index: 4711,
         voters: vec![name("ada"), name("bob"), name("cy")],
@@ -341,6 +352,10 @@ pub(crate) fn event(index: u64, place: u32, message: &str) -> Event {
         node: Some(NodeId(2)),
         operation: None,
         message: message.to_owned(),
+        code: None,
+        subject: None,
+        values: Values::default(),
+        hint: None,
     }
 }
 

@@ -271,7 +271,13 @@ mod tests {
         let boot = BootId(1);
         let what = "its disk is full".to_owned();
         assert_eq!(
-            verdict_for(Command::ReportHostAlert { node, boot, what, harmless: false }),
+            verdict_for(Command::ReportHostAlert {
+                node,
+                boot,
+                what,
+                harmless: false,
+                crash: None
+            }),
             None
         );
         let template = Command::AddTemplate {

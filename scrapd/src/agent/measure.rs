@@ -9,6 +9,7 @@ use scrap_host::os::{allocator, clock, machine};
 use scrap_host::runtime::{Listing, Runtime};
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{DatasetError, Datasets, Space};
+use scrap_schema::command::Crash;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::Bytes;
@@ -36,10 +37,16 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
             {
                 warn!(error = chain(error), "cannot determine whether a grain is running");
             }
-            for (grain, what, exit) in
-                local.agent.with(|state| apply_listing(state, listing, as_of))
-            {
-                warn!(grain = local.grain_name(grain), exit, "{what}");
+            for end in local.agent.with(|state| apply_listing(state, listing, as_of)) {
+                let End { crash, what, is_unstable, is_expected } = end;
+                warn!(grain = local.grain_name(crash.grain), exit = crash.exit, "{what}");
+                if !is_expected {
+                    // In its own task, because the next listing must not wait for a leader.
+                    let local = local.clone();
+                    tokio::spawn(async move {
+                        host_alerts::report_crash(&local, crash, is_unstable).await
+                    });
+                }
             }
         }
         Err(error) => {
@@ -48,26 +55,42 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
     }
 }
 
-/// Applies a listing. Returns the grains that have ended by themselves since the last one, each with a message and the
-/// last exit of its program.
-fn apply_listing(
-    state: &mut AgentState,
-    listing: Listing,
-    as_of: u64,
-) -> Vec<(GrainId, &'static str, Option<String>)> {
+/// The end of a process that the agent has not requested.
+struct End {
+    crash: Crash,
+    /// The message for the log.
+    what: &'static str,
+    is_unstable: bool,
+    /// Whether the lease has caused it. The cluster has other events for that.
+    is_expected: bool,
+}
+
+/// Applies a listing. Returns the grains whose processes have ended by themselves since the last one.
+fn apply_listing(state: &mut AgentState, listing: Listing, as_of: u64) -> Vec<End> {
     let alive = state.facts.runs.iter().filter(|(_, run)| run.alive);
-    let before: Vec<(GrainId, u32)> = alive.map(|(grain, run)| (*grain, run.exits)).collect();
+    let before: Vec<_> = alive.map(|(grain, run)| (*grain, run.exits, run.oom_kills)).collect();
     state.apply_update(Update::Instances(listing, as_of));
-    let ended = before.into_iter().filter_map(|(grain, exits)| {
-        let run = state.facts.runs.get(&grain).filter(|run| !run.alive || run.exits > exits)?;
-        let what = match (run.alive, state.node_restarts.stops.get(&grain)) {
-            (true, _) => "the program of the grain has ended and is restarted",
-            (false, Some(StopReason::LeaseEnds)) => {
-                "the grain was killed, because the lease had expired"
-            }
-            (false, _) => "the grain has ended unexpectedly",
+    let ended = before.into_iter().filter_map(|(grain, exits, oom_kills)| {
+        let run = state.facts.runs.get(&grain)?;
+        let (has_ended, out_of_memory) =
+            (!run.alive || run.exits > exits, run.oom_kills > oom_kills);
+        let is_expected =
+            !run.alive && state.node_restarts.stops.get(&grain) == Some(&StopReason::LeaseEnds);
+        let what = match (has_ended, run.alive) {
+            (false, _) if out_of_memory => "the kernel killed a process for too much memory",
+            (false, _) => return None,
+            (true, true) => "the program of the grain has ended and is restarted",
+            (true, false) if is_expected => "the grain was killed, because the lease had expired",
+            (true, false) => "the grain has ended unexpectedly",
         };
-        Some((grain, what, run.last_exit.clone()))
+        let exit = has_ended
+            .then(|| run.last_exit.clone().unwrap_or_else(|| "unknown exit status".to_owned()));
+        Some(End {
+            crash: Crash { grain, exit, out_of_memory },
+            what,
+            is_unstable: run.unstable,
+            is_expected,
+        })
     });
     ended.collect()
 }

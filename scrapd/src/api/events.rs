@@ -169,10 +169,16 @@ fn list(
         None => (found.get(found.len().saturating_sub(limit)..).unwrap_or_default(), None),
     };
     EventsView {
-        events: events.iter().map(|event| (*event).clone()).collect(),
+        events: events.iter().copied().map(with_hint).collect(),
         index: truncated_at.unwrap_or(cluster.index),
         oldest: oldest_index(cluster),
     }
+}
+
+/// Returns an event with the suggested action of its code.
+fn with_hint(event: &Event) -> Event {
+    let subject = event.subject.as_deref().unwrap_or_default();
+    Event { hint: event.code.as_ref().and_then(|code| code.hint(subject)), ..event.clone() }
 }
 
 /// An open event stream.
@@ -301,30 +307,13 @@ impl EventCursor {
             let wanted: Vec<&Event> =
                 entry.iter().filter(|event| self.filter.matches(event)).collect();
             for (place, event) in wanted.iter().enumerate() {
-                let Ok(frame) = Frame::default().event(topic(event.topic)).json_data(event) else {
-                    continue;
-                };
+                let frame = Frame::default().event(event.topic.to_string());
+                let Ok(frame) = frame.json_data(with_hint(event)) else { continue };
                 let ends = place + 1 == wanted.len();
                 let frame = if ends { frame.id(event.index.to_string()) } else { frame };
                 self.ready.push_back(frame);
             }
         }
-    }
-}
-
-fn topic(topic: Topic) -> &'static str {
-    match topic {
-        Topic::Cluster => "cluster",
-        Topic::Node => "node",
-        Topic::Grain => "grain",
-        Topic::Failover => "failover",
-        Topic::Replication => "replication",
-        Topic::Orphan => "orphan",
-        Topic::Operation => "operation",
-        Topic::Policy => "policy",
-        Topic::Network => "network",
-        Topic::Backup => "backup",
-        Topic::Template => "template",
     }
 }
 

@@ -106,7 +106,7 @@ async fn report_failure(consensus: &Consensus, me: NodeId, request: &FencingRequ
     let boot = consensus.read(|cluster| cluster.nodes.get(&me).and_then(|node| node.boot));
     let Some(boot) = boot else { return };
     let what = format!("cannot cut the power of node {}: {why}", request.name);
-    let command = Command::ReportHostAlert { node: me, boot, what, harmless: false };
+    let command = Command::ReportHostAlert { node: me, boot, what, harmless: false, crash: None };
     let proposal = Proposal::own(clock::wall(), command);
     if let Err(error) = consensus.decide(proposal).await {
         warn!(%error, "cannot report the failed power cut");

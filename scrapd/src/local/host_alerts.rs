@@ -9,7 +9,7 @@
 
 use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::os::clock;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::{Command, Crash, Proposal};
 use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;
 use tracing::warn;
@@ -41,9 +41,31 @@ pub(crate) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
 /// Proposes an alert to the cluster, which records it as an event. Returns whether it was committed. Does nothing and
 /// returns `false` while this start of the daemon is not registered.
 pub(crate) async fn propose_alert(local: &LocalNode, alert: HostAlert) -> bool {
+    propose(local, alert, None).await
+}
+
+/// Reports a crash of a grain. While the grain `is_unstable`, the same report is not repeated at once.
+pub(crate) async fn report_crash(local: &LocalNode, crash: Crash, is_unstable: bool) {
+    let (name, now) = (local.grain_name(crash.grain), clock::boot_time());
+    let what = match &crash.exit {
+        Some(exit) => format!("the program of grain {name} has ended ({exit})"),
+        None => format!("the kernel killed a process of grain {name} for too much memory"),
+    };
+    let subject = format!("crash {}", crash.grain);
+    // The kernel can kill the other processes of a grain at any rate.
+    let is_limited = is_unstable || crash.exit.is_none();
+    if is_limited && !local.agent.with(|state| is_due(&state.raised_alerts, &subject, &what, now)) {
+        return;
+    }
+    if propose(local, HostAlert { what: what.clone(), harmless: false }, Some(crash)).await {
+        local.agent.with(|state| record_report(&mut state.raised_alerts, &subject, what, now));
+    }
+}
+
+async fn propose(local: &LocalNode, alert: HostAlert, crash: Option<Crash>) -> bool {
     let Some(boot) = local.agent.with(|state| state.boot) else { return false };
     let HostAlert { what, harmless } = alert;
-    let command = Command::ReportHostAlert { node: local.me, boot, what, harmless };
+    let command = Command::ReportHostAlert { node: local.me, boot, what, harmless, crash };
     let result = local.consensus.propose(Proposal::own(clock::wall(), command)).await;
     if let Err(error) = &result {
         warn!(%error, "cannot report an alert to the cluster");

@@ -73,7 +73,7 @@ fn grain_that_starts_is_not_running_yet() {
 fn grain_whose_node_has_not_reported_may_not_run() {
     let mut grain = grain("web");
     for condition in &mut grain.status.conditions {
-        (condition.status, condition.reason) = (None, "NotHeardYet".to_owned());
+        (condition.status, condition.reason) = (None, ConditionReason::NotHeardYet);
     }
     for wanted in [GrainCondition::Running, GrainCondition::Healthy] {
         assert!(grain_lacks(&grain, &wanted).is_some(), "{wanted:?}");

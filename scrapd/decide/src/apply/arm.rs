@@ -1,7 +1,8 @@
 //! Commands for maintenance of network or machines: meanwhile no grain fails over automatically, and none is stopped by
 //! its lease.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::{EventCode, Values};
+use scrap_schema::event::Severity;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
 
@@ -68,7 +69,9 @@ pub(super) fn disarm(
         .map_or_else(|| "until it is armed again".to_owned(), |until| format!("until {until}"));
     let message =
         format!("{name} was disarmed by {by}: its grains do not fail over automatically {end}");
-    change.emit_event(topic(node), Severity::Warning, event_subject(node), message);
+    let code = if node.is_some() { EventCode::NodeDisarmed } else { EventCode::ClusterDisarmed };
+    let about = event_subject(node).with(Values { until, ..Values::default() });
+    change.emit_event(code, Severity::Warning, about, message);
     Ok(Outcome::Done)
 }
 
@@ -87,12 +90,9 @@ pub(super) fn arm(
     let message = format!(
         "{name} was armed again {by}: its grains fail over automatically once they run under the lease"
     );
-    change.emit_event(topic(node), Severity::Info, event_subject(node), message);
+    let code = if node.is_some() { EventCode::NodeArmed } else { EventCode::ClusterArmed };
+    change.emit_event(code, Severity::Info, event_subject(node), message);
     Ok(Outcome::Done)
-}
-
-fn topic(node: Option<NodeId>) -> Topic {
-    if node.is_some() { Topic::Node } else { Topic::Cluster }
 }
 
 fn event_subject(node: Option<NodeId>) -> EventSubject {

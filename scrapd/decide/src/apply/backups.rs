@@ -10,8 +10,9 @@ mod verification;
 use std::sync::Arc;
 
 use scrap_schema::backup::{Keep, Origin};
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::BackupCommand;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Span;
@@ -160,9 +161,18 @@ impl StateChange<'_> {
         self.cluster.all_run(DaemonVersion::V0_1_6)
     }
 
-    fn emit_backup_event(&mut self, severity: Severity, grain: Option<GrainId>, message: String) {
-        let about = EventSubject { grain, ..EventSubject::default() };
-        self.emit_event(Topic::Backup, severity, about, message);
+    /// Records an event about a target, or about the backups of a grain on it.
+    fn emit_backup_event(
+        &mut self,
+        code: EventCode,
+        severity: Severity,
+        (target, grain): (&Name, Option<GrainId>),
+        message: String,
+    ) {
+        let about = grain
+            .map_or_else(|| EventSubject::default().named("targets", target), EventSubject::grain);
+        let values = Values { target: Some(target.clone()), ..Values::default() };
+        self.emit_event(code, severity, about.with(values), message);
     }
 }
 
@@ -174,7 +184,13 @@ fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcom
     for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
         change.retry_target(&name)?;
     }
-    change.emit_backup_event(Severity::Warning, None, "the recovery key was replaced".to_owned());
+    let message = "the recovery key was replaced".to_owned();
+    change.emit_event(
+        EventCode::RecoveryKeyReplaced,
+        Severity::Warning,
+        EventSubject::default(),
+        message,
+    );
     Ok(Outcome::Done)
 }
 
@@ -307,6 +323,11 @@ fn discard(change: &mut StateChange<'_>, backups: &[Guid]) -> Result<Outcome, Re
         change.target_mut(&target)?.needs_maintenance = true;
     }
     let message = format!("an operator has deleted backups: {}", backups.len());
-    change.emit_backup_event(Severity::Warning, None, message);
+    change.emit_event(
+        EventCode::BackupsDeleted,
+        Severity::Warning,
+        EventSubject::default(),
+        message,
+    );
     Ok(Outcome::Done)
 }

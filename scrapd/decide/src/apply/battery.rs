@@ -1,6 +1,7 @@
 //! Commands about power failures: the supply of a node, and grains that are suspended until power is back.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::node::{Battery, PowerSupply};
 use scrap_schema::unit::Span;
@@ -47,12 +48,12 @@ pub(super) fn report(
     }
     let left = runtime.map_or_else(String::new, |left| format!(", with {} left", left.rounded()));
     let message = format!("node {} is on {supply}{left}", node.name);
-    let severity = match supply {
-        PowerSupply::Mains => Severity::Info,
-        PowerSupply::Battery => Severity::Warning,
-        PowerSupply::LowBattery => Severity::Critical,
+    let (code, severity) = match supply {
+        PowerSupply::Mains => (EventCode::NodeOnMains, Severity::Info),
+        PowerSupply::Battery => (EventCode::NodeOnBattery, Severity::Warning),
+        PowerSupply::LowBattery => (EventCode::NodeBatteryLow, Severity::Critical),
     };
-    change.emit_event(Topic::Node, severity, EventSubject::node(id), message);
+    change.emit_event(code, severity, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -78,7 +79,12 @@ pub(super) fn suspend(change: &mut StateChange<'_>, id: GrainId) -> Result<Outco
     let grain = change.grain_mut(id)?;
     grain.suspended = Some(at);
     let message = format!("grain {} is suspended until mains power is back", grain.name);
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(
+        EventCode::GrainSuspended,
+        Severity::Warning,
+        EventSubject::grain(id),
+        message,
+    );
     Ok(Outcome::Done)
 }
 
@@ -89,6 +95,6 @@ pub(super) fn resume(change: &mut StateChange<'_>, id: GrainId) -> Result<Outcom
     let grain = change.grain_mut(id)?;
     grain.suspended = None;
     let message = format!("grain {} is no longer suspended", grain.name);
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::GrainResumed, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::IdempotencyKey;
 use scrap_schema::event::{Event, Severity, Topic};
 use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, Grain, IdempotentResponse, Key, Node, Outcome};
+use crate::cluster::{Cluster, DaemonVersion, Grain, IdempotentResponse, Key, Node, Outcome};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
@@ -105,12 +106,15 @@ impl StateChange<'_> {
     /// Records an event.
     pub(crate) fn emit_event(
         &mut self,
-        topic: Topic,
+        code: EventCode,
         severity: Severity,
         about: EventSubject,
         message: String,
     ) {
         let place = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
+        let topic = code.group().unwrap_or(Topic::Cluster);
+        // Events are part of the state, so they lack the newer fields while a member would not store them.
+        let has_codes = self.cluster.all_run(DaemonVersion::V0_1_6);
         let event = Event {
             index: self.index,
             place,
@@ -121,6 +125,10 @@ impl StateChange<'_> {
             node: about.node,
             operation: about.operation,
             message: message.chars().take(MESSAGE_MAX).collect(),
+            code: has_codes.then_some(code),
+            subject: about.main_object(self.cluster).filter(|_| has_codes),
+            values: if has_codes { about.values } else { Values::default() },
+            hint: None,
         };
         self.changed_rows.insert(Key::Event(self.index, place));
         self.cluster.events.insert((self.index, place), Arc::new(event.clone()));
@@ -163,12 +171,15 @@ impl StateChange<'_> {
     }
 }
 
-/// The objects that an event concerns.
-#[derive(Debug, Clone, Copy, Default)]
+/// The objects that an event concerns, and its values.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct EventSubject {
     pub(crate) grain: Option<GrainId>,
     pub(crate) node: Option<NodeId>,
     pub(crate) operation: Option<OperationId>,
+    /// The main object, if the ids do not lead to its name.
+    pub(crate) object: Option<String>,
+    pub(crate) values: Values,
 }
 
 impl EventSubject {
@@ -182,6 +193,22 @@ impl EventSubject {
 
     pub(crate) fn operation(operation: OperationId) -> Self {
         Self { operation: Some(operation), ..Self::default() }
+    }
+
+    /// Sets the main object. `collection` is its path in the API, such as `policies`.
+    pub(crate) fn named(self, collection: &str, name: &Name) -> Self {
+        Self { object: Some(format!("{collection}/{name}")), ..self }
+    }
+
+    pub(crate) fn with(self, values: Values) -> Self {
+        Self { values, ..self }
+    }
+
+    fn main_object(&self, cluster: &Cluster) -> Option<String> {
+        let operation = || self.operation.map(|id| format!("operations/{id}"));
+        let grain = || self.grain.map(|id| format!("grains/{}", cluster.grain_name(id)));
+        let node = || self.node.map(|id| format!("nodes/{}", cluster.node_name(id)));
+        self.object.clone().or_else(operation).or_else(grain).or_else(node)
     }
 }
 

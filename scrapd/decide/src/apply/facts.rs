@@ -1,7 +1,8 @@
 //! Reports of nodes about their own work. A report from an older epoch is refused.
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{Command, RestartTarget};
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Summary, Work};
 use scrap_schema::snapshot::{Purpose, Snapshot};
@@ -175,7 +176,12 @@ fn record_rejection(
         "grain {}: node {owner} does not have the data to continue from; the leader chooses another copy",
         grain.name
     );
-    change.emit_event(Topic::Failover, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(
+        EventCode::EpochRejected,
+        Severity::Warning,
+        EventSubject::grain(id),
+        message,
+    );
     Ok(Outcome::Done)
 }
 
@@ -242,7 +248,8 @@ fn record_start(
     let node = owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
     let message = format!("grain {name} is running on node {node}, epoch {epoch}");
     let about = EventSubject { node: owner, ..EventSubject::grain(id) };
-    change.emit_event(Topic::Grain, Severity::Info, about, message);
+    let about = about.with(Values { epoch: Some(epoch), ..Values::default() });
+    change.emit_event(EventCode::GrainStarted, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -273,7 +280,7 @@ fn record_stop(
         grain.stage = Stage::Stable;
     }
     let message = format!("grain {} is stopped", grain.name);
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::GrainStopped, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 
@@ -359,13 +366,19 @@ fn health(
             why: why.to_owned(),
             restarted: None,
         });
-        let (severity, message) = match health_error {
-            Some(why) => {
-                (Severity::Warning, format!("grain {name} is unhealthy on node {node}: {why}"))
-            }
-            None => (Severity::Info, format!("grain {name} is healthy again on node {node}")),
+        let (code, severity, message) = match health_error {
+            Some(why) => (
+                EventCode::GrainUnhealthy,
+                Severity::Warning,
+                format!("grain {name} is unhealthy on node {node}: {why}"),
+            ),
+            None => (
+                EventCode::GrainHealthy,
+                Severity::Info,
+                format!("grain {name} is healthy again on node {node}"),
+            ),
         };
-        change.emit_event(Topic::Grain, severity, about, message);
+        change.emit_event(code, severity, about.clone(), message);
     }
     if let Some((target, why)) = restart {
         let (target, why) = (target.clone(), why.to_owned());
@@ -384,7 +397,7 @@ fn health(
             health_error.restarted = Some(target.clone());
         }
         grain.health_restart = Some(HealthRestart { at, target, why });
-        change.emit_event(Topic::Grain, Severity::Warning, about, message);
+        change.emit_event(EventCode::GrainRestarting, Severity::Warning, about, message);
     }
     Ok(Outcome::Done)
 }
@@ -421,6 +434,11 @@ fn record_restore(
     grain.stage = Stage::Stable;
     let message =
         format!("grain {} was restored; its previous data is snapshot {}", grain.name, before.guid);
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(
+        EventCode::GrainRestored,
+        Severity::Warning,
+        EventSubject::grain(id),
+        message,
+    );
     Ok(Outcome::Done)
 }

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{Command, GrainDefinition};
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
 use scrap_schema::spec::{GrainSpec, Labels};
@@ -83,7 +84,7 @@ pub(super) fn insert(
     change.touch(Key::Grain(id));
     claim(change, &definition.name, id)?;
     let message = format!("grain {} was created", definition.name);
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::GrainCreated, Severity::Info, EventSubject::grain(id), message);
     Ok(())
 }
 
@@ -233,7 +234,7 @@ pub(super) fn update(
         }
         (false, _) => format!("grain {name} was changed"),
     };
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::GrainChanged, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Grain { grain: id, operation: None })
 }
 
@@ -265,7 +266,9 @@ pub(super) fn trash(
     let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
     change.cluster.names.remove(&name);
     let message = format!("grain {name} is in the trash until {keep_until}");
-    change.emit_event(Topic::Grain, severity, EventSubject::grain(id), message);
+    let about =
+        EventSubject::grain(id).with(Values { until: Some(keep_until), ..Values::default() });
+    change.emit_event(EventCode::GrainTrashed, severity, about, message);
     Ok(Outcome::Done)
 }
 
@@ -331,7 +334,8 @@ pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> R
     let message = format!(
         "grain {name} was purged: online nodes delete its data now, offline nodes when they are back"
     );
-    change.emit_event(Topic::Grain, severity, EventSubject::grain(id), message);
+    let about = EventSubject::grain(id).named("grains", &name);
+    change.emit_event(EventCode::GrainPurged, severity, about, message);
     Ok(())
 }
 
@@ -351,7 +355,7 @@ pub(super) fn undelete(change: &mut StateChange<'_>, id: GrainId) -> Result<Outc
     grain.modified = index;
     claim(change, &name, id)?;
     let message = format!("grain {name} is out of the trash");
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::GrainUndeleted, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

@@ -1,7 +1,8 @@
 //! Maintenance of one grain: meanwhile, failed health checks restart nothing. Failovers are not affected.
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Timestamp;
 
@@ -39,7 +40,8 @@ fn begin(
         grain.name, maintenance.by
     );
     change.grain_mut(id)?.maintenance = Some(maintenance);
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    let about = EventSubject::grain(id).with(Values { until: Some(until), ..Values::default() });
+    change.emit_event(EventCode::MaintenanceStarted, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -54,7 +56,12 @@ fn end(change: &mut StateChange<'_>, id: GrainId, by: Option<&str>) -> Result<Ou
         "the maintenance of grain {} was ended {by}: failed health checks restart it again",
         grain.name
     );
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(
+        EventCode::MaintenanceEnded,
+        Severity::Info,
+        EventSubject::grain(id),
+        message,
+    );
     Ok(Outcome::Done)
 }
 

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Summary, Work};
 use scrap_schema::time::Timestamp;
@@ -54,7 +55,7 @@ pub(super) fn begin_migration(
     grain.stage = Stage::PreCopy { to, operation };
     let message = format!("grain {} moves to node {target}: copying its data", grain.name);
     change.emit_event(
-        Topic::Grain,
+        EventCode::MigrationStarted,
         Severity::Info,
         EventSubject { node: Some(to), ..EventSubject::grain(id) },
         message,
@@ -144,7 +145,12 @@ pub(super) fn abort(
     grain.stage = Stage::Stable;
     grain.operation = None;
     let message = format!("grain {} stays where it is: {why}", grain.name);
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message.clone());
+    change.emit_event(
+        EventCode::MigrationAborted,
+        Severity::Warning,
+        EventSubject::grain(id),
+        message.clone(),
+    );
     if moves {
         enter(change, operation, Phase::Undo)?;
         let state = match cancelled {
@@ -200,7 +206,12 @@ pub(super) fn roll_back(
     grain.rolled_back_by = Some(operation);
     let message =
         format!("grain {} did not start in time: it moves back to node {target}", grain.name);
-    change.emit_event(Topic::Grain, Severity::Warning, EventSubject::grain(id), message);
+    change.emit_event(
+        EventCode::MigrationRolledBack,
+        Severity::Warning,
+        EventSubject::grain(id),
+        message,
+    );
     Ok(Outcome::Done)
 }
 

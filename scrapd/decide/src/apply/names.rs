@@ -1,7 +1,8 @@
 //! Gives grains and nodes other names. Ids stay the same, so data, copies and running programs are not affected.
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::operation::Work;
 
@@ -57,7 +58,9 @@ fn rename_grain(
     rename_targets(change, |work| work.grain() == Some(id) || discards(work), to);
     change.rename_series(id, to);
     let message = format!("grain {from} was renamed to {to}");
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    let about =
+        EventSubject::grain(id).with(Values { from: Some(from.clone()), ..Values::default() });
+    change.emit_event(EventCode::GrainRenamed, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -103,7 +106,9 @@ fn rename_node(
     }
     rename_targets(change, |work| matches!(work, Work::Drain { node } if *node == id), to);
     let message = format!("node {from} was renamed to {to}");
-    change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
+    let about =
+        EventSubject::node(id).with(Values { from: Some(from.clone()), ..Values::default() });
+    change.emit_event(EventCode::NodeRenamed, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 

@@ -1,6 +1,7 @@
 //! Commands about networks.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::{NetworkSpec, Range};
 
@@ -48,7 +49,8 @@ pub(super) fn put(
         allocation.write_to(change.grain_mut(id)?);
     }
     let message = format!("network {name} was {word}");
-    change.emit_event(Topic::Network, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("networks", name);
+    change.emit_event(EventCode::NetworkPut, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -113,6 +115,7 @@ pub(super) fn delete(
     change.cluster.networks.remove(name);
     change.touch(Key::Network(name.clone()));
     let message = format!("network {name} was removed");
-    change.emit_event(Topic::Network, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("networks", name);
+    change.emit_event(EventCode::NetworkRemoved, Severity::Info, about, message);
     Ok(Outcome::Done)
 }

@@ -1,7 +1,8 @@
 //! Commands about nodes: join, register, fencing countdown, drain, removal.
 
-use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::command::{Command, Crash};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{BootId, Name, NodeId};
 use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::spec::{Labels, NodeSpec};
@@ -44,8 +45,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         Command::FenceNode { node, boot } => fence(change, *node, *boot),
         Command::ConfirmNodeStopped { node, boot } => confirm_stopped(change, *node, *boot),
         Command::LeaveNode { node, boot } => leave(change, *node, *boot),
-        Command::ReportHostAlert { node, boot, what, harmless } => {
-            report_host_alert(change, *node, *boot, what, *harmless)
+        Command::ReportHostAlert { node, boot, what, harmless, crash } => {
+            report_host_alert(change, *node, *boot, what, *harmless, crash.as_ref())
         }
         Command::SetCordon { node, cordoned } => cordon(change, *node, *cordoned),
         Command::UpdateNode { node, if_index, labels, spec } => {
@@ -112,7 +113,7 @@ fn register(
         change.mark_leases_changed();
     }
     let message = registration_text(change.cluster, &name, &before, start.again);
-    change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
+    change.emit_event(EventCode::NodeOnline, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -159,10 +160,22 @@ fn report_host_alert(
     boot: BootId,
     what: &str,
     harmless: bool,
+    crash: Option<&Crash>,
 ) -> Result<Outcome, Refusal> {
     let message = format!("node {}: {what}", change.node_in_boot(id, boot)?.name);
+    let mut about = EventSubject::node(id);
+    let is_owner = |it: &&Crash| change.grain(it.grain).is_ok_and(|it| it.owner == Some(id));
+    let crash = crash.filter(is_owner).filter(|_| change.cluster.all_run(DaemonVersion::V0_1_6));
+    let code = match crash {
+        Some(Crash { grain, exit, out_of_memory }) => {
+            (about.grain, about.values.exit) = (Some(*grain), exit.clone());
+            if *out_of_memory { EventCode::GrainOutOfMemory } else { EventCode::GrainCrashed }
+        }
+        None if harmless => EventCode::HostNotice,
+        None => EventCode::HostProblem,
+    };
     let severity = if harmless { Severity::Info } else { Severity::Warning };
-    change.emit_event(Topic::Node, severity, EventSubject::node(id), message);
+    change.emit_event(code, severity, about, message);
     Ok(Outcome::Done)
 }
 
@@ -175,11 +188,12 @@ fn cordon(change: &mut StateChange<'_>, id: NodeId, cordoned: bool) -> Result<Ou
     let node = change.node_mut(id)?;
     node.spec.cordoned = cordoned;
     node.modified = index;
-    let message = match cordoned {
-        true => format!("node {} is cordoned: it takes no new grains or copies", node.name),
-        false => format!("node {} is no longer cordoned", node.name),
+    let (code, state) = match cordoned {
+        true => (EventCode::NodeCordoned, "cordoned: it takes no new grains or copies"),
+        false => (EventCode::NodeUncordoned, "no longer cordoned"),
     };
-    change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
+    let message = format!("node {} is {state}", node.name);
+    change.emit_event(code, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -201,7 +215,7 @@ pub(super) fn update(
     node.spec = spec.clone();
     node.modified = index;
     let message = format!("node {} was changed", node.name);
-    change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
+    change.emit_event(EventCode::NodeChanged, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -221,7 +235,7 @@ fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal>
     let node = change.node_mut(id)?;
     node.drain = None;
     let message = format!("node {} was undrained", node.name);
-    change.emit_event(Topic::Node, Severity::Info, EventSubject::node(id), message);
+    change.emit_event(EventCode::NodeUndrained, Severity::Info, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 

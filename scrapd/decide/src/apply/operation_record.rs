@@ -1,6 +1,7 @@
 //! Changes the record of an operation: begin, phases, end.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Summary, Work};
 use scrap_schema::unit::Span;
@@ -41,7 +42,12 @@ pub(super) fn begin(
     change.cluster.operations.insert(id, operation);
     change.touch(Key::Operation(id));
     let message = format!("{word} {target} begins");
-    change.emit_event(Topic::Operation, Severity::Info, EventSubject::operation(id), message);
+    change.emit_event(
+        EventCode::OperationStarted,
+        Severity::Info,
+        EventSubject::operation(id),
+        message,
+    );
 }
 
 pub(super) fn running<'a>(
@@ -127,15 +133,16 @@ pub(super) fn finish(
     {
         change.node_mut(node)?.drain = None;
     }
-    let severity = match state {
-        OperationState::Failed => Severity::Warning,
-        OperationState::Running | OperationState::Succeeded | OperationState::Cancelled => {
-            Severity::Info
+    let (code, severity) = match state {
+        OperationState::Failed => (EventCode::OperationFailed, Severity::Warning),
+        OperationState::Cancelled => (EventCode::OperationCancelled, Severity::Info),
+        OperationState::Running | OperationState::Succeeded => {
+            (EventCode::OperationSucceeded, Severity::Info)
         }
     };
     let message = format!("{} {target} {state}: {}", work.word(), summary.message);
     change.emit_event(
-        Topic::Operation,
+        code,
         severity,
         EventSubject { grain: work.grain(), ..EventSubject::operation(id) },
         message,

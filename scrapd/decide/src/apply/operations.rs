@@ -1,7 +1,8 @@
 //! Commands about operations: start, phases, cancel, end.
 
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::{Command, GrainDefinition};
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase, Summary, Work};
 
@@ -305,7 +306,12 @@ fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refu
         operation.cancel_requested = true;
     }
     change.touch(Key::Operation(id));
-    change.emit_event(Topic::Operation, Severity::Info, EventSubject::operation(id), message);
+    change.emit_event(
+        EventCode::OperationCancelling,
+        Severity::Info,
+        EventSubject::operation(id),
+        message,
+    );
     Ok(Outcome::Operation { operation: id })
 }
 
@@ -334,7 +340,7 @@ fn record_stalled(
         operation.needs = Some(need.clone());
     }
     change.touch(Key::Operation(id));
-    change.emit_event(Topic::Operation, Severity::Warning, about, message);
+    change.emit_event(EventCode::OperationStalled, Severity::Warning, about, message);
     Ok(Outcome::Done)
 }
 

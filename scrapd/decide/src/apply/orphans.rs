@@ -1,7 +1,8 @@
 //! Commands about orphans: reported by their node, forked into a new grain, promoted, or discarded.
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::GrainDefinition;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{OperationState, Phase, Summary, Work};
@@ -117,16 +118,22 @@ pub(super) fn created(
         change.cluster.orphans.remove(&old);
         change.touch(Key::Orphan(old));
     }
+    let values = Values { epoch: Some(key.epoch), bytes: Some(orphan.newer), ..Values::default() };
     if !mutant::is(Mutant::LosesOrphans) {
         change.cluster.orphans.insert(key, orphan);
     }
     change.touch(Key::Orphan(key));
-    change.emit_event(Topic::Orphan, Severity::Warning, event_subject(key), message);
+    change.emit_event(
+        EventCode::OrphanCreated,
+        Severity::Warning,
+        event_subject(key).with(values),
+        message,
+    );
     Ok(Outcome::Done)
 }
 
 fn event_subject(key: OrphanKey) -> EventSubject {
-    EventSubject { grain: Some(key.grain), node: Some(key.node), operation: None }
+    EventSubject { node: Some(key.node), ..EventSubject::grain(key.grain) }
 }
 
 /// Removes an orphan from the list, because its node has removed it for an operator, or has made it the present data of
@@ -147,14 +154,24 @@ pub(super) fn removed(
     let (grain, node) = (change.cluster.grain_name(key.grain), change.cluster.node_name(key.node));
     let newer = orphan.newer.rounded();
     let subject = format!("orphan of grain {grain} on node {node}, epoch {}", key.epoch);
-    let (severity, message) = match head_again {
-        true => (Severity::Info, format!("{subject}, became the data of the grain again")),
+    let (code, severity, message) = match head_again {
+        true => (
+            EventCode::OrphanReused,
+            Severity::Info,
+            format!("{subject}, became the data of the grain again"),
+        ),
         false => (
+            EventCode::OrphanDeleted,
             Severity::Warning,
             format!("{subject}, was deleted permanently: {newer} existed only there"),
         ),
     };
-    change.emit_event(Topic::Orphan, severity, event_subject(key), message.clone());
+    let about = event_subject(key).with(Values {
+        epoch: Some(key.epoch),
+        bytes: Some(orphan.newer),
+        ..Values::default()
+    });
+    change.emit_event(code, severity, about, message.clone());
     if let Some(operation) = orphan.discard {
         let state = match head_again {
             true => OperationState::Failed,
@@ -228,7 +245,7 @@ pub(super) fn discard(
         change.cluster.grain_name(key.grain),
         key.epoch
     );
-    change.emit_event(Topic::Orphan, Severity::Warning, event_subject(key), message);
+    change.emit_event(EventCode::OrphanDiscarded, Severity::Warning, event_subject(key), message);
     Ok(())
 }
 
@@ -247,7 +264,12 @@ fn remove_entry(
         "orphan of grain {grain}, epoch {}, was removed from the list, because {why}; its data may still be on the disks of that machine",
         key.epoch
     );
-    change.emit_event(Topic::Orphan, Severity::Warning, event_subject(key), message.clone());
+    change.emit_event(
+        EventCode::OrphanForgotten,
+        Severity::Warning,
+        event_subject(key),
+        message.clone(),
+    );
     let summary = Summary { message, ..Summary::default() };
     finish(change, operation, OperationState::Succeeded, &summary).map(drop)
 }

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Loss, OperationState, Phase, Summary, Work};
@@ -297,16 +298,17 @@ fn emit_assignment_event(
     let (name, epoch) = change.grain(id).map(|grain| (grain.name.clone(), grain.epoch))?;
     let target = change.cluster.node_name(to);
     let source = from.map_or_else(String::new, |from| change.cluster.node_name(from));
-    let about = EventSubject { node: Some(to), ..EventSubject::grain(id) };
+    let values = Values { from: source.parse().ok(), epoch: Some(epoch), ..Values::default() };
+    let mut about = EventSubject { node: Some(to), ..EventSubject::grain(id) }.with(values);
     match cause {
         AssignCause::Place => {
             let message = format!("grain {name} is placed on node {target}, epoch {epoch}");
-            change.emit_event(Topic::Grain, Severity::Info, about, message);
+            change.emit_event(EventCode::GrainPlaced, Severity::Info, about, message);
         }
         AssignCause::Migrate { .. } => {
             let message =
                 format!("grain {name}: {source} -> {target}, epoch {epoch}, nothing is lost");
-            change.emit_event(Topic::Grain, Severity::Info, about, message);
+            change.emit_event(EventCode::GrainMoved, Severity::Info, about, message);
         }
         AssignCause::Promote { .. } => {
             let written = change.grain(id)?.epoch_history.last().and_then(|it| it.base.as_ref());
@@ -314,20 +316,21 @@ fn emit_assignment_event(
             let message = format!(
                 "grain {name}: the orphan of epoch {written} on {target} becomes its data, epoch {epoch}; its previous data on {source} becomes an orphan"
             );
-            change.emit_event(Topic::Orphan, Severity::Warning, about, message);
+            change.emit_event(EventCode::OrphanPromoted, Severity::Warning, about, message);
         }
         AssignCause::Failover { loss } => {
             let at = change.at;
             let from = from.unwrap_or(to);
             change.grain_mut(id)?.last_failover =
                 Some(FailoverRecord { at, from, to, epoch, loss: loss.clone() });
+            about.values.loss.clone_from(loss);
             let lost = loss_text(loss.as_ref());
             let left = change.grain(id).map(|grain| uncopied_data(change.cluster, grain, from))?;
             let left = left.filter(|_| from != to).map(|left| format!("; not copied: {left}"));
             let left = left.unwrap_or_default();
             let message =
                 format!("grain {name}: {source} -> {target}, epoch {epoch}, {lost}{left}");
-            change.emit_event(Topic::Failover, Severity::Critical, about, message);
+            change.emit_event(EventCode::GrainFailedOver, Severity::Critical, about, message);
         }
     }
     Ok(Outcome::Done)
@@ -415,6 +418,6 @@ fn set_standbys(
         true => format!("grain {name} has no copies"),
         false => format!("grain {name} keeps copies on {}", nodes.join(", ")),
     };
-    change.emit_event(Topic::Replication, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::CopiesChanged, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

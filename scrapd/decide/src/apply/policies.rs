@@ -1,6 +1,7 @@
 //! Commands about policies.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::Policy;
 
@@ -44,7 +45,8 @@ pub(super) fn put(
         }
     }
     let message = format!("policy {name} was {word}");
-    change.emit_event(Topic::Policy, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("policies", name);
+    change.emit_event(EventCode::PolicyPut, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -75,6 +77,7 @@ pub(super) fn delete(
     change.mark_leases_changed();
     change.touch(Key::Policy(name.clone()));
     let message = format!("policy {name} was removed");
-    change.emit_event(Topic::Policy, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("policies", name);
+    change.emit_event(EventCode::PolicyRemoved, Severity::Info, about, message);
     Ok(Outcome::Done)
 }

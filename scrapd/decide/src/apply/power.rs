@@ -1,8 +1,9 @@
 //! Commands about the power of nodes: one is confirmed off, or all of them were off. Also passes on the commands for
 //! maintenance.
 
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
@@ -56,7 +57,12 @@ fn confirm_off(
     node.liveness = liveness;
     let message = format!("node {} is confirmed off by {by}: no grain runs there", node.name);
     node.off = Some(ConfirmedOff { at, until, by });
-    change.emit_event(Topic::Node, Severity::Critical, EventSubject::node(id), message);
+    change.emit_event(
+        EventCode::NodeConfirmedOff,
+        Severity::Critical,
+        EventSubject::node(id),
+        message,
+    );
     Ok(Outcome::Done)
 }
 
@@ -91,7 +97,7 @@ fn grant_cold_start_grace(
         "all nodes were off, and node {} is not back yet: its grains wait for it, because it has their newest data",
         node.name
     );
-    change.emit_event(Topic::Node, Severity::Warning, EventSubject::node(id), message);
+    change.emit_event(EventCode::NodeAwaited, Severity::Warning, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 

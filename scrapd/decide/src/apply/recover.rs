@@ -3,7 +3,8 @@
 //! All other nodes become stale. Every epoch increases so much that no decision among the stale nodes can reach it.
 //! Nothing fails over before an operator confirms that its owner is off.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Summary};
 
@@ -52,7 +53,12 @@ pub(super) fn apply(
         "the cluster was recovered from node {name} as generation {generation}; excluded nodes: {}",
         templates::several(&names)
     );
-    change.emit_event(Topic::Cluster, Severity::Critical, EventSubject::node(node), message);
+    change.emit_event(
+        EventCode::ClusterRecovered,
+        Severity::Critical,
+        EventSubject::node(node),
+        message,
+    );
     report_waiting_grains(change, node);
     Ok(Outcome::Done)
 }
@@ -135,5 +141,10 @@ fn report_waiting_grains(change: &mut StateChange<'_>, node: NodeId) {
         "these grains wait for an operator, because their nodes were excluded: {}",
         templates::several(&names)
     );
-    change.emit_event(Topic::Grain, Severity::Critical, EventSubject::default(), message);
+    change.emit_event(
+        EventCode::GrainsStranded,
+        Severity::Critical,
+        EventSubject::default(),
+        message,
+    );
 }

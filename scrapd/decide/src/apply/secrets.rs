@@ -1,7 +1,8 @@
 //! Commands about secrets. The values are encrypted, and this module cannot decrypt them.
 
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 
 use super::change::{EventSubject, StateChange};
@@ -54,7 +55,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     };
     change.touch(Key::Secret(name.clone()));
     let message = format!("secret {name} was {word} by {by}");
-    change.emit_event(Topic::Cluster, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("secrets", name);
+    change.emit_event(EventCode::SecretChanged, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 

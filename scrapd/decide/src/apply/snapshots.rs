@@ -1,6 +1,7 @@
 //! Removes snapshots that otherwise stay as long as their grain.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
@@ -39,7 +40,7 @@ pub(super) fn remove(
         grain.removed_snapshots.remove(0);
     }
     grain.removed_snapshots.push(guid);
-    change.emit_event(Topic::Grain, Severity::Info, EventSubject::grain(id), message);
+    change.emit_event(EventCode::SnapshotRemoved, Severity::Info, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

@@ -1,7 +1,8 @@
 //! Commands about templates: import, replicas, removal.
 
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::Command;
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{NodeId, TemplateId};
 use scrap_schema::spec::PROCESS;
 
@@ -104,9 +105,11 @@ fn add(change: &mut StateChange<'_>, template: TemplateState) -> Result<Outcome,
         template.name,
         change.cluster.node_name(node)
     );
+    let name = template.name.clone();
     change.cluster.templates.insert(id, template);
     change.touch(Key::Template(id));
-    change.emit_event(Topic::Template, Severity::Info, EventSubject::node(node), message);
+    let about = EventSubject::node(node).named("templates", &name);
+    change.emit_event(EventCode::TemplateImported, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -125,7 +128,8 @@ fn template_received(
     let name = template.name.clone();
     change.touch(Key::Template(id));
     let message = format!("node {} has template {name}", change.cluster.node_name(node));
-    change.emit_event(Topic::Template, Severity::Info, EventSubject::node(node), message);
+    let about = EventSubject::node(node).named("templates", &name);
+    change.emit_event(EventCode::TemplateCopied, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -148,7 +152,8 @@ fn template_lost(
             format!("node {where_from} no longer has template {name}, and no other node has it"),
         ),
     };
-    change.emit_event(Topic::Template, severity, EventSubject::node(node), message);
+    let about = EventSubject::node(node).named("templates", &name);
+    change.emit_event(EventCode::TemplateLost, severity, about, message);
     Ok(Outcome::Done)
 }
 
@@ -183,6 +188,7 @@ fn remove(
     let message = format!(
         "template {name} was removed: online nodes delete its data now, offline nodes when they are back"
     );
-    change.emit_event(Topic::Template, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("templates", &name);
+    change.emit_event(EventCode::TemplateRemoved, Severity::Info, about, message);
     Ok(Outcome::Done)
 }

@@ -1,8 +1,9 @@
 //! Commands about tokens. Also checks the invitation of a new node and uses it up.
 
 use scrap_schema::access::{Grant, Invited, Role};
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::{Command, NewNode};
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::unit::Span;
 
@@ -75,7 +76,8 @@ fn create(
         ),
         None => format!("token {name} with role {} was created by {by}", grant.role),
     };
-    change.emit_event(Topic::Cluster, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("tokens", name);
+    change.emit_event(EventCode::TokenCreated, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -91,7 +93,8 @@ fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal>
     change.touch(Key::Token(name.clone()));
     let by = change.by.unwrap_or("the cluster");
     let message = format!("token {name} was revoked by {by}");
-    change.emit_event(Topic::Cluster, Severity::Info, EventSubject::default(), message);
+    let about = EventSubject::default().named("tokens", name);
+    change.emit_event(EventCode::TokenRevoked, Severity::Info, about, message);
     Ok(Outcome::Done)
 }
 
@@ -112,7 +115,8 @@ fn record_failed_attempt(change: &mut StateChange<'_>, name: &Name) -> Result<Ou
         let message = format!(
             "invitation {name} was revoked: it was used {WRONG_MAX} times with a wrong secret"
         );
-        change.emit_event(Topic::Cluster, Severity::Warning, EventSubject::default(), message);
+        let about = EventSubject::default().named("tokens", name);
+        change.emit_event(EventCode::InvitationRevoked, Severity::Warning, about, message);
     }
     Ok(Outcome::Done)
 }

@@ -1,10 +1,11 @@
 //! The disarmed parts of the cluster, and the grains that have not completed the change yet.
 
 use scrap_schema::api::DisarmedView;
+use scrap_schema::codes::{Finding, FindingCode, Values};
 use scrap_schema::id::Name;
 
 use super::input::ViewInput;
-use super::text::names;
+use super::text::{names, subjects};
 use crate::cluster::{Disarmed, Grain};
 
 /// Returns everything that is disarmed: the cluster first, then nodes by number.
@@ -62,11 +63,11 @@ pub fn arming(input: &ViewInput<'_>) -> Vec<Name> {
     sorted_names(input, not_yet)
 }
 
-/// Returns a sentence for everything that is disarmed.
-pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<String> {
+/// Returns a finding for everything that is disarmed.
+pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     let waits: Vec<String> = disarming(input).iter().map(ToString::to_string).collect();
     let disarmed = disarmed(input);
-    let sentence = |entry: &DisarmedView| {
+    let describe = |entry: &DisarmedView| {
         let subject =
             entry.node.as_ref().map_or("the cluster".to_owned(), |node| format!("node {node}"));
         let end = entry
@@ -76,10 +77,15 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<String> {
             true => String::new(),
             false => format!("; wait: the lease can still stop {}", names(&waits)),
         };
-        format!(
+        let text = format!(
             "{subject} was disarmed by {} {end}: its grains do not fail over automatically{wait}",
             entry.by
-        )
+        );
+        let finding = Finding::new(FindingCode::Disarmed, subjects("nodes", &entry.node), text);
+        Finding {
+            values: Values { until: entry.until, ..Values::default() },
+            ..finding.since(entry.since)
+        }
     };
-    disarmed.iter().map(sentence).collect()
+    disarmed.iter().map(describe).collect()
 }

@@ -1,14 +1,15 @@
 //! The state of backups and their targets, with a sentence for every problem.
 
 use scrap_schema::api::{BackupSeriesView, BackupStatus, BackupSummary, GrainTime, TargetStatus};
-use scrap_schema::backup::{BackupError, Relation, Verification};
+use scrap_schema::backup::{BackupError, BackupFailure, Relation, Verification};
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::BackupPolicy;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
-use super::text::names;
+use super::text::{names, subjects};
 use crate::backup::{next_job, next_slot};
 use crate::cluster::{Cluster, Grain, Job, Series, TargetState, Task};
 use crate::rules::{backup_policy, grain_of_series, origin, policy_for, series_id};
@@ -172,79 +173,109 @@ fn describe_job(cluster: &Cluster, target: &TargetState, job: &Job) -> String {
 }
 
 /// Describes a recovery that has not ended, and the grains that are down until they have their backups.
-fn recovery_reasons(cluster: &Cluster) -> Vec<String> {
-    let mut reasons = Vec::new();
+fn recovery_reasons(cluster: &Cluster) -> Vec<Finding> {
     let again = "repeat `scrapd recover --from`";
-    match origin(cluster) {
-        Some(origin) if !origin.is_complete => reasons.push(format!(
-            "a recovery has not created all grains yet; if it was interrupted, {again}"
+    let recovery = match origin(cluster) {
+        Some(origin) if !origin.is_complete => Some((
+            FindingCode::RecoveryIncomplete,
+            format!("a recovery has not created all grains yet; if it was interrupted, {again}"),
         )),
-        Some(origin) if origin.relation == Relation::Duplicate => reasons.push(format!(
-            "this cluster was recovered while its original still ran, so a later recovery ignores its backups; to replace the original, switch off its nodes and {again}"
+        Some(origin) if origin.relation == Relation::Duplicate => Some((
+            FindingCode::RecoveryDuplicate,
+            format!(
+                "this cluster was recovered while its original still ran, so a later recovery ignores its backups; to replace the original, switch off its nodes and {again}"
+            ),
         )),
-        Some(_) | None => (),
-    }
+        Some(_) | None => None,
+    };
+    let mut reasons =
+        Vec::from_iter(recovery.map(|(code, text)| Finding::new(code, Vec::new(), text)));
     let is_restored = |it: &&Grain| it.backups.source.is_some() && it.operation.is_some();
     let waiting = grains_of_users(cluster).filter(|it| it.should_run()).filter(is_restored);
     let mut waiting: Vec<String> = waiting.map(|grain| grain.name.to_string()).collect();
     waiting.sort();
     if !waiting.is_empty() {
         let grains = names(&waiting);
-        reasons
-            .push(format!("the restore of {grains} has not ended: scrapctl op ls --state running"));
+        let text = format!("the restore of {grains} has not ended: scrapctl op ls --state running");
+        reasons.push(Finding::new(FindingCode::RestoreRunning, subjects("grains", waiting), text));
     }
     reasons
+}
+
+/// Returns a finding about a target, and about some of the grains on it.
+fn about_target(code: FindingCode, target: &Name, grains: &[String], text: String) -> Finding {
+    Finding::new(code, [subjects("targets", [target]), subjects("grains", grains)].concat(), text)
 }
 
 /// Describes the damage on a target, and verifications that cannot run.
-fn verification_reasons(name: &Name, target: &TargetState) -> Vec<String> {
+fn verification_reasons(name: &Name, target: &TargetState) -> Vec<Finding> {
     let mut reasons = Vec::new();
     for Verification { disk, damage, failure, .. } in &target.verifications {
         let disk = disk.as_ref().map(|disk| format!("disk {disk} of ")).unwrap_or_default();
-        reasons.extend(damage.iter().map(|it| format!("{disk}target {name} is damaged: {it}")));
-        let failure = failure.iter().filter(|_| target.failure.is_none());
-        reasons.extend(
-            failure.map(|it| format!("{disk}target {name} cannot be verified: {}", it.error)),
-        );
+        if let Some(damage) = damage {
+            let text = format!("{disk}target {name} is damaged: {damage}");
+            reasons.push(about_target(FindingCode::TargetDamaged, name, &[], text));
+        }
+        if let Some(failure) = failure.as_ref().filter(|_| target.failure.is_none()) {
+            let text = format!("{disk}target {name} cannot be verified: {}", failure.error);
+            reasons.push(
+                about_target(FindingCode::TargetFailing, name, &[], text).since(failure.since),
+            );
+        }
     }
     reasons
 }
 
-/// Returns a sentence for each problem. The grains whose backups fail on one target share a sentence.
-pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<String> {
+/// Returns a finding for each problem. The grains whose backups fail on one target share a finding.
+pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     let mut reasons = recovery_reasons(input.cluster);
     let all: Vec<BackupStatus> =
         grains_of_users(input.cluster).flat_map(|grain| grain_backups(input, grain)).collect();
     for (name, target) in &input.cluster.targets {
         reasons.extend(verification_reasons(name, target));
+        let mut add = |code, grains: &[String], since: Option<Timestamp>, text| {
+            reasons.push(about_target(code, name, grains, text).since(since));
+        };
         let here = all.iter().filter(|status| status.target == *name);
         let grains = |has: fn(&BackupStatus) -> bool| {
             let mut found: Vec<_> =
                 here.clone().filter(|it| has(it)).map(|it| it.grain.to_string()).collect();
             found.sort();
-            (!found.is_empty()).then(|| names(&found))
+            (!found.is_empty()).then_some(found)
         };
-        let error = here.clone().find_map(|status| Some(&status.failure.as_ref()?.error));
+        let failures = here.clone().filter_map(|status| status.failure.as_ref());
+        let error = failures.clone().next().map(|failure| &failure.error);
         if let Some((grains, error)) = grains(|it| it.failure.is_some()).zip(error) {
-            reasons.push(format!("backups of {grains} to target {name} fail: {error}"));
+            let text = format!("backups of {} to target {name} fail: {error}", names(&grains));
+            add(FindingCode::BackupsFailing, &grains, failures.map(|it| it.since).min(), text);
         }
         // If the target cannot be reached, the sentence above contains the same error, or that of another node.
         let is_stated = |it: &BackupError| {
             error.is_some_and(|error| error == it || it.hint.is_some() && error.hint == it.hint)
         };
         if let Some(failure) = target.failure.as_ref().filter(|it| !is_stated(&it.error)) {
-            reasons.push(format!("target {name}: {}", failure.error));
+            let text = format!("target {name}: {}", failure.error);
+            add(FindingCode::TargetFailing, &[], Some(failure.since), text);
         }
         if let Some(grains) = grains(|it| it.overdue) {
             let advice =
                 if target.lacks_disk() { "plug in one of its disks" } else { "scrapctl backup ls" };
-            reasons.push(format!("the backups of {grains} on target {name} are too old: {advice}"));
+            let list = names(&grains);
+            let text = format!("the backups of {list} on target {name} are too old: {advice}");
+            add(FindingCode::BackupsOverdue, &grains, None, text);
         }
-        for BackupStatus { grain, warning, test_failure, .. } in here {
-            let backup = format!("the last backup of {grain} to target {name} may be incomplete");
-            reasons.extend(warning.iter().map(|warning| format!("{backup}: {warning}")));
-            let test = format!("the restore test of {grain} from target {name} has failed");
-            reasons.extend(test_failure.iter().map(|failure| format!("{test}: {}", failure.error)));
+        for BackupStatus { grain, warning, last_good, test_failure, .. } in here {
+            if let Some(warning) = warning {
+                let text = format!(
+                    "the last backup of {grain} to target {name} may be incomplete: {warning}"
+                );
+                add(FindingCode::BackupIncomplete, &[grain.to_string()], *last_good, text);
+            }
+            if let Some(BackupFailure { error, since, .. }) = test_failure {
+                let text =
+                    format!("the restore test of {grain} from target {name} has failed: {error}");
+                add(FindingCode::RestoreTestFailed, &[grain.to_string()], Some(*since), text);
+            }
         }
     }
     reasons

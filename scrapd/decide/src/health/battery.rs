@@ -1,17 +1,17 @@
 //! Describes a power failure, and what a node with a low battery waits for.
 
-use scrap_schema::api::ClusterHealth;
+use scrap_schema::codes::{Finding, FindingCode, Values};
 use scrap_schema::id::Name;
 
 use super::input::{ViewInput, is_stuck};
-use super::text::{count, names};
+use super::text::{count, names, subjects};
 use crate::battery::{is_saved, stop_time};
 use crate::cluster::{Grain, Node};
 use crate::leader_plan::PlannerInput;
 use crate::rules::is_outage;
 
 /// Returns the problems that a power failure causes.
-pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<(ClusterHealth, String)> {
+pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     let mut reasons = Vec::new();
     let grains = input.cluster.grains.values();
     let suspended: Vec<&Grain> =
@@ -19,25 +19,29 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<(ClusterHealth, String)> {
     if !suspended.is_empty() {
         let mut all: Vec<String> = suspended.iter().map(|it| it.name.to_string()).collect();
         all.sort();
-        let (grains, all) = (count(all.len(), "grain"), names(&all));
+        let (grains, list) = (count(all.len(), "grain"), names(&all));
         let blocked = suspended.iter().filter_map(|grain| input.blocked_run(grain));
         let why = blocked.filter_map(|blocked| blocked.hint(input.cluster)).next();
         let why = why.map_or_else(String::new, |hint| format!("; {hint}"));
-        let text = format!("a power failure has suspended {grains}: {all}{why}");
-        reasons.push((ClusterHealth::Critical, text));
+        let text = format!("a power failure has suspended {grains}: {list}{why}");
+        let finding = Finding::new(FindingCode::GrainsSuspended, subjects("grains", all), text);
+        reasons.push(finding.since(suspended.iter().filter_map(|grain| grain.suspended).min()));
     }
     let stop = stop_time(input.cluster).filter(|_| is_outage(input.cluster));
     if let Some(stop) = stop.filter(|stop| *stop > input.now.wall) {
         let left = stop.since(input.now.wall).rounded_up();
         let text = format!("no node that runs grains has mains power: the grains stop in {left}");
-        reasons.push((ClusterHealth::Critical, text));
+        let values = Values { until: Some(stop), ..Values::default() };
+        reasons
+            .push(Finding { values, ..Finding::new(FindingCode::PowerFailure, Vec::new(), text) });
     }
     for node in input.cluster.members().filter(|node| node.liveness.is_online()) {
         let Some(battery) = node.battery else { continue };
         let (name, since) = (&node.name, input.now.wall.since(battery.since).rounded());
         let low = if battery.low { ", which is low" } else { "" };
         let text = format!("node {name} has run for {since} on its battery{low}");
-        reasons.push((ClusterHealth::Degraded, text));
+        let finding = Finding::new(FindingCode::NodeOnBattery, subjects("nodes", [name]), text);
+        reasons.push(finding.since(battery.since));
     }
     reasons
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::api::{ClusterHealth, GrainState};
+use scrap_schema::codes::{ConditionType, Finding, FindingCode, Values};
+use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::operation::Operation;
 use scrap_schema::unit::Span;
@@ -10,9 +12,9 @@ use scrap_schema::unit::Span;
 use super::grain::grain_state;
 use super::input::{ViewInput, is_stuck};
 use super::limits::memory_warning;
-use super::node::{host_problems, liveness, not_online};
+use super::node::{host_problems, last_contact, liveness, not_online};
 use super::quorum::quorum_warning;
-use super::text::{count, names};
+use super::text::{about_grain, count, names, subjects};
 use super::{arm, backups, conditions};
 use crate::cluster::{Grain, Stage};
 use crate::rules::stopped_since;
@@ -23,7 +25,7 @@ pub struct ClusterStatus {
     /// Health in one word.
     pub health: ClusterHealth,
     /// Why the cluster is not healthy, most important reason first.
-    pub reasons: Vec<String>,
+    pub reasons: Vec<Finding>,
     /// Number of nodes whose lease is renewed; `None`: no leader is known.
     pub nodes_online: Option<usize>,
     /// Number of grains that answer; `None`: no leader is known.
@@ -41,12 +43,6 @@ const LONG_DOWNTIME: Span = Span::from_secs(15);
 /// From this share of its disk limit on, a grain is reported.
 const NEARLY_FULL_PERCENT: u64 = 90;
 
-/// A sentence and its severity.
-struct Reason {
-    health: ClusterHealth,
-    text: String,
-}
-
 /// Returns the health of the cluster.
 #[must_use]
 pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
@@ -59,8 +55,12 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
         .collect();
     let mut reasons = reasons(input, &grains);
     // The sort is stable, so reasons of the same severity keep their order.
-    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.health));
-    let health = reasons.first().map_or(ClusterHealth::Healthy, |reason| reason.health);
+    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.severity));
+    let health = match reasons.first().map(|reason| reason.severity) {
+        None | Some(Severity::Info) => ClusterHealth::Healthy,
+        Some(Severity::Warning) => ClusterHealth::Degraded,
+        Some(Severity::Critical) => ClusterHealth::Critical,
+    };
     // A new leader counts only nodes that have reported to it.
     let unanswered = nodes_without_report(input);
     let surely = |node: NodeId| !unanswered.contains(&node);
@@ -77,7 +77,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
     let known = input.raft.leader.is_some();
     ClusterStatus {
         health,
-        reasons: reasons.into_iter().map(|reason| reason.text).collect(),
+        reasons,
         nodes_online: known.then_some(online),
         grains_running: known.then_some(running),
         grains_wanted: grains.iter().filter(|(grain, _)| grain.is_wanted()).count(),
@@ -119,15 +119,19 @@ fn worst_lag(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<(
     lags.max_by_key(|(lag, _)| *lag)
 }
 
-fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Reason> {
+fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Finding> {
     let mut reasons = Vec::new();
-    let mut add = |health, text| reasons.push(Reason { health, text });
     if input.raft.leader.is_none() {
         let text = "this node has no contact with a leader: it accepts no changes, and the state of the grains is unknown; if more than half of the voters are lost for good, follow docs/reference/the-majority-is-gone.md";
-        add(ClusterHealth::Critical, text.to_owned());
+        reasons.push(Finding::new(FindingCode::NoLeader, Vec::new(), text.to_owned()));
         for (node, address) in &input.raft.unreachable {
             let name = input.node_label(*node);
-            add(ClusterHealth::Critical, format!("node {name} does not answer at {address}"));
+            let text = format!("node {name} does not answer at {address}");
+            reasons.push(Finding::new(
+                FindingCode::NodeUnreachable,
+                subjects("nodes", [name]),
+                text,
+            ));
         }
     }
     let unanswered: Vec<String> =
@@ -135,52 +139,41 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Reason
     if !unanswered.is_empty() {
         let text =
             format!("the leader was just elected; waiting for reports from {}", names(&unanswered));
-        add(ClusterHealth::Degraded, text);
+        reasons.push(Finding::new(
+            FindingCode::AwaitingReports,
+            subjects("nodes", unanswered),
+            text,
+        ));
     }
-    for (health, text) in super::battery::reasons(input) {
-        add(health, text);
-    }
+    reasons.extend(super::battery::reasons(input));
     for (owner, lost) in lost_by_owner(grains) {
-        add(ClusterHealth::Critical, unavailable_owner(input, owner, &lost));
+        reasons.push(unavailable_owner(input, owner, &lost));
     }
-    for (grain, state) in grains {
-        if let Some((health, text)) = not_running(input, grain, *state) {
-            add(health, text);
-        }
-    }
+    reasons.extend(grains.iter().filter_map(|(grain, state)| not_running(input, grain, *state)));
     for node in input.cluster.nodes.values() {
         let empty = !grains
             .iter()
             .any(|(grain, state)| *state == GrainState::Lost && grain.owner == Some(node.id));
         if empty && let Some(text) = not_online(input, node) {
-            add(ClusterHealth::Degraded, text);
+            let finding =
+                Finding::new(FindingCode::NodeDown, subjects("nodes", [&node.name]), text);
+            reasons.push(finding.since(last_contact(node)));
         }
     }
     for node in input.cluster.nodes.values().filter(|node| node.liveness.is_online()) {
-        for text in host_problems(input, node) {
-            add(ClusterHealth::Degraded, text);
-        }
+        let finding = |(code, text)| Finding::new(code, subjects("nodes", [&node.name]), text);
+        reasons.extend(host_problems(input, node).into_iter().map(finding));
     }
-    for operation in input.cluster.operations.values() {
-        if let Some(text) = stalled_operation(input, operation) {
-            add(ClusterHealth::Degraded, text);
-        }
-    }
+    reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
     for (grain, _) in grains {
-        let warnings = [quota_warning(input, grain), memory_warning(input, grain)];
-        for text in warnings.into_iter().flatten() {
-            add(ClusterHealth::Degraded, text);
-        }
+        reasons.extend(quota_warning(input, grain));
+        let code = FindingCode::GrainAboveMemoryLimit;
+        reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
     }
-    for text in arm::reasons(input).into_iter().chain(backups::reasons(input)) {
-        add(ClusterHealth::Degraded, text);
-    }
-    if let Some(text) = quorum_warning(input) {
-        add(ClusterHealth::Degraded, text);
-    }
-    if let Some(text) = unprotected_grains(input, grains) {
-        add(ClusterHealth::Degraded, text);
-    }
+    reasons.extend(arm::reasons(input).into_iter().chain(backups::reasons(input)));
+    let at_risk = |text| Finding::new(FindingCode::QuorumAtRisk, Vec::new(), text);
+    reasons.extend(quorum_warning(input).map(at_risk));
+    reasons.extend(unprotected_grains(input, grains));
     reasons
 }
 
@@ -196,7 +189,7 @@ fn lost_by_owner<'a>(grains: &[(&'a Grain, GrainState)]) -> BTreeMap<NodeId, Vec
 }
 
 /// Describes an owner that is not online, the grains that are down with it, and what blocks their failover.
-fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> String {
+fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> Finding {
     let mut all: Vec<String> = lost.iter().map(|grain| grain.name.to_string()).collect();
     all.sort();
     let why = lost.iter().find_map(|grain| input.blocked_run(grain));
@@ -215,16 +208,14 @@ fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> S
         (true, 1) => "is",
         (true, _) => "are",
     };
-    format!("{problem}; {grains} {verb} down with it: {}{why}", names(&all))
+    let text = format!("{problem}; {grains} {verb} down with it: {}{why}", names(&all));
+    let about = [subjects("nodes", [input.node_label(owner)]), subjects("grains", all)].concat();
+    Finding::new(FindingCode::OwnerDown, about, text).since(node.and_then(last_contact))
 }
 
 /// Describes a grain that should run but does not, although its node is online. Work in progress is no problem unless
 /// it is stuck.
-fn not_running(
-    input: &ViewInput<'_>,
-    grain: &Grain,
-    state: GrainState,
-) -> Option<(ClusterHealth, String)> {
+fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
     if !grain.should_run() {
         return None;
     }
@@ -234,32 +225,37 @@ fn not_running(
         GrainState::Unhealthy => {
             let node = grain.owner.map(|owner| input.node_label(owner)).unwrap_or_default();
             let problem = conditions::unhealthy_reason(input, grain);
-            let health = match grain.maintenance {
-                Some(_) => ClusterHealth::Degraded,
-                None => ClusterHealth::Critical,
-            };
-            Some((health, format!("grain {name} on {node}: {problem}")))
+            let text = format!("grain {name} on {node}: {problem}");
+            let since = grain.health_error.as_ref().map(|failure| failure.since);
+            let severity =
+                if grain.maintenance.is_some() { Severity::Warning } else { Severity::Critical };
+            Some(Finding {
+                severity,
+                since,
+                ..about_grain(FindingCode::GrainUnhealthy, grain, text)
+            })
         }
-        GrainState::Pending | GrainState::Starting => {
-            match waits.map(|held| held.reason.to_string()) {
-                Some(why) => {
-                    Some((ClusterHealth::Critical, format!("grain {name} does not run: {why}")))
-                }
-                None if grain.operation.is_none() => {
-                    let text = format!("grain {name}: {}", conditions::starting(input, grain));
-                    Some((ClusterHealth::Degraded, text))
-                }
-                None => None,
+        GrainState::Pending | GrainState::Starting => match waits {
+            Some(held) => {
+                let text = format!("grain {name} does not run: {}", held.reason);
+                Some(about_grain(FindingCode::GrainBlocked, grain, text))
             }
-        }
+            None if grain.operation.is_none() => {
+                let text = format!("grain {name}: {}", conditions::starting(input, grain));
+                Some(about_grain(FindingCode::GrainStarting, grain, text))
+            }
+            None => None,
+        },
         GrainState::Moving if downtime(input, grain) >= LONG_DOWNTIME => {
             let text = format!("grain {name} is down: {}", conditions::moving(input, grain));
-            Some((ClusterHealth::Critical, text))
+            let since = input.now.wall - downtime(input, grain);
+            Some(about_grain(FindingCode::MigrationDowntime, grain, text).since(since))
         }
         GrainState::Moving | GrainState::Running | GrainState::Stopping => {
             // `unprotected` describes missing copies.
             let held = waits.filter(|_| state == GrainState::Moving)?;
-            Some((ClusterHealth::Degraded, format!("grain {name} cannot move: {}", held.reason)))
+            let text = format!("grain {name} cannot move: {}", held.reason);
+            Some(about_grain(FindingCode::MigrationBlocked, grain, text))
         }
         GrainState::Stopped | GrainState::Lost | GrainState::Trashed => None,
     }
@@ -277,7 +273,7 @@ fn downtime(input: &ViewInput<'_>, grain: &Grain) -> Span {
 }
 
 /// Describes an operation that has made no progress for a long time, and what it needs.
-fn stalled_operation(input: &ViewInput<'_>, operation: &Operation) -> Option<String> {
+fn stalled_operation(input: &ViewInput<'_>, operation: &Operation) -> Option<Finding> {
     let (need, last) = (operation.needs.as_ref()?, operation.phases.last()?);
     let (word, target) = (operation.work.word(), &operation.target);
     let since = input.now.wall.since(last.began).rounded();
@@ -288,30 +284,33 @@ fn stalled_operation(input: &ViewInput<'_>, operation: &Operation) -> Option<Str
     if let Some(cancel) = &need.cancel {
         text.push_str(&format!("; to cancel it: {cancel}"));
     }
-    Some(text)
+    let about = subjects("operations", [operation.id]);
+    Some(Finding::new(FindingCode::OperationStalled, about, text).since(last.began))
 }
 
 /// Describes a grain whose files take nearly all the space that its spec grants, or more: not every backend can limit a
 /// grain.
-fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
+fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
     let data = input.owner_report(grain)?.data.as_ref()?;
     let (name, used, granted) = (&grain.name, data.live(), grain.spec.resources.disk);
     let (used_text, granted_text) = (used.rounded(), granted.rounded());
-    if granted.0 == 0 {
-        None
+    let text = if granted.0 == 0 {
+        return None;
     } else if used > granted {
-        Some(format!("grain {name} has {used_text} of data, more than its quota of {granted_text}"))
+        format!("grain {name} has {used_text} of data, more than its quota of {granted_text}")
     } else if data.live.is_some() && used.0 >= granted.0 / 100 * NEARLY_FULL_PERCENT {
-        Some(format!(
+        format!(
             "grain {name} uses {used_text} of its {granted_text} of disk: its writes fail when this is full"
-        ))
+        )
     } else {
-        None
-    }
+        return None;
+    };
+    let values = Values { bytes: Some(used), ..Values::default() };
+    Some(Finding { values, ..about_grain(FindingCode::GrainDiskFull, grain, text) })
 }
 
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.
-fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<String> {
+fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<Finding> {
     let mut unprotected = Vec::new();
     let mut first = None;
     for (grain, state) in grains {
@@ -321,10 +320,10 @@ fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) ->
         }
         let conditions = conditions::conditions(input, grain, *state);
         let failed = conditions.into_iter().find(|condition| {
-            matches!(condition.r#type.as_str(), "Replicated" | "Protected")
+            matches!(condition.r#type, ConditionType::Replicated | ConditionType::Protected)
                 && condition.status == Some(false)
-                // Notices describe these.
-                && !conditions::OF_NOTICES.contains(&condition.reason.as_str())
+                // Notices describe the other reasons.
+                && condition.severity > Some(Severity::Info)
         });
         if let Some(condition) = failed {
             unprotected.push(grain.name.to_string());
@@ -333,11 +332,12 @@ fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) ->
     }
     unprotected.sort();
     let why = first?;
-    Some(match unprotected.as_slice() {
+    let text = match unprotected.as_slice() {
         [only] => format!("grain {only} does not meet its policy: {why}"),
         all => {
             let grains = count(all.len(), "grain");
             format!("{grains} do not meet their policies: {}", names(all))
         }
-    })
+    };
+    Some(Finding::new(FindingCode::PolicyNotMet, subjects("grains", unprotected), text))
 }

@@ -1,13 +1,16 @@
 //! The five conditions of a grain, each with a reason and a message.
 
 use scrap_schema::api::{Condition, GrainState};
+use scrap_schema::codes::{ConditionReason as Reason, ConditionType};
 use scrap_schema::id::NodeId;
 use scrap_schema::spec::FailoverMode;
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::copies;
 use super::grain::{fails_to_start, start_error};
 use super::input::ViewInput;
+use super::node::last_contact;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
 use crate::freshness::needed_loss_limit;
@@ -15,36 +18,42 @@ use crate::leader_plan::BlockedReason;
 use crate::place::{needed_node, runs_elsewhere, stores_only};
 use crate::rules::{data_left_behind, missing_label};
 
-/// The copies are up to date, but an administrator has created datasets that SCRAP does not copy.
-const NOT_COPIED: &str = "NotCopied";
-/// All possible copies are up to date, but the policy requires more than the nodes can keep.
-const TOO_FEW_NODES: &str = "TooFewNodes";
-/// The policy requires no copies.
-const NONE_WANTED: &str = "NoneWanted";
-/// The grain has copies, but no other node of the cluster can run it.
-const NO_OTHER_NODE: &str = "NoOtherNodeCanRun";
-/// Reasons of `Replicated` and `Protected` that notices describe. The cluster is healthy nevertheless.
-pub(super) const OF_NOTICES: [&str; 4] = [NOT_COPIED, TOO_FEW_NODES, NONE_WANTED, NO_OTHER_NODE];
-
-type ConditionResult = (Option<bool>, &'static str, String);
+type ConditionResult = (Option<bool>, Reason, String);
 
 /// Returns the conditions `Placed`, `Ready`, `Healthy`, `Replicated` and `Protected`.
 #[must_use]
 pub fn conditions(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Vec<Condition> {
     let all = [
-        ("Placed", placed_condition(input, grain)),
-        ("Ready", ready_condition(input, grain, state)),
-        ("Healthy", healthy(input, grain)),
-        ("Replicated", replicated_condition(input, grain)),
-        ("Protected", protected_condition(input, grain)),
+        (ConditionType::Placed, placed_condition(input, grain)),
+        (ConditionType::Ready, ready_condition(input, grain, state)),
+        (ConditionType::Healthy, healthy(input, grain)),
+        (ConditionType::Replicated, replicated_condition(input, grain)),
+        (ConditionType::Protected, protected_condition(input, grain)),
     ];
-    let condition = |(name, (status, reason, message)): (&str, ConditionResult)| Condition {
-        r#type: name.to_owned(),
+    let condition = |(r#type, (status, reason, message)): (_, ConditionResult)| Condition {
+        r#type,
         status,
-        reason: reason.to_owned(),
+        severity: reason.group(),
+        since: since(input, grain, &reason),
+        hint: reason.hint(grain.name.as_str()),
+        reason,
         message,
     };
     all.into_iter().map(condition).collect()
+}
+
+/// Returns since when a reason holds.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the state has no time for the other reasons")]
+fn since(input: &ViewInput<'_>, grain: &Grain, reason: &Reason) -> Option<Timestamp> {
+    match reason {
+        Reason::Pending => Some(grain.created),
+        Reason::Running => grain.started,
+        Reason::Suspended => grain.suspended,
+        Reason::Unhealthy | Reason::CheckFailed => Some(grain.health_error.as_ref()?.since),
+        Reason::OwnerLost => last_contact(input.cluster.nodes.get(&grain.owner?)?),
+        Reason::Disarmed => Some(input.cluster.disarmed(grain.owner)?.since),
+        _ => None,
+    }
 }
 
 fn waiting_reason(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
@@ -56,11 +65,11 @@ fn placed_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         Some(owner) => {
             let message =
                 format!("assigned to {} in epoch {}", input.node_label(owner), grain.epoch);
-            (Some(true), "Assigned", message)
+            (Some(true), Reason::Assigned, message)
         }
         None => match waiting_reason(input, grain) {
-            Some(reason) => (Some(false), "Waiting", reason),
-            None => (Some(false), "Pending", "no node has been chosen yet".to_owned()),
+            Some(reason) => (Some(false), Reason::Waiting, reason),
+            None => (Some(false), Reason::Pending, "no node has been chosen yet".to_owned()),
         },
     }
 }
@@ -69,37 +78,37 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
     let owner = grain.owner.map_or_else(|| "its node".to_owned(), |owner| input.node_label(owner));
     let answers = Some(grain.started.is_some());
     if input.raft.leader.is_none() {
-        return (None, "NoLeader", "this node has no contact with a leader".to_owned());
+        return (None, Reason::NoLeader, "this node has no contact with a leader".to_owned());
     }
     match state {
-        GrainState::Pending => (Some(false), "Pending", "it has no node yet".to_owned()),
+        GrainState::Pending => (Some(false), Reason::Pending, "it has no node yet".to_owned()),
         GrainState::Starting => match waiting_reason(input, grain) {
-            Some(reason) => (Some(false), "Waiting", reason),
-            None => (Some(false), "Starting", starting(input, grain)),
+            Some(reason) => (Some(false), Reason::Waiting, reason),
+            None => (Some(false), Reason::Starting, starting(input, grain)),
         },
-        GrainState::Running => (Some(true), "Running", format!("it is running on {owner}")),
+        GrainState::Running => (Some(true), Reason::Running, format!("it is running on {owner}")),
         GrainState::Unhealthy
             if grain.started.is_none()
                 && input.run_report(grain).is_some_and(|run| run.unstable) =>
         {
-            (Some(false), "ProgramEnded", unhealthy_reason(input, grain))
+            (Some(false), Reason::ProgramEnded, unhealthy_reason(input, grain))
         }
         GrainState::Unhealthy if start_error(input, grain).is_some() => {
-            (Some(false), "StartFailed", unhealthy_reason(input, grain))
+            (Some(false), Reason::StartFailed, unhealthy_reason(input, grain))
         }
-        GrainState::Unhealthy => (Some(false), "Unhealthy", unhealthy_reason(input, grain)),
-        GrainState::Stopping => (Some(false), "Stopping", format!("{owner} is stopping it")),
+        GrainState::Unhealthy => (Some(false), Reason::Unhealthy, unhealthy_reason(input, grain)),
+        GrainState::Stopping => (Some(false), Reason::Stopping, format!("{owner} is stopping it")),
         GrainState::Stopped if grain.is_wanted() => {
-            (Some(false), "Suspended", BlockedReason::PowerFailure.to_string())
+            (Some(false), Reason::Suspended, BlockedReason::PowerFailure.to_string())
         }
         GrainState::Stopped => {
             let killed = input.owner_report(grain).is_some_and(|report| report.killed);
             let how = if killed { "; it did not stop in time and was killed" } else { "" };
-            (Some(false), "Stopped", format!("it is stopped, as its manifest requires{how}"))
+            (Some(false), Reason::Stopped, format!("it is stopped, as its manifest requires{how}"))
         }
-        GrainState::Moving => (answers, "Moving", moving(input, grain)),
-        GrainState::Lost => (None, "OwnerLost", offline_owner(input, grain)),
-        GrainState::Trashed => (Some(false), "Trashed", trash_reason(grain)),
+        GrainState::Moving => (answers, Reason::Moving, moving(input, grain)),
+        GrainState::Lost => (None, Reason::OwnerLost, offline_owner(input, grain)),
+        GrainState::Trashed => (Some(false), Reason::Trashed, trash_reason(grain)),
     }
 }
 
@@ -208,11 +217,11 @@ fn unknown_condition(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionRe
     let owner = grain.owner?;
     if !input.raft.leads {
         let message = "this node is not the leader; only the leader has the reports of the nodes";
-        return Some((None, "NotTheLeader", message.to_owned()));
+        return Some((None, Reason::NotTheLeader, message.to_owned()));
     }
     if !input.has_full_report(owner) {
         let message = format!("{} has not reported to this leader yet", input.node_label(owner));
-        return Some((None, "NotHeardYet", message));
+        return Some((None, Reason::NotHeardYet, message));
     }
     None
 }
@@ -221,15 +230,15 @@ fn unknown_condition(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionRe
 fn unknown_age(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionResult> {
     let owner = grain.owner.filter(|_| input.awaits_check_of_copies(grain))?;
     let message = format!("{} is back and has not checked the copies yet", input.node_label(owner));
-    Some((None, "NotCheckedYet", message))
+    Some((None, Reason::NotCheckedYet, message))
 }
 
 fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     if grain.started.is_none() && !(grain.should_run() && fails_to_start(input, grain)) {
-        return (None, "NotRunning", "it is not running".to_owned());
+        return (None, Reason::NotRunning, "it is not running".to_owned());
     }
     if grain.owner.is_some_and(|owner| !input.is_online(owner)) {
-        return (None, "OwnerLost", offline_owner(input, grain));
+        return (None, Reason::OwnerLost, offline_owner(input, grain));
     }
     if let Some(verdict) = unknown_condition(input, grain) {
         return verdict;
@@ -237,26 +246,28 @@ fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     match input.run_report(grain) {
         None if input.is_older_than_start(grain) => {
             let message = "it has just started; its node has not reported it yet".to_owned();
-            (None, "NotHeardYet", message)
+            (None, Reason::NotHeardYet, message)
         }
-        None => (Some(false), "NoProcess", unhealthy_reason(input, grain)),
+        None => (Some(false), Reason::NoProcess, unhealthy_reason(input, grain)),
         Some(run) if !run.up || run.unstable => {
-            (Some(false), "ProgramEnded", unhealthy_reason(input, grain))
+            (Some(false), Reason::ProgramEnded, unhealthy_reason(input, grain))
         }
         Some(run) => match (run.healthy, &grain.spec.health) {
             (Some(true), Some(_)) => {
-                (Some(true), "CheckPassed", "its health check passes".to_owned())
+                (Some(true), Reason::CheckPassed, "its health check passes".to_owned())
             }
-            (Some(false), _) => (Some(false), "CheckFailed", unhealthy_reason(input, grain)),
+            (Some(false), _) => (Some(false), Reason::CheckFailed, unhealthy_reason(input, grain)),
             (None, Some(_)) if grain.health_error.is_some() => {
-                (Some(false), "CheckFailed", unhealthy_reason(input, grain))
+                (Some(false), Reason::CheckFailed, unhealthy_reason(input, grain))
             }
             (None, Some(_)) => {
-                (None, "NotCheckedYet", "no health check has completed yet".to_owned())
+                (None, Reason::NotCheckedYet, "no health check has completed yet".to_owned())
             }
-            (Some(true) | None, None) => {
-                (Some(true), "ProgramRuns", "its program runs; it has no health check".to_owned())
-            }
+            (Some(true) | None, None) => (
+                Some(true),
+                Reason::ProgramRuns,
+                "its program runs; it has no health check".to_owned(),
+            ),
         },
     }
 }
@@ -266,10 +277,10 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
     let wanted = copies::wanted(input, grain);
     if wanted == 0 {
         let message = format!("policy {} requires no copies", grain.spec.policy);
-        return (Some(true), NONE_WANTED, message);
+        return (Some(true), Reason::NoneWanted, message);
     }
     if !grain.has_dataset {
-        return (Some(false), "NoData", "it has no data yet".to_owned());
+        return (Some(false), Reason::NoData, "it has no data yet".to_owned());
     }
     if let Some(verdict) = unknown_condition(input, grain).or_else(|| unknown_age(input, grain)) {
         return verdict;
@@ -281,8 +292,8 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
     let oldest = have.iter().max().copied().unwrap_or_default();
     if have.len() < possible {
         let (reason, lacks) = match reachable.len() < possible {
-            true => ("TooFewCopies", "available"),
-            false => ("FirstCopyUnderWay", "complete"),
+            true => (Reason::TooFewCopies, "available"),
+            false => (Reason::FirstCopyUnderWay, "complete"),
         };
         let held = input.blocked_grain(grain.id, grain.operation);
         let held = held.map(|held| {
@@ -305,20 +316,20 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
             oldest.rounded(),
             policy.replicate.alert_after
         );
-        return (Some(false), "Behind", message);
+        return (Some(false), Reason::Behind, message);
     }
     if let Some(message) = delayed_copy(input, grain, policy.replicate.every) {
-        return (Some(false), "Stuck", message);
+        return (Some(false), Reason::Stuck, message);
     }
     if let Some(data) = data_left_behind(input.cluster, grain) {
-        return (Some(false), NOT_COPIED, format!("the copies lack {data}"));
+        return (Some(false), Reason::NotCopied, format!("the copies lack {data}"));
     }
     if possible < wanted {
         let have = format!("{} of {}", have.len(), count(wanted, "copy"));
-        return (Some(false), TOO_FEW_NODES, format!("{have}: no other node can keep one"));
+        return (Some(false), Reason::TooFewNodes, format!("{have}: no other node can keep one"));
     }
     let message = format!("{}, the oldest {} old", count(have.len(), "copy"), oldest.rounded());
-    (Some(true), "UpToDate", message)
+    (Some(true), Reason::UpToDate, message)
 }
 
 /// Describes a copy that has missed two replication intervals for a known reason. It is reported before it is too old
@@ -351,13 +362,13 @@ fn copy_problem(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
 /// Describes a grain without a copy that could take over.
 fn no_copy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     let (reason, why) = if copies::wanted(input, grain) == 0 {
-        (NONE_WANTED, "its policy requires no copies")
+        (Reason::NoneWanted, "its policy requires no copies")
     } else if copies::possible(input, grain) == 0 {
-        (TOO_FEW_NODES, "no other node can keep a copy")
+        (Reason::TooFewNodes, "no other node can keep a copy")
     } else if grain.standbys.iter().any(|node| input.is_online(*node)) {
-        ("NoCopy", "no copy is complete yet")
+        (Reason::NoCopy, "no copy is complete yet")
     } else {
-        ("NoCopy", "no copy can be reached")
+        (Reason::NoCopy, "no copy can be reached")
     };
     (Some(false), reason, format!("{why}: if its node is lost, all data are lost"))
 }
@@ -369,8 +380,8 @@ fn only_stored(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     });
     let reasons = reasons.collect::<Vec<_>>().join("; ");
     let (reason, remedy) = match runs_elsewhere(input.cluster, grain) {
-        true => ("NoCopyCanRun", "no node that can run it has a usable copy".to_owned()),
-        false => (NO_OTHER_NODE, format!("add {}", needed_node(input.cluster, grain))),
+        true => (Reason::NoCopyCanRun, "no node that can run it has a usable copy".to_owned()),
+        false => (Reason::NoOtherNodeCanRun, format!("add {}", needed_node(input.cluster, grain))),
     };
     let message = format!("it cannot fail over, its copies are only stored ({reasons}): {remedy}");
     (Some(false), reason, message)
@@ -378,7 +389,7 @@ fn only_stored(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
 
 fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     if !grain.has_dataset {
-        return (Some(false), "NoData", "it has no data yet".to_owned());
+        return (Some(false), Reason::NoData, "it has no data yet".to_owned());
     }
     if let Some(verdict) = unknown_condition(input, grain).or_else(|| unknown_age(input, grain)) {
         return verdict;
@@ -392,40 +403,42 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
             lag.rounded_up(),
             failover.max_data_loss
         );
-        return (Some(false), "CopyTooOld", message);
+        return (Some(false), Reason::CopyTooOld, message);
     }
     if input.failover_lag(grain).is_none() {
         return only_stored(input, grain);
     }
     if let Some(data) = data_left_behind(input.cluster, grain) {
-        return (Some(false), NOT_COPIED, format!("{data} would be lost with the node"));
+        return (Some(false), Reason::NotCopied, format!("{data} would be lost with the node"));
     }
     let message = format!("at most the last {} of writes would be lost", lag.rounded_up());
     if let Some(missing) = missing_label(input.cluster, grain) {
         let message = format!("{message}; it cannot fail over, because {missing}");
-        return (Some(true), "NeedsAPerson", message);
+        return (Some(true), Reason::NeedsAPerson, message);
     }
     match failover.mode {
         FailoverMode::Auto if input.cluster.disarmed(grain.owner).is_some() => {
-            (Some(true), "Disarmed", format!("{message}; automatic failover is disarmed"))
+            (Some(true), Reason::Disarmed, format!("{message}; automatic failover is disarmed"))
         }
         FailoverMode::Auto if !input.cluster.needs_lease(grain) => (
             Some(true),
-            "NeedsAPerson",
+            Reason::NeedsAPerson,
             format!("{message}; with fewer than three members an operator must start the failover"),
         ),
         FailoverMode::Auto => match needed_loss_limit(input.cluster, &policy) {
-            None => (Some(true), "FailsOver", message),
+            None => (Some(true), Reason::FailsOver, message),
             Some(needed) => (
                 Some(true),
-                "NeedsAPerson",
+                Reason::NeedsAPerson,
                 format!(
                     "{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
                 ),
             ),
         },
-        FailoverMode::Manual => {
-            (Some(true), "NeedsAPerson", format!("{message}; an operator must start the failover"))
-        }
+        FailoverMode::Manual => (
+            Some(true),
+            Reason::NeedsAPerson,
+            format!("{message}; an operator must start the failover"),
+        ),
     }
 }

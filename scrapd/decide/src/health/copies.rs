@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::node::NodeRole;
 
 use super::input::ViewInput;
-use super::text::names;
+use super::text::{names, subjects};
 use crate::cluster::{Cluster, Grain, Node};
 use crate::leader_plan::{Blocked, BlockedReason, Subject};
 use crate::place::{needed_node, runs_elsewhere};
@@ -38,8 +39,8 @@ pub fn lacks_only_nodes(input: &ViewInput<'_>, blocked: &Blocked) -> bool {
     input.cluster.grains.get(&grain).is_some_and(|grain| *have >= possible(input, grain))
 }
 
-/// Returns a sentence for each reason why grains have fewer copies than usual although nothing has failed.
-pub(super) fn notices(input: &ViewInput<'_>) -> Vec<String> {
+/// Returns a finding for each reason why grains have fewer copies than usual although nothing has failed.
+pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let (mut unwanted, mut without, mut fewer) = (Vec::new(), Vec::new(), Vec::new());
     let mut stranded: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let grains = input.cluster.grains.values();
@@ -57,32 +58,44 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<String> {
         list.push(grain.name.to_string());
     }
     let notices = [
-        (unwanted, "no copies, as the policy requires: if the node is lost, the data are lost"),
         (
+            FindingCode::NoCopiesWanted,
+            unwanted,
+            "no copies, as the policy requires: if the node is lost, the data are lost",
+        ),
+        (
+            FindingCode::TooFewNodes,
             without,
             "no copies, because no other node stores data: if the node is lost, the data are lost (`scrapctl node add NAME`)",
         ),
-        (fewer, "fewer copies than the policy requires, because too few nodes store data"),
+        (
+            FindingCode::TooFewNodes,
+            fewer,
+            "fewer copies than the policy requires, because too few nodes store data",
+        ),
     ];
     let stranded = stranded.into_iter().filter_map(|(needed, grains)| {
-        sentence(
-            grains,
-            &format!("no failover, because the other nodes can only store copies: add {needed}"),
-        )
+        let what =
+            format!("no failover, because the other nodes can only store copies: add {needed}");
+        notice(FindingCode::NoOtherNodeCanRun, grains, &what)
     });
     notices
         .into_iter()
-        .filter_map(|(grains, what)| sentence(grains, what))
+        .filter_map(|(code, grains, what)| notice(code, grains, what))
         .chain(stranded)
         .collect()
 }
 
-fn sentence(mut grains: Vec<String>, what: &str) -> Option<String> {
+fn notice(code: FindingCode, mut grains: Vec<String>, what: &str) -> Option<Finding> {
     grains.sort();
     let noun = match grains.len() {
         0 => return None,
         1 => "grain",
         _ => "grains",
     };
-    Some(format!("{noun} {}: {what}", names(&grains)))
+    Some(Finding::new(
+        code,
+        subjects("grains", &grains),
+        format!("{noun} {}: {what}", names(&grains)),
+    ))
 }

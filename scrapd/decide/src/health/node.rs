@@ -1,7 +1,9 @@
 //! The state of a node in one word, and its problems in sentences.
 
 use scrap_schema::api::NodeState;
+use scrap_schema::codes::FindingCode;
 use scrap_schema::node::{PoolFacts, PoolState};
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, Span};
 
 use super::input::ViewInput;
@@ -16,6 +18,16 @@ pub fn node_state(node: &Node) -> NodeState {
         Liveness::Suspect { .. } => NodeState::Suspect,
         Liveness::Fenced { .. } => NodeState::Fenced,
         Liveness::Joining | Liveness::ShutDown { .. } => NodeState::ShutDown,
+    }
+}
+
+/// Returns the last contact with a node that is not online any more.
+pub(super) fn last_contact(node: &Node) -> Option<Timestamp> {
+    match node.liveness {
+        Liveness::Joining | Liveness::Online => None,
+        Liveness::Suspect { last_contact, .. }
+        | Liveness::Fenced { last_contact }
+        | Liveness::ShutDown { last_contact } => Some(last_contact),
     }
 }
 
@@ -74,7 +86,7 @@ pub(super) fn not_online(input: &ViewInput<'_>, node: &Node) -> Option<String> {
 }
 
 /// Describes problems with the storage, the runtime and the network of a node.
-pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<String> {
+pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingCode, String)> {
     let Some(report) = input.observed.nodes.get(&node.id) else { return Vec::new() };
     let mut reasons = Vec::new();
     if let Some(pool) = &report.pool {
@@ -87,18 +99,20 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<String> {
             | PoolState::Suspended
             | PoolState::Faulted => Some(format!("is {}", pool.state)),
         };
-        reasons
-            .extend(state.map(|state| format!("the storage of node {} {state}{what}", node.name)));
+        let text = state.map(|state| format!("the storage of node {} {state}{what}", node.name));
+        reasons.extend(text.map(|text| (FindingCode::StorageFault, text)));
         if let Some(percent) = pool.percent().filter(|_| pool.is_full()) {
             let history = largest_history(input, report, pool).unwrap_or_default();
-            reasons.push(format!(
+            let text = format!(
                 "the storage of node {} is {percent} % full: it accepts no new grains and no updates of copies{history}",
                 node.name
-            ));
+            );
+            reasons.push((FindingCode::StorageFull, text));
         }
     }
-    reasons.extend(report.runtime.iter().map(|why| format!("node {} {why}", node.name)));
-    reasons.extend(report.network.iter().map(|what| format!("node {}: {what}", node.name)));
+    let runtime = |why| (FindingCode::RuntimeFault, format!("node {} {why}", node.name));
+    let network = |what| (FindingCode::NetworkFault, format!("node {}: {what}", node.name));
+    reasons.extend(report.runtime.iter().map(runtime).chain(report.network.iter().map(network)));
     reasons
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::id::NodeId;
 use scrap_schema::spec::FailoverMode;
 
@@ -61,9 +62,10 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
 /// Describes properties of the cluster that its operator may have chosen, such as grains in maintenance. They do not
 /// affect its health.
 #[must_use]
-pub fn notices(input: &ViewInput<'_>) -> Vec<String> {
+pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let all = [maintenance::notices(input), copies::notices(input), child_datasets::notices(input)];
-    no_automatic_failover(input).into_iter().chain(all.into_iter().flatten()).collect()
+    let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
+    no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten()).collect()
 }
 
 /// Describes a cluster with too few voters for the automatic failover that the policies of its grains require.

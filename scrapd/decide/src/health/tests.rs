@@ -2,6 +2,7 @@
 
 use expect_test::expect;
 use scrap_schema::api::{Condition, GrainState};
+use scrap_schema::codes::ConditionType;
 use scrap_schema::command::Command;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
 use scrap_schema::id::{BootId, Epoch, NodeId, OperationId};
@@ -159,8 +160,9 @@ fn stalled_copy_with_known_cause_is_reported_before_lag_limit() {
     world.report_owner(report);
     let replicated = |world: &Fixture| {
         let mut all = world.web().1.into_iter();
-        let condition = all.find(|condition| condition.r#type == "Replicated").unwrap();
-        (condition.reason, condition.message)
+        let condition =
+            all.find(|condition| condition.r#type == ConditionType::Replicated).unwrap();
+        (condition.reason.to_string(), condition.message)
     };
     // The copy has missed no interval yet.
     assert_eq!(replicated(&world).0, "UpToDate");
@@ -189,8 +191,10 @@ fn age_of_copies_is_unknown_until_a_returned_owner_has_checked_them() {
     world.report_owner(running());
     let of_copies = |world: &Fixture| -> Vec<(Option<bool>, String)> {
         let conditions = world.web().1.into_iter();
-        let about = |it: &Condition| matches!(it.r#type.as_str(), "Replicated" | "Protected");
-        conditions.filter(about).map(|it| (it.status, it.reason)).collect()
+        let about = |it: &Condition| {
+            matches!(it.r#type, ConditionType::Replicated | ConditionType::Protected)
+        };
+        conditions.filter(about).map(|it| (it.status, it.reason.to_string())).collect()
     };
     let unknown = (None, "NotCheckedYet".to_owned());
     assert_eq!(of_copies(&world), [unknown.clone(), unknown]);

@@ -201,6 +201,8 @@ pub struct RunFacts {
     pub uptime: Span,
     /// Number of times that its program has ended by itself in this run.
     pub exits: u32,
+    /// Number of its processes that the kernel has killed for lack of memory in this run.
+    pub oom_kills: u64,
     /// How its program ended the last time, such as `exit status 1`.
     pub last_exit: Option<String>,
     /// Whether the program has ended several times in a row soon after its start, and has not run for long since.

@@ -166,6 +166,23 @@ impl Cgroup<'_> {
         Ok(found)
     }
 
+    /// Returns how many of its processes the kernel has killed for lack of memory.
+    ///
+    /// # Errors
+    /// Returns the error of the operating system.
+    pub fn oom_kills(&self) -> io::Result<u64> {
+        let mut folders = Vec::new();
+        for hierarchy in hierarchies()?.iter().filter(|it| it.controllers.contains("memory")) {
+            let folder = hierarchy.base.join(self.path);
+            // Only the counter of version 2 includes the cgroups below.
+            match hierarchy.unified {
+                true => folders.push(folder),
+                false => collect_directories(&folder, &mut folders)?,
+            }
+        }
+        Ok(programs::count_oom_kills(&folders))
+    }
+
     /// Returns the pids of all processes in the cgroup and below it.
     pub fn pids(&self) -> io::Result<BTreeSet<i32>> {
         let mut pids = BTreeSet::new();

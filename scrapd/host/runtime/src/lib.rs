@@ -105,6 +105,8 @@ pub struct Instance {
     pub state: InstanceState,
     /// Number of restarts after the program had exited.
     pub restarts: u32,
+    /// Number of its processes that the kernel has killed for lack of memory. Always 0 on FreeBSD.
+    pub oom_kills: u64,
     /// Whether the program has ended several times in a row soon after its start, and has not run for long since.
     pub unstable: bool,
     /// Reason of the last exit, such as `exit status 1` or `signal 9`.

@@ -87,6 +87,7 @@ impl MemInstance {
             state: InstanceState::Running,
             restarts: 0,
             unstable: false,
+            oom_kills: 0,
             last_exit: None,
             deadline: order.deadline,
         };

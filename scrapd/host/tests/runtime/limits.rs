@@ -16,6 +16,7 @@ mod contained_tests {
         limits_change_without_a_restart
         memory_limit_waits_until_the_container_uses_less
         full_file_systems_in_memory_do_not_kill_the_container
+        kill_for_lack_of_memory_is_counted
     }
 }
 
@@ -85,5 +86,16 @@ async fn full_file_systems_in_memory_do_not_kill_the_container() {
         assert_eq!(code, Some(1), "{file} must be full before the memory is");
     }
     assert_eq!(instance(&bench.runtime).await, before);
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+}
+
+async fn kill_for_lack_of_memory_is_counted() {
+    let bench = LxcBench::new().await;
+    let order = Start { memory: Bytes(32 << 20), ..bench.order(1) };
+    bench.runtime.start(order).await.unwrap();
+    let fill = ["dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"];
+    assert_ne!(bench.run_inside(&fill).await.1, Some(0));
+    let counted = async || instance(&bench.runtime).await.is_some_and(|it| it.oom_kills > 0);
+    wait_until(counted).await;
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }

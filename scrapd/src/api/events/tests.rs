@@ -1,6 +1,7 @@
 //! Tests of event lists and streams: where they begin, where `limit` ends them, and which events are no longer kept.
 
 use scrap_schema::access::Role;
+use scrap_schema::codes::Values;
 use scrap_schema::event::Severity;
 use scrap_schema::time::Timestamp;
 
@@ -35,6 +36,10 @@ fn cluster(indexes: std::ops::RangeInclusive<u64>, events_per_index: u32) -> Clu
                 node: None,
                 operation: None,
                 message: String::new(),
+                code: None,
+                subject: None,
+                values: Values::default(),
+                hint: None,
             };
             cluster.events.insert((index, place), Arc::new(event));
         }

@@ -1,7 +1,10 @@
 //! The metrics of the whole cluster, which only the leader has: nodes, grains and their copies. Pure.
 
-use scrap_decide::health::{ViewInput, blocked_failover, cluster_status};
+use std::collections::BTreeSet;
+
+use scrap_decide::health::{ClusterStatus, ViewInput, blocked_failover, cluster_status};
 use scrap_schema::api::{ClusterHealth, CopyView, FailoverView, GrainState, GrainView};
+use scrap_schema::codes::ConditionType;
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
 
@@ -11,12 +14,21 @@ use crate::api::view;
 
 /// Adds the metrics of the cluster.
 pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
-    let health = cluster_status(input).health;
+    let ClusterStatus { health, reasons, .. } = cluster_status(input);
     let states = [ClusterHealth::Healthy, ClusterHealth::Degraded, ClusterHealth::Critical];
     let states =
-        states.map(|state| sample([("state", health_word(state))], u8::from(state == health)));
+        states.map(|state| sample([("state", &state.to_string())], u8::from(state == health)));
     let help = "1 for the health of the cluster, as scrapctl status shows it";
     metrics.add("scrap_cluster_health", Gauge, help, states);
+    let count = |code| reasons.iter().filter(|reason| &reason.code == code).count();
+    let codes: BTreeSet<_> = reasons.iter().map(|reason| &reason.code).collect();
+    let codes = codes.into_iter().map(|code| sample([("code", &code.to_string())], count(code)));
+    metrics.add(
+        "scrap_cluster_findings",
+        Gauge,
+        "Number of reasons of scrapctl status, by code",
+        codes,
+    );
     let nodes = input.cluster.nodes.values();
     let nodes = nodes
         .map(|node| sample([("node", node.name.as_str())], u8::from(input.is_online(node.id))));
@@ -41,28 +53,6 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     super::backups::add(metrics, input, &grains);
 }
 
-fn health_word(health: ClusterHealth) -> &'static str {
-    match health {
-        ClusterHealth::Healthy => "healthy",
-        ClusterHealth::Degraded => "degraded",
-        ClusterHealth::Critical => "critical",
-    }
-}
-
-fn state_word(state: GrainState) -> &'static str {
-    match state {
-        GrainState::Pending => "pending",
-        GrainState::Starting => "starting",
-        GrainState::Running => "running",
-        GrainState::Unhealthy => "unhealthy",
-        GrainState::Stopping => "stopping",
-        GrainState::Stopped => "stopped",
-        GrainState::Moving => "moving",
-        GrainState::Lost => "lost",
-        GrainState::Trashed => "trashed",
-    }
-}
-
 /// The states of grains outside the trash.
 const STATES: [GrainState; 8] = [
     GrainState::Pending,
@@ -80,14 +70,18 @@ fn add_states(metrics: &mut Exposition, grains: &[GrainView]) {
         let node = grain.status.node.as_ref().map(ToString::to_string).unwrap_or_default();
         STATES.map(|state| {
             let name = grain.metadata.name.as_str();
-            let labels = [("grain", name), ("node", node.as_str()), ("state", state_word(state))];
+            let word = state.to_string();
+            let labels = [("grain", name), ("node", node.as_str()), ("state", &word)];
             sample(labels, u8::from(state == grain.status.state))
         })
     });
     metrics.add("scrap_grain_state", Gauge, "1 for the state of the grain", states);
     let healthy = grains.iter().filter_map(|grain| {
         let conditions = &grain.status.conditions;
-        let healthy = conditions.iter().find(|condition| condition.r#type == "Healthy")?.status?;
+        let healthy = conditions
+            .iter()
+            .find(|condition| condition.r#type == ConditionType::Healthy)?
+            .status?;
         Some(sample([("grain", grain.metadata.name.as_str())], u8::from(healthy)))
     });
     metrics.add("scrap_grain_healthy", Gauge, "Whether the health checks succeed", healthy);

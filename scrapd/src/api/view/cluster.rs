@@ -2,6 +2,7 @@
 
 use scrap_decide::health::{self, ViewInput};
 use scrap_schema::api::{ClusterView, WaitingView};
+use scrap_schema::codes::Finding;
 use scrap_schema::unit::Span;
 
 use super::blocked::blocked;
@@ -11,11 +12,14 @@ pub(crate) fn cluster(input: &ViewInput<'_>) -> Option<ClusterView> {
     let identity = input.cluster.identity.as_ref()?;
     let status = health::cluster_status(input);
     let (worst_lag, worst_lag_grain) = status.worst_lag.unzip();
+    let notices = health::notices(input);
+    let sentences = |all: &[Finding]| all.iter().map(|it| it.message.clone()).collect();
     Some(ClusterView {
         name: identity.name.clone(),
         health: status.health,
-        reasons: status.reasons,
-        notices: health::notices(input),
+        reasons: sentences(&status.reasons),
+        notices: sentences(&notices),
+        findings: [status.reasons, notices].concat(),
         leader: input.raft.leader.and_then(|leader| input.node_name(leader)),
         index: input.cluster.index,
         voters: input.raft.voters.iter().filter_map(|voter| input.node_name(*voter)).collect(),

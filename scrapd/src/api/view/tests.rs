@@ -62,31 +62,37 @@ fn grain_view_contains_all_fields() {
                 "type": "Placed",
                 "status": true,
                 "reason": "Assigned",
-                "message": "assigned to n1 in epoch 1"
+                "message": "assigned to n1 in epoch 1",
+                "severity": "info"
               },
               {
                 "type": "Ready",
                 "status": true,
                 "reason": "Running",
-                "message": "it is running on n1"
+                "message": "it is running on n1",
+                "severity": "info",
+                "since": "2023-11-14T22:13:20.000Z"
               },
               {
                 "type": "Healthy",
                 "status": true,
                 "reason": "CheckPassed",
-                "message": "its health check passes"
+                "message": "its health check passes",
+                "severity": "info"
               },
               {
                 "type": "Replicated",
                 "status": true,
                 "reason": "UpToDate",
-                "message": "2 copies, the oldest 500 ms old"
+                "message": "2 copies, the oldest 500 ms old",
+                "severity": "info"
               },
               {
                 "type": "Protected",
                 "status": true,
                 "reason": "FailsOver",
-                "message": "at most the last 200 ms of writes would be lost"
+                "message": "at most the last 200 ms of writes would be lost",
+                "severity": "info"
               }
             ],
             "copies": [

@@ -271,7 +271,7 @@ fn record_program(run: &mut RunFacts, instance: &Instance, now: BootTime) {
         run.up_since.get_or_insert(now);
     }
     run.uptime = run.up_since.map_or(Span::ZERO, |since| now.since(since));
-    run.exits = exits;
+    (run.exits, run.oom_kills) = (exits, instance.oom_kills);
     run.last_exit.clone_from(&instance.last_exit);
 }
 
@@ -284,7 +284,8 @@ mod tests {
     fn run_contains_the_log_index_of_its_start() {
         let (grain, epoch, deadline) = (GrainId(7), Epoch(1), None);
         let (state, restarts, unstable, last_exit) = (InstanceState::BackingOff, 3, true, None);
-        let found = Instance { grain, epoch, state, restarts, unstable, last_exit, deadline };
+        let found =
+            Instance { grain, epoch, state, restarts, oom_kills: 0, unstable, last_exit, deadline };
         let mut agent = AgentState::default();
         agent.record_listing(&Listing { instances: vec![found], unclear: Vec::new() }, 0);
         assert_eq!(agent.facts.runs[&grain].start_index, Some(0), "an earlier daemon started it");

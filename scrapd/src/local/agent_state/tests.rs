@@ -24,7 +24,16 @@ const WEB: GrainId = GrainId(7);
 fn listing_of(state: InstanceState) -> Listing {
     let (epoch, deadline) = (Epoch(1), None);
     let (restarts, unstable, last_exit) = (0, false, None);
-    let instance = Instance { grain: WEB, epoch, state, restarts, unstable, last_exit, deadline };
+    let instance = Instance {
+        grain: WEB,
+        epoch,
+        state,
+        restarts,
+        oom_kills: 0,
+        unstable,
+        last_exit,
+        deadline,
+    };
     Listing { instances: vec![instance], unclear: Vec::new() }
 }
 

@@ -1,6 +1,7 @@
 //! Commands that begin, advance and end the job of a target.
 
 use scrap_schema::backup::{Backup, BackupError, RestoreTest};
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::{JobResult, NewJob, SeriesRecord};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{BootId, GrainId, Name, NodeId};
@@ -176,7 +177,12 @@ fn record_failed_backup(
     series.requested.take_if(|requested| *requested < job);
     if count_failure(&mut series.failure, error, at, RETRY) {
         let message = format!("the backup of grain {grain_name} to target {name} failed: {error}");
-        change.emit_backup_event(Severity::Warning, Some(grain), message);
+        change.emit_backup_event(
+            EventCode::BackupFailed,
+            Severity::Warning,
+            (name, Some(grain)),
+            message,
+        );
     }
 }
 
@@ -205,7 +211,7 @@ fn record_backup(
     series.record = SeriesRecord { backups, ..record };
     message.extend(backup.warning.iter().map(|warning| format!(", but {warning}")));
     let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
-    change.emit_backup_event(severity, Some(grain), message);
+    change.emit_backup_event(EventCode::BackupSucceeded, severity, (name, Some(grain)), message);
 }
 
 fn record_test(
@@ -220,16 +226,16 @@ fn record_test(
     series.test_requested.take_if(|requested| *requested < job);
     let test =
         format!("the restore test of grain {} from target {name}", series.record.definition.name);
-    let (severity, message) = match result {
+    let (code, severity, message) = match result {
         Ok(passed) => {
             let took = Span::from_ms(passed.duration_ms).rounded();
             (series.last_test, series.test_failure) = (Some(passed), None);
-            (Severity::Info, format!("{test} passed in {took}"))
+            (EventCode::RestoreTestPassed, Severity::Info, format!("{test} passed in {took}"))
         }
         Err(error) => {
             count_failure(&mut series.test_failure, error, at, READ_RETRY);
-            (Severity::Warning, format!("{test} failed: {error}"))
+            (EventCode::RestoreTestFailed, Severity::Warning, format!("{test} failed: {error}"))
         }
     };
-    change.emit_backup_event(severity, grain, message);
+    change.emit_backup_event(code, severity, (name, grain), message);
 }

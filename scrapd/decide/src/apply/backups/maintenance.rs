@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use scrap_schema::backup::{Backup, BackupError};
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::CatalogChanges;
 use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
@@ -59,7 +60,12 @@ pub(super) fn update_catalog(
     }
     if lost > 0 {
         let message = format!("target {name} lacks backups that SCRAP has not deleted: {lost}");
-        change.emit_backup_event(Severity::Warning, None, message);
+        change.emit_backup_event(
+            EventCode::BackupsMissing,
+            Severity::Warning,
+            (name, None),
+            message,
+        );
     }
     Ok(())
 }
@@ -81,12 +87,17 @@ pub(super) fn record_result(
         (target.maintained, target.failure) = (Some(at), None);
         if let Some(disk) = disk {
             let (severity, message) = describe_disk(change.cluster, name, &disk);
-            change.emit_backup_event(severity, None, message);
+            change.emit_backup_event(EventCode::DiskReleased, severity, (name, None), message);
         }
         return Ok(());
     };
     if count_failure(&mut target.failure, error, at, RETRY) || disk.is_some() {
-        change.emit_backup_event(Severity::Warning, None, format!("target {name}: {error}"));
+        change.emit_backup_event(
+            EventCode::TargetFailed,
+            Severity::Warning,
+            (name, None),
+            format!("target {name}: {error}"),
+        );
     }
     Ok(())
 }

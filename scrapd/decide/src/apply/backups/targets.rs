@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::SeriesRecord;
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
@@ -70,7 +71,12 @@ pub(in crate::apply) fn put(
         }
     }
     change.retry_target(name)?;
-    change.emit_backup_event(Severity::Info, None, format!("target {name} was {word}"));
+    change.emit_backup_event(
+        EventCode::TargetPut,
+        Severity::Info,
+        (name, None),
+        format!("target {name} was {word}"),
+    );
     Ok(Outcome::Done)
 }
 
@@ -149,7 +155,12 @@ pub(super) fn import(
         change.cluster.series.insert(key.clone(), Arc::new(Series::new(record.clone())));
         change.touch(Key::Series(key));
     }
-    change.emit_backup_event(Severity::Info, None, format!("target {name} was recovered"));
+    change.emit_backup_event(
+        EventCode::TargetRecovered,
+        Severity::Info,
+        (name, None),
+        format!("target {name} was recovered"),
+    );
     Ok(Outcome::Done)
 }
 
@@ -183,7 +194,7 @@ pub(super) fn delete(
         change.maintain_possible_copies()?;
     }
     let message = format!("target {name} was removed; the backups on it stay");
-    change.emit_backup_event(Severity::Warning, None, message);
+    change.emit_backup_event(EventCode::TargetRemoved, Severity::Warning, (name, None), message);
     Ok(Outcome::Done)
 }
 
@@ -211,12 +222,12 @@ pub(super) fn report_disk(
             target.job.take_if(|job| !matches!(job.task, Task::Test { .. }));
         }
         let message = format!("disk {before} of target {name} was unplugged");
-        change.emit_backup_event(Severity::Info, None, message);
+        change.emit_backup_event(EventCode::DiskUnplugged, Severity::Info, (name, None), message);
     }
     if let Some(disk) = disk {
         change.retry_target(name)?;
         let message = format!("disk {disk} of target {name} is plugged in: do not unplug it yet");
-        change.emit_backup_event(Severity::Info, None, message);
+        change.emit_backup_event(EventCode::DiskPluggedIn, Severity::Info, (name, None), message);
     }
     Ok(Outcome::Done)
 }

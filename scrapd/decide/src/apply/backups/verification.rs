@@ -1,6 +1,7 @@
 //! Records the verifications of a target, and the damage that nodes find.
 
 use scrap_schema::backup::{BackupError, Verification};
+use scrap_schema::codes::EventCode;
 use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 
@@ -82,7 +83,12 @@ pub(super) fn record_result(
         Err(error) => {
             if count_failure(&mut results.failure, error, at, READ_RETRY) {
                 let message = format!("target {name} cannot be verified: {error}");
-                change.emit_backup_event(Severity::Warning, None, message);
+                change.emit_backup_event(
+                    EventCode::TargetFailed,
+                    Severity::Warning,
+                    (name, None),
+                    message,
+                );
             }
         }
     }
@@ -105,15 +111,17 @@ fn record_damage(
     match (before, damage) {
         (None, Some(damage)) => {
             change.emit_backup_event(
+                EventCode::TargetDamaged,
                 Severity::Warning,
-                None,
+                (name, None),
                 format!("{what} is damaged: {damage}"),
             );
         }
         (Some(_), None) => {
             change.emit_backup_event(
+                EventCode::TargetRepaired,
                 Severity::Info,
-                None,
+                (name, None),
                 format!("the verification of {what} has found no more damage"),
             );
             change.retry_target(name)?;

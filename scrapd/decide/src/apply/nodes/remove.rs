@@ -1,6 +1,7 @@
 //! Removes a node from the cluster, unless something still needs it.
 
-use scrap_schema::event::{Severity, Topic};
+use scrap_schema::codes::EventCode;
+use scrap_schema::event::Severity;
 use scrap_schema::id::NodeId;
 
 use crate::apply::change::{EventSubject, StateChange, unchanged_since};
@@ -48,7 +49,8 @@ pub(super) fn remove(
     change.touch(Key::Node(id));
     change.mark_leases_changed();
     let message = format!("node {name} was removed from the cluster");
-    change.emit_event(Topic::Node, Severity::Warning, EventSubject::node(id), message);
+    let about = EventSubject::node(id).named("nodes", &name);
+    change.emit_event(EventCode::NodeRemoved, Severity::Warning, about, message);
     Ok(Outcome::Done)
 }
 

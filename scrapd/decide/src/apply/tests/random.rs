@@ -134,6 +134,7 @@ fn nodes() -> BoxedStrategy<Command> {
         (node(), boot()).prop_map(|(node, boot)| Command::LeaveNode { node, boot }),
         (node(), boot()).prop_map(|(node, boot)| {
             Command::ReportHostAlert {
+                crash: None,
                 node,
                 boot,
                 what: "a table is gone".to_owned(),

@@ -23,8 +23,8 @@ fn with_nodes(count: u64) -> Fixture {
 
 /// Returns the status and the reason of a condition.
 fn condition(world: &Fixture, kind: &str) -> (Option<bool>, String) {
-    let found = world.web().1.into_iter().find(|it| it.r#type == kind).unwrap();
-    (found.status, found.reason)
+    let found = world.web().1.into_iter().find(|it| it.r#type.to_string() == kind).unwrap();
+    (found.status, found.reason.to_string())
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn failed_node_with_the_only_possible_copy_degrades_the_cluster() {
     let status = world.cluster();
     assert_eq!(status.health, ClusterHealth::Degraded);
     let expected = "grain web does not meet its policy: 0 of 2 copies available";
-    assert!(status.reasons.iter().any(|reason| reason == expected), "{:?}", status.reasons);
+    assert!(status.reasons.iter().any(|reason| reason.message == expected), "{:?}", status.reasons);
 }
 
 #[test]
@@ -105,7 +105,11 @@ fn policy_that_can_block_a_failover_is_reported() {
             assert_eq!(has_note, is_reported, "{notes:?}");
             let web = &input.cluster.grains[&WEB];
             let all = conditions(input, web, grain_state(input, web));
-            assert_eq!(all.iter().any(|it| it.reason == "FailsOver"), !is_reported, "{all:?}");
+            assert_eq!(
+                all.iter().any(|it| it.reason.to_string() == "FailsOver"),
+                !is_reported,
+                "{all:?}"
+            );
         });
     }
 }

@@ -44,7 +44,7 @@ fn host_problems_are_reported() {
         let report = world.state.observed.nodes.get_mut(&NodeId(1)).unwrap();
         (report.pool, report.network) = (Some(pool), network);
         let expected: Vec<&str> = expected.into_iter().collect();
-        assert_eq!(world.cluster().reasons, expected);
+        assert_eq!(world.reasons(), expected);
     }
 }
 
@@ -52,7 +52,7 @@ fn host_problems_are_reported() {
 fn offline_node_reports_why_it_is_not_ready() {
     let mut world = Fixture::with_web();
     let named = |world: &Fixture| {
-        let reasons = world.cluster().reasons.into_iter();
+        let reasons = world.reasons().into_iter();
         reasons.filter(|it| it.ends_with("(its daemon runs, but is not ready: no key)")).count()
     };
     let now = world.state.now.boot;
@@ -70,5 +70,5 @@ fn node_that_cannot_start_containers_is_reported() {
     let report = world.state.observed.nodes.get_mut(&NodeId(1)).unwrap();
     report.runtime = Some("cannot start containers: no memory controller".to_owned());
     let expected = ["node n1 cannot start containers: no memory controller"];
-    assert_eq!(world.cluster().reasons, expected);
+    assert_eq!(world.reasons(), expected);
 }

@@ -31,7 +31,7 @@ fn grain_above_its_new_memory_limit_is_reported() {
         let spec = &mut world.state.cluster.grains.get_mut(&WEB).unwrap().spec;
         (spec.template, spec.resources.memory) = (template.clone(), Bytes(limit));
         let expected: Vec<&str> = is_reported.then_some(WARNING).into_iter().collect();
-        assert_eq!(world.cluster().reasons, expected, "{template} {has_error} {limit}");
+        assert_eq!(world.reasons(), expected, "{template} {has_error} {limit}");
     }
 }
 

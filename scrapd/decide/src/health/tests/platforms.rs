@@ -114,9 +114,9 @@ fn protection_counts_only_copies_that_can_run_the_grain() {
         let mut world = mixed(kinds, &[2, 3]);
         set_in_step(&mut world, in_step);
         let protected = world.web().1.pop().unwrap();
-        assert_eq!(protected.reason, reason, "{kinds}: {protected:?}");
+        assert_eq!(protected.reason.to_string(), reason, "{kinds}: {protected:?}");
         assert_eq!(protected.status, Some(reason == "FailsOver"));
-        assert_eq!(world.cluster().health, health, "{kinds}: {:?}", world.cluster().reasons);
+        assert_eq!(world.cluster().health, health, "{kinds}: {:?}", world.reasons());
         let notice = "grain web: no failover, because the other nodes can only store copies: add a data node with `runtime = \"lxc\"` on x86_64";
         assert_eq!(world.notices().iter().any(|it| it == notice), has_notice, "{kinds}");
     }

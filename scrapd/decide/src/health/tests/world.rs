@@ -168,7 +168,11 @@ impl Fixture {
     }
 
     pub(super) fn notices(&self) -> Vec<String> {
-        self.with_view_input(notices)
+        self.with_view_input(notices).into_iter().map(|it| it.message).collect()
+    }
+
+    pub(super) fn reasons(&self) -> Vec<String> {
+        self.cluster().reasons.into_iter().map(|it| it.message).collect()
     }
 
     /// Checks the health of the cluster and the reasons, one per line.
@@ -184,7 +188,7 @@ impl Fixture {
             self.state.cluster.nodes.len()
         );
         for reason in status.reasons {
-            text.push_str(&reason);
+            text.push_str(&reason.message);
             text.push('\n');
         }
         expected.assert_eq(&text);

@@ -145,6 +145,9 @@ pub(crate) enum KeeperState {
 pub(crate) struct KeeperStatus {
     pub(crate) state: KeeperState,
     pub(crate) restarts: u32,
+    /// Number of processes that the kernel has killed because of the memory limit.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) oom_kills: u64,
     pub(crate) last_exit: Option<String>,
     pub(crate) deadline: Option<BootTime>,
     /// Processes were killed, because they had not ended in time after the request to stop.
@@ -155,12 +158,17 @@ pub(crate) struct KeeperStatus {
     pub(crate) unstable: bool,
 }
 
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 impl KeeperStatus {
     /// Returns the status at the start.
     pub(crate) fn started(deadline: Option<BootTime>) -> Self {
         Self {
             state: KeeperState::Running,
             restarts: 0,
+            oom_kills: 0,
             last_exit: None,
             deadline,
             killed: false,

@@ -155,6 +155,11 @@ impl ContainerState {
         if was_sent { HaltRequest::Sent } else { HaltRequest::NotSent }
     }
 
+    /// Returns how many processes the kernel has killed for lack of memory since the cgroup was created.
+    pub(super) fn oom_kills(&self) -> u64 {
+        self.order.scope.group().oom_kills().unwrap_or(0)
+    }
+
     /// Removes the cgroup, which must be empty.
     pub(super) fn remove_cgroup(&self) {
         let _ = self.order.scope.group().remove();

@@ -32,6 +32,8 @@ const INIT_STARTUP: Span = Span::from_secs(5);
 const DEADLINE_GRACE: Span = Span::from_secs(1);
 // The rest of `kill` is for the kill itself, and for verifying that no process is left.
 const _: () = assert!(DEADLINE_GRACE.ms() * 2 <= KILL_MIN.ms());
+/// Minimum time between two readings of the kills for lack of memory, which can take many files.
+const OOM_READING_PAUSE: Span = Span::from_secs(5);
 const PAUSE_FIRST: Span = Span::from_secs(1);
 const PAUSE_LAST: Span = Span::from_secs(60);
 /// A program that has run this long restarts after the first pause again.
@@ -80,8 +82,8 @@ pub(super) struct Keeper {
     phase: KeeperPhase,
     main: Option<Main>,
     pause: Span,
-    /// Number of processes that the kernel has killed because of the memory limit.
-    oom_kills: u64,
+    /// The last reading of the kernel's counter of kills for lack of memory, with its time.
+    oom_counter: (u64, BootTime),
     /// Slot in the state shared with the guard. It is released when no process of the grain is left.
     slot: KeeperSlot,
     /// Released by the kernel when this process has ended, after the final write of the record.
@@ -150,7 +152,8 @@ impl Keeper {
             .map_err(StartReply::failed("cannot write keeper.json"))?;
         let phase = KeeperPhase::Running { since: clock::boot_time() };
         let (clients, pause) = (Vec::new(), Span::ZERO);
-        let (main, oom_kills, _lock) = (None, programs::count_oom_kills(&order.groups), lock);
+        let oom_counter = (programs::count_oom_kills(&order.groups), clock::boot_time());
+        let (main, _lock) = (None, lock);
         let mut keeper = Self {
             order,
             record,
@@ -163,7 +166,7 @@ impl Keeper {
             phase,
             main,
             pause,
-            oom_kills,
+            oom_counter,
             slot,
             _lock,
         };
@@ -191,6 +194,7 @@ impl Keeper {
         if let Some(system) = &self.system {
             // LXC would not use an existing cgroup.
             system.remove_cgroup();
+            self.oom_counter.0 = 0;
         }
         let errors = self.system.as_mut().map_or(&self.input, ContainerState::prepare_start);
         spawn::start(&self.order, &self.input, errors)
@@ -295,12 +299,21 @@ impl Keeper {
     fn exit_reason(&mut self, status: WaitStatus) -> String {
         let end = self.system.as_ref().and_then(|system| system.exit_reason(status));
         let end = end.unwrap_or_else(|| exit_text(status));
-        let before = self.oom_kills;
-        self.oom_kills = programs::count_oom_kills(&self.order.groups);
-        match self.oom_kills > before {
+        match self.count_oom_kills() > 0 {
             true => format!("{end} after the kernel killed a process for too much memory"),
             false => end,
         }
+    }
+
+    /// Adds the kills for lack of memory since the last call to the status, and returns their number.
+    fn count_oom_kills(&mut self) -> u64 {
+        let of_container = self.system.as_ref().map_or(0, ContainerState::oom_kills);
+        let counter = of_container + programs::count_oom_kills(&self.order.groups);
+        // The counter of a container ends with its cgroup.
+        let new = counter.saturating_sub(self.oom_counter.0);
+        self.oom_counter = (counter, clock::boot_time());
+        self.record.status.oom_kills += new;
+        new
     }
 
     /// Returns whether the program ends again and again.

@@ -34,6 +34,7 @@ fn to_instance(record: &InstanceRecord, status: KeeperStatus) -> Instance {
         epoch: record.epoch,
         state,
         restarts: status.restarts,
+        oom_kills: status.oom_kills,
         unstable: status.unstable,
         last_exit: status.last_exit,
         deadline: status.deadline,

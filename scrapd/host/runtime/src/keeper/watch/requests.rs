@@ -7,7 +7,7 @@ use scrap_host_os::clock;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
-use super::Keeper;
+use super::{Keeper, OOM_READING_PAUSE};
 use crate::keeper::control_socket::{self, ReadResult};
 use crate::keeper::protocol::{self, KeeperRequest, KeeperStatus};
 
@@ -37,7 +37,11 @@ impl Keeper {
     fn run_request(&mut self, request: KeeperRequest) -> io::Result<Vec<u8>> {
         match request {
             KeeperRequest::Order => return protocol::encode_line(&self.order),
-            KeeperRequest::Status => (),
+            KeeperRequest::Status => {
+                if clock::boot_time().since(self.oom_counter.1) >= OOM_READING_PAUSE {
+                    self.count_oom_kills();
+                }
+            }
             KeeperRequest::Note => self.persist_record(),
             KeeperRequest::Extend { deadline } => self.extend(deadline),
             KeeperRequest::Arm { deadline } => self.arm(deadline),

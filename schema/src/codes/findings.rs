@@ -1,0 +1,97 @@
+//! The reasons and notices of `scrapctl status` as data.
+
+use serde::{Deserialize, Serialize};
+
+use super::Values;
+use crate::event::Severity;
+use crate::time::Timestamp;
+
+/// Something that makes the cluster unhealthy, or a notice about it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct Finding {
+    /// What it is, such as `node-down`. Newer versions add codes.
+    #[schema(value_type = String)]
+    pub code: FindingCode,
+    /// `critical` makes the cluster critical, `warning` makes it degraded, and `info` is a notice.
+    pub severity: Severity,
+    /// The objects concerned, such as `nodes/ada` and `grains/web`. Empty for the whole cluster.
+    pub subjects: Vec<String>,
+    /// When it began, if the cluster has recorded this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// Further facts.
+    #[serde(skip_serializing_if = "Values::is_empty", default)]
+    pub values: Values,
+    /// The sentence in `reasons` or `notices`.
+    pub message: String,
+    /// The suggested action.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+}
+
+impl Finding {
+    /// Returns a finding with the usual severity and action of its code. The action concerns the first subject.
+    #[must_use]
+    pub fn new(code: FindingCode, subjects: Vec<String>, message: String) -> Self {
+        let hint = code.hint(subjects.first().map_or("", String::as_str));
+        let severity = code.group().unwrap_or(Severity::Warning);
+        Self { code, severity, subjects, since: None, values: Values::default(), message, hint }
+    }
+
+    /// Adds when it began.
+    #[must_use]
+    pub fn since(self, since: impl Into<Option<Timestamp>>) -> Self {
+        Self { since: since.into(), ..self }
+    }
+}
+
+code_list! {
+    /// What a [`Finding`] is.
+    #[serde(rename_all = "kebab-case")]
+    FindingCode by Severity {
+        Critical {
+            NoLeader: "This node has no contact with a leader." => "check that more than half of the voters are on and reach each other",
+            NodeUnreachable: "A node does not answer this one." => "check that node {} is on and connected",
+            OwnerDown: "A node is not online, and its grains do not run elsewhere." => "scrapctl node info {}",
+            GrainUnhealthy: "A grain fails. During its maintenance, this is a warning." => "scrapctl logs {}",
+            GrainBlocked: "A grain cannot start." => "scrapctl info {}",
+            MigrationDowntime: "A move has stopped a grain for a long time." => "scrapctl op ls",
+            GrainsSuspended: "A power failure has stopped grains." => "restore mains power",
+            PowerFailure: "No node that runs grains has mains power." => "restore mains power",
+        }
+        Warning {
+            AwaitingReports: "A new leader lacks the reports of nodes.",
+            NodeDown: "A node without running grains is not online." => "scrapctl node info {}",
+            NodeOnBattery: "A node runs on its battery." => "restore mains power",
+            StorageFault: "The storage of a node is not healthy." => "scrapctl node info {}",
+            StorageFull: "The storage of a node is full." => "free space on node {}, or move grains away",
+            RuntimeFault: "A node cannot start grains." => "scrapctl node logs {}",
+            NetworkFault: "The grain network of a node has a problem." => "scrapctl node logs {}",
+            GrainStarting: "A grain does not run yet." => "scrapctl info {}",
+            MigrationBlocked: "A grain cannot move." => "scrapctl op ls",
+            OperationStalled: "An operation makes no progress." => "scrapctl op attach {}",
+            GrainDiskFull: "A grain is near or above its disk limit." => "raise `resources.disk`: scrapctl edit grain {}",
+            GrainAboveMemoryLimit: "A grain uses more than its new memory limit." => "raise `resources.memory`: scrapctl edit grain {}",
+            Disarmed: "Automatic failover is switched off.",
+            QuorumAtRisk: "The cluster cannot lose another voter." => "scrapctl node ls",
+            PolicyNotMet: "Copies of grains are missing or too old." => "scrapctl info {}",
+            RecoveryIncomplete: "A recovery has not created all grains." => "repeat `scrapd recover --from`",
+            RecoveryDuplicate: "The original of this cluster still ran when it was recovered.",
+            RestoreRunning: "Grains wait for their backups." => "scrapctl op ls --state running",
+            BackupsFailing: "Backups to a target fail." => "scrapctl target info {}",
+            BackupsOverdue: "Backups on a target are too old." => "scrapctl backup ls",
+            BackupIncomplete: "The last backup of a grain may be incomplete." => "scrapctl backup ls",
+            RestoreTestFailed: "The last restore test of a grain has failed." => "scrapctl backup ls",
+            TargetFailing: "A target cannot be pruned or verified." => "scrapctl target info {}",
+            TargetDamaged: "A target has damaged data." => "scrapctl target info {}",
+        }
+        Info {
+            TooFewVoters: "Automatic failover needs more voters." => "add a node; a witness is enough",
+            GrainInMaintenance: "Failed health checks do not restart a grain.",
+            NoCopiesWanted: "The policy of grains requires no copies.",
+            TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",
+            NoOtherNodeCanRun: "The other nodes can only store the copies of grains." => "scrapctl info {}",
+            DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
+        }
+    }
+}
