@@ -20,6 +20,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+pub(crate) mod check;
 mod dataset;
 mod diff;
 mod error;
@@ -32,6 +33,7 @@ pub(crate) use dataset::template_name;
 pub use dataset::{CLONE_TAG, Dataset, DatasetId, DatasetOptions, Frozen, ORIGIN_TAG, Written};
 pub use diff::{Change, Diff, FileChangeKind};
 pub use error::{Cause, DatasetError, Result};
+pub(crate) use error::{invalid_stream, read_error, write_error};
 pub(crate) use orphan_request::OrphanRequest;
 pub use other::OtherDatasets;
 pub use pool::{PoolHealth, Space};

@@ -37,6 +37,7 @@ use scrap_schema::unit::Bytes;
 use crate::datasets::system::blocking;
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Result, Space, Written,
+    check,
 };
 
 mod attributes;
@@ -89,14 +90,7 @@ impl DirBackend {
     }
 
     fn folder(&self, id: DatasetId) -> Folder {
-        let path = match id {
-            DatasetId::Grain(grain) => self.root.join("grains").join(grain.to_string()),
-            DatasetId::Orphan(grain, epoch) => {
-                self.root.join("orphans").join(format!("{grain}.{epoch}"))
-            }
-            DatasetId::Template(template) => self.root.join("templates").join(template.to_string()),
-        };
-        Folder { path }
+        Folder { path: self.root.join(id.to_string()) }
     }
 
     fn dataset_lock(&self, id: DatasetId) -> DirDatasetLock {
@@ -116,17 +110,11 @@ impl DirBackend {
 
     /// Lists every dataset that has a folder, in order.
     fn ids(&self) -> files::Result<Vec<DatasetId>> {
-        let grains = files::names(&self.root.join("grains"))?;
-        let grains = grains.iter().filter_map(|name| Some(DatasetId::Grain(name.parse().ok()?)));
-        let orphans = files::names(&self.root.join("orphans"))?;
-        let orphans = orphans.iter().filter_map(|name| {
-            let (grain, epoch) = name.split_once('.')?;
-            Some(DatasetId::Orphan(grain.parse().ok()?, Epoch(epoch.parse().ok()?)))
-        });
-        let templates = files::names(&self.root.join("templates"))?;
-        let templates =
-            templates.iter().filter_map(|name| Some(DatasetId::Template(name.parse().ok()?)));
-        let mut ids: Vec<DatasetId> = grains.chain(orphans).chain(templates).collect();
+        let mut ids = Vec::new();
+        for parent in ["grains", "orphans", "templates"] {
+            let names = files::names(&self.root.join(parent))?;
+            ids.extend(names.iter().filter_map(|name| DatasetId::parse(parent, name)));
+        }
         ids.sort();
         Ok(ids)
     }
@@ -271,26 +259,15 @@ impl DirBackend {
         if let Some(row) = meta.line.iter().find(|row| row.snapshot.name == *name) {
             return Ok(row.snapshot.clone());
         }
-        match meta.role_of(id) {
-            DatasetRole::Owner => {
-                head::create_snapshot(&folder, &mut meta, name, now, self.kept_attributes())
-            }
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                Err(Cause::WrongRole { is })
-            }
-        }
+        check::role(meta.role_of(id), DatasetRole::Owner)?;
+        head::create_snapshot(&folder, &mut meta, name, now, self.kept_attributes())
     }
 
     fn prune(&self, id: DatasetId, guids: &[Guid]) -> files::Result<()> {
         let folder = self.folder(id);
         let mut meta = folder.existing_meta()?;
         for guid in guids {
-            if let Some((tag, _)) = meta.holds.iter().find(|(_, held)| *held == guid) {
-                return Err(Cause::Held(format!("snapshot {guid} is held by the tag `{tag}`")));
-            }
-            if meta.newest() == Some(*guid) {
-                return Err(Cause::Held(format!("snapshot {guid} is the newest one")));
-            }
+            check::prunable(*guid, &meta.holds, meta.newest())?;
         }
         let before = meta.line.len();
         meta.line.retain(|row| !guids.contains(&row.snapshot.guid));
@@ -327,12 +304,8 @@ impl DirBackend {
 
     fn restore(&self, id: DatasetId, guid: Guid) -> files::Result<()> {
         let folder = self.folder(id);
-        match folder.existing_meta()?.role_of(id) {
-            DatasetRole::Owner => orphans::restore(self, &folder, guid),
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                Err(Cause::WrongRole { is })
-            }
-        }
+        check::role(folder.existing_meta()?.role_of(id), DatasetRole::Owner)?;
+        orphans::restore(self, &folder, guid)
     }
 }
 

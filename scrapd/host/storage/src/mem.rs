@@ -18,7 +18,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
-    ORIGIN_TAG, OtherDatasets, PoolHealth, PoolState, Result, Space, Written, template_name,
+    ORIGIN_TAG, OtherDatasets, PoolHealth, PoolState, Result, Space, Written, check, template_name,
+    write_error,
 };
 
 mod stored;
@@ -82,22 +83,12 @@ fn check_stream(
     if stored.is_some_and(|stored| stored.position(header.snapshot.guid).is_ok()) {
         return Err(Cause::Exists);
     }
-    if header.from != from {
-        let base = header.from.map_or("none".to_owned(), |guid| guid.to_string());
-        return Err(Cause::BadStream(format!("its base is {base}, which was not requested")));
-    }
+    check::base(header.from, from)?;
     let Some(stored) = stored else {
         let cloned = from.is_none_or(|from| state.template(from).is_some());
         return if cloned { Ok(()) } else { Err(Cause::Missing) };
     };
-    if stored.role != DatasetRole::Standby {
-        return Err(Cause::WrongRole { is: stored.role });
-    }
-    match (from, stored.newest()) {
-        (None, None) => Err(Cause::Exists),
-        (from, newest) if from != newest => Err(Cause::Diverged { newest, from }),
-        (_, _) => Ok(()),
-    }
+    check::increment(stored.role, stored.newest(), from)
 }
 
 /// Checks that a stream contains a whole template, and that this template is not sealed here yet.
@@ -106,13 +97,8 @@ fn check_template_stream(
     id: DatasetId,
     header: &stream::MemStreamHeader,
 ) -> std::result::Result<(), Cause> {
-    if state.stored.get(&id).is_some_and(|stored| stored.newest().is_some()) {
-        return Err(Cause::Exists);
-    }
-    if header.from.is_some() || header.snapshot.name != template_name() {
-        return Err(Cause::BadStream("it does not contain a complete template".to_owned()));
-    }
-    Ok(())
+    let is_sealed = state.stored.get(&id).is_some_and(|stored| stored.newest().is_some());
+    check::template(is_sealed, header.from, &header.snapshot)
 }
 
 impl Datasets for MemDatasets {
@@ -176,11 +162,8 @@ impl Datasets for MemDatasets {
     }
 
     async fn ensure_head_mounted(&self, grain: GrainId) -> Result<()> {
-        self.with(DatasetId::Grain(grain), "open", |state, id| match state.find(id)?.role {
-            DatasetRole::Owner => Ok(()),
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                Err(Cause::WrongRole { is })
-            }
+        self.with(DatasetId::Grain(grain), "open", |state, id| {
+            check::role(state.find(id)?.role, DatasetRole::Owner)
         })
     }
 
@@ -241,8 +224,7 @@ impl Datasets for MemDatasets {
     ) -> Result<u64> {
         let bytes = self.with(id, "send", |state, id| encode(state.find(id)?, from, to))?;
         let written = async { out.write_all(&bytes).await.and(out.flush().await) };
-        let broken = |source| Cause::Io { what: "the stream cannot be written".to_owned(), source };
-        written.await.map_err(broken).map_err(DatasetError::of("send", id))?;
+        written.await.map_err(write_error).map_err(DatasetError::of("send", id))?;
         Ok(bytes.len() as u64)
     }
 
@@ -311,9 +293,7 @@ impl Datasets for MemDatasets {
     async fn restore(&self, grain: GrainId, guid: Guid) -> Result<()> {
         self.with(DatasetId::Grain(grain), "restore", |state, id| {
             let stored = state.find(id)?;
-            if stored.role != DatasetRole::Owner {
-                return Err(Cause::WrongRole { is: stored.role });
-            }
+            check::role(stored.role, DatasetRole::Owner)?;
             stored.head = Some(stored.tree(guid)?.clone());
             Ok(())
         })
@@ -408,7 +388,7 @@ impl Datasets for MemDatasets {
             let stored = state.find(id)?;
             let newest = stored.newest_tree();
             let head = stored.head.as_ref().unwrap_or(&newest);
-            Ok(stored::diff_trees(stored.tree(from)?, head, limit))
+            Ok(Diff::between(stored.tree(from)?, head, String::as_bytes, limit))
         })
     }
 

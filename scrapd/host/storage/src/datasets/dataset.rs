@@ -18,6 +18,21 @@ pub enum DatasetId {
     Template(TemplateId),
 }
 
+impl DatasetId {
+    /// Parses the two parts of the displayed name of a dataset.
+    pub(crate) fn parse(parent: &str, name: &str) -> Option<Self> {
+        match parent {
+            "grains" => Some(Self::Grain(name.parse().ok()?)),
+            "templates" => Some(Self::Template(name.parse().ok()?)),
+            "orphans" => {
+                let (grain, epoch) = name.split_once('.')?;
+                Some(Self::Orphan(grain.parse().ok()?, Epoch(epoch.parse().ok()?)))
+            }
+            _ => None,
+        }
+    }
+}
+
 impl std::fmt::Display for DatasetId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

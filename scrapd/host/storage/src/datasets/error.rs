@@ -212,6 +212,24 @@ impl Cause {
     }
 }
 
+/// Returns the error for an invalid stream.
+pub(crate) fn invalid_stream(why: impl Into<String>) -> Cause {
+    Cause::BadStream(why.into())
+}
+
+/// Returns the error for a stream that cannot be read.
+pub(crate) fn read_error(error: std::io::Error) -> Cause {
+    match error.kind() {
+        std::io::ErrorKind::UnexpectedEof => invalid_stream("it ends too early"),
+        _ => invalid_stream(error.to_string()),
+    }
+}
+
+/// Returns the error for a stream that cannot be written.
+pub(crate) fn write_error(source: std::io::Error) -> Cause {
+    Cause::Io { what: "the stream cannot be written".to_owned(), source }
+}
+
 fn guid_text(guid: Option<Guid>) -> String {
     guid.map_or_else(|| "none".to_owned(), |guid| guid.to_string())
 }

@@ -13,13 +13,13 @@ use tokio::sync::mpsc;
 
 use super::folder::{Folder, StoredRole};
 use super::orphans::{self, DirOrphanStep, DirRestoreStep};
-use super::stream::invalid_stream;
 use super::transfer::{self, Receive};
 use super::{DirDatasets, scan};
 use crate::datasets::system::{blocking, detached, task_error};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
-    ORIGIN_TAG, OrphanRequest, PoolHealth, PoolState, Result, Space, Written,
+    ORIGIN_TAG, OrphanRequest, PoolHealth, PoolState, Result, Space, Written, check,
+    invalid_stream, write_error,
 };
 
 /// Maximum number of stream pieces that wait between disk and network.
@@ -96,13 +96,9 @@ impl Datasets for DirDatasets {
 
     async fn ensure_head_mounted(&self, grain: GrainId) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        let check_role =
-            move |inner: &super::DirBackend| match inner.folder(id).existing_meta()?.role_of(id) {
-                DatasetRole::Owner => Ok(()),
-                is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                    Err(Cause::WrongRole { is })
-                }
-            };
+        let check_role = move |inner: &super::DirBackend| {
+            check::role(inner.folder(id).existing_meta()?.role_of(id), DatasetRole::Owner)
+        };
         self.locked(id, "open", check_role).await
     }
 
@@ -177,14 +173,13 @@ impl Datasets for DirDatasets {
             transfer::write_stream(&folder, plan, |piece| pieces.blocking_send(piece).is_ok())
         }));
         let mut length = 0;
-        let broken = |source| Cause::Io { what: "the stream cannot be written".to_owned(), source };
         while let Some(piece) = taken.recv().await {
-            out.write_all(&piece).await.map_err(|error| failed(broken(error)))?;
+            out.write_all(&piece).await.map_err(write_error).map_err(failed)?;
             length += piece.len() as u64;
         }
         let produced = producer.await.unwrap_or_else(|error| Err(task_error(error)));
         produced.map_err(failed)?;
-        out.flush().await.map_err(|error| failed(broken(error)))?;
+        out.flush().await.map_err(write_error).map_err(failed)?;
         Ok(length)
     }
 

@@ -9,7 +9,9 @@ use super::files::{self, Result, Staging};
 use super::folder::{Folder, Meta, StoredRole};
 use super::manifest::SnapshotManifest;
 use super::{DirBackend, head, ready};
-use crate::datasets::{Cause, Dataset, DatasetId, DatasetOptions, DatasetRole, OrphanRequest};
+use crate::datasets::{
+    Cause, Dataset, DatasetId, DatasetOptions, DatasetRole, OrphanRequest, check,
+};
 
 /// The last step to run. Only a test that interrupts the operation uses another one than `Done`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -179,9 +181,7 @@ pub(super) fn restore_orphan(
     let (folder, orphan) = (inner.folder(id), inner.folder(orphan_id));
     let mut meta = orphan.existing_meta()?;
     if let Some(current) = folder.meta()? {
-        if current.role_of(id) != DatasetRole::Standby {
-            return Err(Cause::WrongRole { is: current.role_of(id) });
-        }
+        check::role(current.role_of(id), DatasetRole::Standby)?;
         let mut guids = current.line.iter().map(|row| row.snapshot.guid);
         if guids.any(|guid| meta.snapshot_record(guid).is_err()) {
             return Err(Cause::Diverged { newest: current.newest(), from: meta.newest() });

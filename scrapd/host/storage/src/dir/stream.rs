@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::manifest::{CHUNK, Hash, ManifestEntry, SnapshotManifest, encode_line, parse_line};
 use super::path::RelPath;
-use crate::datasets::Cause;
+use crate::datasets::{Cause, invalid_stream};
 
 /// First bytes of every stream. The number is the version.
 pub(super) const MAGIC: &[u8; 10] = b"SCRAPDIR1\n";
@@ -81,11 +81,6 @@ pub(super) fn frame(tag: Tag, payload: &[u8]) -> Result<Vec<u8>, Cause> {
     bytes.extend_from_slice(&length.to_be_bytes());
     bytes.extend_from_slice(payload);
     Ok(bytes)
-}
-
-/// Returns the error for an invalid stream.
-pub(super) fn invalid_stream(why: impl Into<String>) -> Cause {
-    Cause::BadStream(why.into())
 }
 
 fn text(result: serde_json::Result<String>) -> Result<String, Cause> {

@@ -14,11 +14,9 @@ use super::files::{self, Result, Staging};
 use super::folder::{Folder, Meta, SnapshotRecord, StoredRole};
 use super::manifest::{Hash, SnapshotManifest};
 use super::pack::{PackWriter, Packs};
-use super::stream::{
-    self, Assembly, DirStreamHeader, DirStreamPlan, MAGIC, MissingChunks, Tag, invalid_stream,
-};
+use super::stream::{self, Assembly, DirStreamHeader, DirStreamPlan, MAGIC, MissingChunks, Tag};
 use super::{DirBackend, head, ready};
-use crate::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole, template_name};
+use crate::datasets::{Cause, DatasetId, DatasetOptions, check, invalid_stream, read_error};
 
 /// Free space that a receive and the preparation of a copy must leave, so that a node with a full disk can still work
 /// and clean up.
@@ -79,27 +77,23 @@ pub(super) async fn read_frames(
     input: &mut (dyn AsyncRead + Send + Unpin),
     frames: mpsc::Sender<StreamFrame>,
 ) -> Result<()> {
-    let broken = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => invalid_stream("it ends too early"),
-        _ => invalid_stream(error.to_string()),
-    };
     let mut magic = [0; MAGIC.len()];
-    input.read_exact(&mut magic).await.map_err(broken)?;
+    input.read_exact(&mut magic).await.map_err(read_error)?;
     if magic != *MAGIC {
         return Err(Cause::other_backend("dir"));
     }
     loop {
-        let tag = input.read_u8().await.map_err(broken)?;
+        let tag = input.read_u8().await.map_err(read_error)?;
         let tag = Tag::from_byte(tag).ok_or_else(|| {
             invalid_stream(format!("it contains a frame of the unknown type {tag}"))
         })?;
-        let length = input.read_u32().await.map_err(broken)?;
+        let length = input.read_u32().await.map_err(read_error)?;
         if length > tag.limit() {
             return Err(invalid_stream(format!("a frame of {length} bytes is too long")));
         }
         let mut payload = Vec::new();
         let mut limited = (&mut *input).take(u64::from(length));
-        limited.read_to_end(&mut payload).await.map_err(broken)?;
+        limited.read_to_end(&mut payload).await.map_err(read_error)?;
         if payload.len() as u64 != u64::from(length) {
             return Err(invalid_stream("it ends too early"));
         }
@@ -140,26 +134,16 @@ impl Receive {
         if meta.is_some_and(|meta| meta.snapshot_record(header.snapshot.guid).is_ok()) {
             return Err(Cause::Exists);
         }
-        if header.from != self.from {
-            let base = header.from.map_or("none".to_owned(), |guid| guid.to_string());
-            return Err(invalid_stream(format!("its base is {base}, which was not requested")));
-        }
+        check::base(header.from, self.from)?;
         if matches!(self.id, DatasetId::Template(_)) {
-            return check_template_stream(meta, header);
+            let is_sealed = meta.is_some_and(|meta| meta.newest().is_some());
+            return check::template(is_sealed, header.from, &header.snapshot);
         }
         let Some(meta) = meta else {
             let Some(from) = self.from else { return Ok(()) };
             return inner.template(from)?.map(|_| ()).ok_or(Cause::Missing);
         };
-        let is = meta.role_of(self.id);
-        if is != DatasetRole::Standby {
-            return Err(Cause::WrongRole { is });
-        }
-        match (self.from, meta.newest()) {
-            (None, None) => Err(Cause::Exists),
-            (from, newest) if from != newest => Err(Cause::Diverged { newest, from }),
-            (_, _) => Ok(()),
-        }
+        check::increment(meta.role_of(self.id), meta.newest(), self.from)
     }
 
     /// Returns the base of the stream: the dataset's own newest snapshot, or the template that it is a clone of.
@@ -305,16 +289,6 @@ impl Receive {
         new.collect_garbage(&mut meta)?;
         new.save(&meta)
     }
-}
-
-fn check_template_stream(meta: Option<&Meta>, header: &DirStreamHeader) -> Result<()> {
-    if meta.is_some_and(|meta| meta.newest().is_some()) {
-        return Err(Cause::Exists);
-    }
-    let is_complete = header.from.is_none() && header.snapshot.name == template_name();
-    is_complete
-        .then_some(())
-        .ok_or_else(|| invalid_stream("it does not contain a complete template"))
 }
 
 /// Prepares for the chunks of a stream whose lines are complete.

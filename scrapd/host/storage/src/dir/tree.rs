@@ -367,10 +367,7 @@ fn write_contents(
 ) -> Result<()> {
     use std::io::{Seek, SeekFrom};
     for (number, hash) in chunks.iter().enumerate() {
-        let chunk = packs.read(hash)?;
-        if chunk.len() as u64 != chunk_length(size, number) {
-            return Err(damaged_file(path, "a chunk has an invalid length"));
-        }
+        let chunk = read_chunk(packs, hash, chunk_length(size, number), path)?;
         if chunk.iter().all(|byte| *byte == 0) {
             // Writes no zeros, so that holes are preserved.
             let length = i64::try_from(chunk.len()).unwrap_or(0);
@@ -380,6 +377,16 @@ fn write_contents(
         }
     }
     file.set_len(size).map_err(path_error("set the length of", path))
+}
+
+/// Reads a chunk for a file at this path, and checks its length.
+fn read_chunk(packs: &mut Packs, hash: &Hash, length: u64, path: &Path) -> Result<Vec<u8>> {
+    let chunk = packs.read(hash)?;
+    if chunk.len() as u64 == length {
+        Ok(chunk)
+    } else {
+        Err(damaged_file(path, "a chunk has an invalid length"))
+    }
 }
 
 /// Returns true if an entry vanished since its folder was listed: the running grain removed or replaced it.

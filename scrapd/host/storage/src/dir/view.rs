@@ -1,6 +1,5 @@
 //! Shows datasets to people: read-only views, and the differences between a head and a snapshot. Changes no dataset.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -12,7 +11,7 @@ use super::manifest::{ManifestEntry, ManifestEntryKind, SnapshotManifest};
 use super::path::RelPath;
 use super::{DirBackend, DirDatasets, head, scan};
 use crate::datasets::system::blocking;
-use crate::datasets::{self, Cause, Change, DatasetId, Diff, FileChangeKind};
+use crate::datasets::{self, Cause, DatasetId, Diff};
 
 /// Mode bits that a file keeps in a view: neither write nor execute permissions.
 const FILE_BITS: u32 = 0o444;
@@ -110,8 +109,8 @@ impl DirBackend {
     pub(super) fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> Result<Diff> {
         let folder = self.folder(id);
         let meta = folder.existing_meta()?;
-        let old = folder.manifest(meta.snapshot_record(from)?)?;
-        let new = if folder.head().exists() {
+        let mut old = folder.manifest(meta.snapshot_record(from)?)?.entries;
+        let mut new = if folder.head().exists() {
             // Hashes the files whose stat differs, and stores nothing.
             let base = folder.scan_base(&meta)?;
             scan::scan(&folder.head(), &base, self.kept_attributes(), |_, _| Ok(()))?.entries
@@ -119,7 +118,10 @@ impl DirBackend {
             let newest = meta.line.last().map(|row| folder.manifest(row)).transpose()?;
             newest.map(|manifest| manifest.entries).unwrap_or_default()
         };
-        Ok(diff_entries(&old, &new, limit))
+        // The time of the root folder changes with every name in it.
+        old.remove(&RelPath::ROOT);
+        new.remove(&RelPath::ROOT);
+        Ok(Diff::between(&old, &new, RelPath::bytes, limit))
     }
 }
 
@@ -137,29 +139,4 @@ fn make_read_only(entry: &mut ManifestEntry) {
 /// Lets the user that makes the copy read the entry.
 fn make_readable(entry: &mut ManifestEntry) {
     entry.mode |= if entry.kind == ManifestEntryKind::Dir { 0o500 } else { 0o400 };
-}
-
-/// Returns the differences, ordered by path. Omits the root folder, whose time changes with every name in it.
-fn diff_entries(
-    old: &SnapshotManifest,
-    new: &BTreeMap<RelPath, ManifestEntry>,
-    limit: usize,
-) -> Diff {
-    let mut changes = Vec::new();
-    for (path, entry) in new.iter().filter(|(path, _)| **path != RelPath::ROOT) {
-        let kind = match old.entries.get(path) {
-            None => FileChangeKind::Added,
-            Some(was) if was != entry => FileChangeKind::Modified,
-            Some(_) => continue,
-        };
-        changes.push(Change { path: path.bytes().to_vec(), kind });
-    }
-    let removed = old.entries.keys().filter(|path| !new.contains_key(*path));
-    changes.extend(
-        removed.map(|path| Change { path: path.bytes().to_vec(), kind: FileChangeKind::Removed }),
-    );
-    changes.sort();
-    let more = changes.len() > limit;
-    changes.truncate(limit);
-    Diff { changes, more }
 }

@@ -12,8 +12,7 @@ use scrap_schema::unit::Bytes;
 
 use super::stream;
 use crate::datasets::{
-    Cause, Change, Dataset, DatasetId, DatasetOptions, DatasetRole, Diff, FileChangeKind,
-    ORIGIN_TAG, Space, Written,
+    Cause, Dataset, DatasetId, DatasetOptions, DatasetRole, ORIGIN_TAG, Space, Written, check,
 };
 
 /// File contents by path. Head and snapshots share them until one of them changes.
@@ -100,28 +99,6 @@ impl StoredDataset {
             holds: self.holds.clone(),
         }
     }
-}
-
-/// Returns the differences between two trees, ordered by path.
-pub(super) fn diff_trees(old: &MemTree, new: &MemTree, limit: usize) -> Diff {
-    let mut changes = Vec::new();
-    for (path, contents) in new {
-        let kind = match old.get(path) {
-            None => FileChangeKind::Added,
-            Some(was) if was != contents => FileChangeKind::Modified,
-            Some(_) => continue,
-        };
-        changes.push(Change { path: path.clone().into_bytes(), kind });
-    }
-    let removed = old.keys().filter(|path| !new.contains_key(*path));
-    changes.extend(
-        removed
-            .map(|path| Change { path: path.clone().into_bytes(), kind: FileChangeKind::Removed }),
-    );
-    changes.sort();
-    let more = changes.len() > limit;
-    changes.truncate(limit);
-    Diff { changes, more }
 }
 
 pub(super) fn size(tree: &MemTree) -> u64 {
@@ -222,12 +199,7 @@ pub(super) fn prune_snapshots(
     guids: &[Guid],
 ) -> std::result::Result<(), Cause> {
     for guid in guids {
-        if let Some((tag, _)) = stored.holds.iter().find(|(_, held)| *held == guid) {
-            return Err(Cause::Held(format!("snapshot {guid} is held by the tag `{tag}`")));
-        }
-        if stored.newest() == Some(*guid) {
-            return Err(Cause::Held(format!("snapshot {guid} is the newest one")));
-        }
+        check::prunable(*guid, &stored.holds, stored.newest())?;
     }
     stored.line.retain(|(snapshot, _)| !guids.contains(&snapshot.guid));
     Ok(())
@@ -289,9 +261,7 @@ pub(super) fn restore_orphan(
     let line: Vec<Guid> =
         state.find(orphan_id)?.line.iter().map(|(snapshot, _)| snapshot.guid).collect();
     if let Some(current) = state.stored.get(&id) {
-        if current.role != DatasetRole::Standby {
-            return Err(Cause::WrongRole { is: current.role });
-        }
+        check::role(current.role, DatasetRole::Standby)?;
         if current.line.iter().any(|(snapshot, _)| !line.contains(&snapshot.guid)) {
             return Err(Cause::Diverged { newest: current.newest(), from: line.last().copied() });
         }

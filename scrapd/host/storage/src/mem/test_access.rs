@@ -5,19 +5,12 @@ use std::sync::Arc;
 
 use scrap_schema::id::{GrainId, TemplateId};
 use scrap_schema::node::ChildDatasets;
-use scrap_schema::snapshot::Guid;
-use scrap_schema::unit::Bytes;
 
 use super::stored::{MemTree, size};
 use super::{MemDatasets, lock};
-use crate::datasets::{Cause, DatasetId, DatasetRole, Result, Space};
+use crate::datasets::{Cause, DatasetId, DatasetRole, Result};
 
 impl MemDatasets {
-    /// For tests: sets the size of the pool.
-    pub fn set_total(&self, total: Bytes) {
-        lock(&self.state).space = Space { total, free: total };
-    }
-
     /// For tests: sets the datasets that an administrator has created below that of a grain. `None`: there are none.
     pub fn set_children(&self, grain: GrainId, children: Option<ChildDatasets>) {
         let all = &mut lock(&self.state).children;
@@ -55,14 +48,6 @@ impl MemDatasets {
         let state = lock(&self.state);
         let stored = state.stored.get(&DatasetId::Grain(grain))?;
         let tree = stored.head.as_ref().or_else(|| stored.line.last().map(|(_, tree)| tree))?;
-        tree.get(path).map(|contents| contents.to_vec())
-    }
-
-    /// For tests: returns a file of a snapshot.
-    #[must_use]
-    pub fn read_snapshot(&self, id: DatasetId, guid: Guid, path: &str) -> Option<Vec<u8>> {
-        let state = lock(&self.state);
-        let tree = state.stored.get(&id)?.tree(guid).ok()?;
         tree.get(path).map(|contents| contents.to_vec())
     }
 

@@ -10,7 +10,7 @@ use scrap_schema::unit::Bytes;
 use super::dataset::ZfsDataset;
 use super::role::{is_mountpoint, pairs};
 use super::{Result, ZfsBackend, output, remove_mountpoint};
-use crate::datasets::{Cause, DatasetId, OtherDatasets};
+use crate::datasets::{DatasetId, OtherDatasets};
 
 /// A child dataset whose mountpoint is inside that of its parent.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,10 +45,7 @@ impl ZfsBackend {
     pub(super) async fn other_datasets(&self) -> Result<OtherDatasets> {
         let root = self.names.root();
         let list = ["list", "-H", "-t", "filesystem,volume", "-r", "-o", "name", root];
-        let listing = match self.tools.zfs(&list).await {
-            Err(Cause::Missing) => return Err(Cause::PoolMissing { pool: root.to_owned() }),
-            result => result?,
-        };
+        let listing = self.query_root(&list).await?;
         let incomplete = listing.lines().filter_map(|name| self.names.parse_incoming(name));
         let children: Vec<(GrainId, &str)> = listing
             .lines()

@@ -20,18 +20,13 @@ use super::walk::{
     Descend, MountedTree, MtimeCutoff, RelativePath, Step, is_same_entry, is_unchanged, kind,
 };
 use super::{Result, ZfsBackend, blocking, path_error};
-use crate::datasets::{Cause, DatasetId, DatasetRole};
+use crate::datasets::{DatasetId, DatasetRole, check};
 
 impl ZfsBackend {
     /// See `Datasets::restore`.
     pub(super) async fn restore(&self, id: DatasetId, guid: Guid) -> Result<()> {
         let found = self.get_existing(id).await?;
-        match found.role()? {
-            DatasetRole::Owner => (),
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                return Err(Cause::WrongRole { is });
-            }
-        }
+        check::role(found.role()?, DatasetRole::Owner)?;
         let cutoff = MtimeCutoff::of(found.find_snapshot(guid)?.taken);
         self.mount_writable(&found).await?;
         let shown = self.view(id, Some(guid)).await?;

@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::orphans::ZfsOrphanStep;
 use super::restore_orphan::ZfsRestoreStep;
 use super::role::is_mountpoint;
-use super::send::ZfsSendPlan;
 use super::{ZfsDatasets, names, task_error};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Frozen,
@@ -125,7 +124,7 @@ impl Datasets for ZfsDatasets {
     ) -> Result<Snapshot> {
         let (id, name) = (DatasetId::Grain(grain), name.clone());
         self.locked_with_cache(id, "snapshot", move |inner, mut held| async move {
-            inner.snapshot(&mut held, &name, now).await
+            inner.snapshot_and_describe(&mut held, &name, now).await.map(|frozen| frozen.snapshot)
         })
         .await
     }
@@ -172,15 +171,7 @@ impl Datasets for ZfsDatasets {
         to: Guid,
         out: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<u64> {
-        let plan = self.plan(id, from, to, "send").await?;
-        let sent = self.inner.write_stream(&plan, out).await;
-        if let Err(Cause::Missing) = sent {
-            // The plan may be based on cached data. Planning again after a new read returns the error that names what
-            // is missing.
-            drop(self.inner.lock(id).await);
-            self.plan(id, from, to, "send").await?;
-        }
-        sent.map_err(DatasetError::of("send", id))
+        self.send_stream(id, (from, to), None, out).await
     }
 
     async fn estimate(&self, id: DatasetId, from: Option<Guid>, to: Guid) -> Result<u64> {
@@ -230,7 +221,7 @@ impl Datasets for ZfsDatasets {
     ) -> Result<u64> {
         let failed = DatasetError::of("resume the stream of", id);
         let plan = self.inner.plan_resume(id, token, to).await.map_err(failed)?;
-        self.inner.write_stream(&plan, out).await.map_err(failed)
+        self.inner.write_stream(&plan, None, out).await.map_err(failed)
     }
 
     async fn orphan_head(
@@ -344,21 +335,5 @@ impl Datasets for ZfsDatasets {
 
     async fn scrub(&self, before: Timestamp) -> Result<bool> {
         self.inner.scrub(before).await.map_err(DatasetError::of_storage("scrub the pool"))
-    }
-}
-
-impl ZfsDatasets {
-    /// Plans a stream while holding the lock of its dataset.
-    async fn plan(
-        &self,
-        id: DatasetId,
-        from: Option<Guid>,
-        to: Guid,
-        work: &'static str,
-    ) -> Result<ZfsSendPlan> {
-        self.locked_with_cache(id, work, move |inner, mut held| async move {
-            inner.plan(&mut held, from, to).await
-        })
-        .await
     }
 }

@@ -50,14 +50,6 @@ impl ZfsBackend {
     }
 }
 
-/// Sorts the changes and truncates them to the limit.
-fn sort_and_truncate(mut changes: Vec<Change>, limit: usize) -> Diff {
-    changes.sort();
-    let more = changes.len() > limit;
-    changes.truncate(limit);
-    Diff { changes, more }
-}
-
 fn diff_trees(old: &Path, new: &Path, cutoff: MtimeCutoff, limit: usize) -> Result<Diff> {
     let (mut before, mut after) = (MountedTree::open(old)?, MountedTree::open(new)?);
     let (was, is) = (before.walk()?, after.walk()?);
@@ -76,7 +68,7 @@ fn diff_trees(old: &Path, new: &Path, cutoff: MtimeCutoff, limit: usize) -> Resu
     }
     let removed = was.keys().filter(|path| !is.contains_key(*path));
     all.extend(removed.map(|path| Change { path: path.clone(), kind: FileChangeKind::Removed }));
-    Ok(sort_and_truncate(all, limit))
+    Ok(Diff::of(all, limit))
 }
 
 /// Parses the output of `zfs diff -H -F`: kind, type, path, and the new path if it was renamed.
@@ -103,7 +95,7 @@ pub(super) fn parse_diff(out: &str, mountpoint: &Path, limit: usize) -> Diff {
             _ => Change { path, kind: FileChangeKind::Modified },
         })
     });
-    sort_and_truncate(rows.collect(), limit)
+    Diff::of(rows.collect(), limit)
 }
 
 /// Decodes a path. A byte that is not plain is shown as a backslash, a zero and three octal digits: `\0040` is a space.

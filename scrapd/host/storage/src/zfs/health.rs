@@ -73,12 +73,7 @@ impl ZfsBackend {
     /// See `Datasets::space`.
     pub(super) async fn space(&self) -> Result<Space> {
         let get = ["get", "-Hp", "-o", "value", "used,available", self.names.root()];
-        let out = match self.tools.zfs(&get).await {
-            Err(Cause::Missing) => {
-                return Err(Cause::PoolMissing { pool: self.names.root().to_owned() });
-            }
-            result => result?,
-        };
+        let out = self.query_root(&get).await?;
         let mut values = out.lines().map(|line| output::parse_number(line.trim()).unwrap_or(0));
         let (used, free) = (values.next().unwrap_or(0), values.next().unwrap_or(0));
         Ok(Space { total: Bytes(used.saturating_add(free)), free: Bytes(free) })

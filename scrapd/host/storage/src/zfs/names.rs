@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use scrap_schema::id::{Epoch, GrainId};
+use scrap_schema::id::GrainId;
 
 use crate::datasets::{Cause, DatasetId};
 
@@ -128,15 +128,7 @@ impl DatasetNames {
     /// Returns the id of the dataset with this full name, if it is a grain, an orphan or a template.
     pub(super) fn parse(&self, name: &str) -> Option<DatasetId> {
         let (parent, rest) = name.strip_prefix(&self.root)?.strip_prefix('/')?.split_once('/')?;
-        match parent {
-            "grains" => Some(DatasetId::Grain(rest.parse().ok()?)),
-            "templates" => Some(DatasetId::Template(rest.parse().ok()?)),
-            "orphans" => {
-                let (grain, epoch) = rest.split_once('.')?;
-                Some(DatasetId::Orphan(grain.parse().ok()?, Epoch(epoch.parse().ok()?)))
-            }
-            _ => None,
-        }
+        DatasetId::parse(parent, rest)
     }
 
     /// Returns the grain whose dataset has this full name while it is being created.
@@ -167,7 +159,7 @@ pub(super) fn hold_property(tag: &str) -> String {
 
 /// Returns the tag that such a property belongs to.
 pub(super) fn hold_tag(property: &str) -> Option<String> {
-    decode(property.strip_prefix(HOLD)?)
+    decode(property.strip_prefix(HOLD)?, b'_')
 }
 
 /// Encodes a text for the name of a property. Everything but lowercase letters, digits, `:` and `-` becomes `_` and two
@@ -184,11 +176,12 @@ fn encode(text: &str) -> String {
     encoded
 }
 
-fn decode(text: &str) -> Option<String> {
+/// Replaces each `escape` and the two hexadecimal digits after it with the byte that they stand for.
+fn decode(text: &str, escape: u8) -> Option<String> {
     let mut bytes = Vec::new();
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
-        if byte == b'_' {
+        if byte == escape {
             let digits = [rest.next()?, rest.next()?];
             bytes.push(u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?);
         } else {
@@ -247,25 +240,15 @@ pub(super) fn decode_text<'a>(
     for number in 1..count.parse::<usize>().ok()? {
         escaped.push_str(piece(&format!("{property}.{number}"))?.strip_suffix('.')?);
     }
-    let mut bytes = Vec::new();
-    let mut rest = escaped.bytes();
-    while let Some(byte) = rest.next() {
-        if byte == b'%' {
-            let digits = [rest.next()?, rest.next()?];
-            bytes.push(u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?);
-        } else {
-            bytes.push(byte);
-        }
-    }
-    let value = String::from_utf8(bytes).ok()?;
-    (checksum(&value) == sum).then_some((decode(key)?, value))
+    let value = decode(&escaped, b'%')?;
+    (checksum(&value) == sum).then_some((decode(key, b'_')?, value))
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use scrap_schema::id::TemplateId;
+    use scrap_schema::id::{Epoch, TemplateId};
 
     use super::*;
 

@@ -66,10 +66,14 @@ impl ZfsBackend {
     }
 
     pub(super) async fn check_root_exists(&self) -> Result<()> {
-        match self.tools.zfs(&["list", "-H", "-o", "name", self.names.root()]).await {
-            Ok(_) => Ok(()),
+        self.query_root(&["list", "-H", "-o", "name", self.names.root()]).await.map(drop)
+    }
+
+    /// Runs a `zfs` command that reads the root. Returns [`Cause::PoolMissing`] if the root does not exist.
+    pub(super) async fn query_root(&self, arguments: &[&str]) -> Result<String> {
+        match self.tools.zfs(arguments).await {
             Err(Cause::Missing) => Err(Cause::PoolMissing { pool: self.names.root().to_owned() }),
-            Err(cause) => Err(cause),
+            result => result,
         }
     }
 
@@ -101,12 +105,7 @@ impl ZfsBackend {
         self.origin_cache.invalidate();
         let root = self.names.root();
         let list = ["list", "-H", "-t", "filesystem", "-r", "-o", "name", root];
-        let listing = match self.tools.zfs(&list).await {
-            Err(Cause::Missing) => {
-                return Err(Cause::PoolMissing { pool: root.to_owned() });
-            }
-            result => result?,
-        };
+        let listing = self.query_root(&list).await?;
         let listed: Vec<(DatasetId, &str)> =
             listing.lines().filter_map(|name| Some((self.names.parse(name)?, name))).collect();
         let mut property_table = match self.properties_of_all(&listed).await {

@@ -13,9 +13,11 @@ use super::library::ReceiveDestination;
 use super::names::{self, CREATED, EPOCH, LIMIT, ORIGIN};
 use super::rejection::ReceivedStream;
 use super::role::{STANDBY_PROPERTIES, pairs, role_properties};
-use super::stream::{EnvelopeReader, ZfsStreamHeader, invalid_stream};
+use super::stream::{EnvelopeReader, ZfsStreamHeader};
 use super::{ReceiveControl, Result, ZfsBackend, output};
-use crate::datasets::{Cause, DatasetId, DatasetRole, Incoming, template_name};
+use crate::datasets::{
+    Cause, DatasetId, DatasetRole, Incoming, check, invalid_stream, template_name,
+};
 
 /// Property of a dataset in `incoming` that is complete and only has to be moved to its place.
 pub(super) const READY: &str = "scrap:ready";
@@ -121,12 +123,13 @@ impl ZfsBackend {
         if found.is_some_and(|found| found.find_snapshot(header.snapshot.guid).is_ok()) {
             return Err(Cause::Exists);
         }
-        if header.from != from && !(header.rest && header.from.is_none()) {
-            let base = header.from.map_or("none".to_owned(), |guid| guid.to_string());
-            return Err(invalid_stream(format!("its base is {base}, which was not requested")));
+        if !header.rest || header.from.is_some() {
+            check::base(header.from, from)?;
         }
         if matches!(id, DatasetId::Template(_)) {
-            return check_template_stream(found, header);
+            let is_sealed = found.is_some_and(|found| found.newest().is_some());
+            check::template(is_sealed, header.from, &header.snapshot)?;
+            return Ok(ReceiveTarget::Incoming { origin: None });
         }
         let Some(found) = found else {
             let origin = match from {
@@ -135,19 +138,7 @@ impl ZfsBackend {
             };
             return Ok(ReceiveTarget::Incoming { origin });
         };
-        match found.role()? {
-            DatasetRole::Standby => (),
-            is @ (DatasetRole::Owner | DatasetRole::Orphan | DatasetRole::Template) => {
-                return Err(Cause::WrongRole { is });
-            }
-        }
-        match (from, found.newest()) {
-            (None, None) => return Err(Cause::Exists),
-            (from, newest) if from != newest.map(|snap| snap.snapshot.guid) => {
-                return Err(Cause::Diverged { newest: found.newest_guid(), from });
-            }
-            (_, _) => (),
-        }
+        check::increment(found.role()?, found.newest_guid(), from)?;
         match found.newest().filter(|_| header.clone) {
             // The stream of a clone can only become a dataset of its own, which then replaces this one.
             Some(newest) => Ok(ReceiveTarget::Incoming { origin: Some(newest.full.clone()) }),
@@ -416,20 +407,6 @@ impl ZfsBackend {
         });
         Ok(found.next().map(|(full, _)| full))
     }
-}
-
-fn check_template_stream(
-    found: Option<&ZfsDataset>,
-    header: &ZfsStreamHeader,
-) -> Result<ReceiveTarget> {
-    if found.is_some_and(|found| found.newest().is_some()) {
-        return Err(Cause::Exists);
-    }
-    let is_complete = header.from.is_none() && header.snapshot.name == template_name();
-    let target = ReceiveTarget::Incoming { origin: None };
-    is_complete
-        .then_some(target)
-        .ok_or_else(|| invalid_stream("it does not contain a complete template"))
 }
 
 /// Reason why a stream ended before its last piece.

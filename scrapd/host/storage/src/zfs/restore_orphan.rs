@@ -10,7 +10,7 @@ use super::dataset::ZfsDataset;
 use super::names::{BASE, RESERVED};
 use super::role::role_properties;
 use super::{Result, ZfsBackend};
-use crate::datasets::{Cause, Dataset, DatasetId, DatasetRole};
+use crate::datasets::{Cause, Dataset, DatasetId, DatasetRole, check};
 
 /// The last step to run. Only a test that interrupts the operation uses another one than `Done`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,10 +78,7 @@ impl ZfsBackend {
 
     /// Removes the dataset in the grain's place if the orphan has all its snapshots.
     async fn remove_standby(&self, standby: &ZfsDataset, orphan: &ZfsDataset) -> Result<()> {
-        let is = standby.role()?;
-        if is != DatasetRole::Standby {
-            return Err(Cause::WrongRole { is });
-        }
+        check::role(standby.role()?, DatasetRole::Standby)?;
         let guids: BTreeSet<Guid> = orphan.all_snapshots().map(|snap| snap.snapshot.guid).collect();
         if standby.all_snapshots().any(|snap| !guids.contains(&snap.snapshot.guid)) {
             return Err(Cause::Diverged {

@@ -11,7 +11,7 @@ use scrap_schema::unit::Bytes;
 use super::dataset::ZfsDataset;
 use super::names::{EPOCH, LIMIT, ROLE};
 use super::{DatasetLockGuard, Result, ZfsBackend, blocking, path_error};
-use crate::datasets::{Cause, Dataset, DatasetId, DatasetOptions, DatasetRole};
+use crate::datasets::{Cause, Dataset, DatasetId, DatasetOptions, DatasetRole, check};
 
 /// Maximum record size. Larger records need a feature that both ends of a stream must have.
 pub(super) const RECORD_MAX: u64 = 128 << 10;
@@ -189,12 +189,8 @@ impl ZfsBackend {
     /// Makes the head of an existing owner writable and mounts it.
     pub(super) async fn open_owner_head(&self, id: DatasetId) -> Result<()> {
         let found = self.get_existing(id).await?;
-        match found.role()? {
-            DatasetRole::Owner => self.mount_writable(&found).await,
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                Err(Cause::WrongRole { is })
-            }
-        }
+        check::role(found.role()?, DatasetRole::Owner)?;
+        self.mount_writable(&found).await
     }
 
     /// Unmounts a dataset and makes it read-only.

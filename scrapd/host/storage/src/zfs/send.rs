@@ -43,18 +43,40 @@ impl ZfsDatasets {
         receiver: &BTreeSet<String>,
         out: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> datasets::Result<u64> {
-        let plan = || {
-            self.locked_with_cache(id, "send", move |inner, mut held| async move {
-                inner.plan(&mut held, from, to).await
-            })
-        };
-        let sent = self.inner.write_stream_for(&plan().await?, Some(receiver), out).await;
+        self.send_stream(id, (from, to), Some(receiver), out).await
+    }
+
+    /// See `Datasets::send`. `receiver` contains the features of the receiving pool, if they are known.
+    pub(super) async fn send_stream(
+        &self,
+        id: DatasetId,
+        (from, to): (Option<Guid>, Guid),
+        receiver: Option<&BTreeSet<String>>,
+        out: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> datasets::Result<u64> {
+        let plan = self.plan(id, from, to, "send").await?;
+        let sent = self.inner.write_stream(&plan, receiver, out).await;
         if let Err(Cause::Missing) = sent {
-            // The plan may be based on cached data. A new one returns the error that names what is missing.
+            // The plan may be based on cached data. Planning again after a new read returns the error that names what
+            // is missing.
             drop(self.inner.lock(id).await);
-            plan().await?;
+            self.plan(id, from, to, "send").await?;
         }
         sent.map_err(DatasetError::of("send", id))
+    }
+
+    /// Plans a stream while holding the lock of its dataset.
+    pub(super) async fn plan(
+        &self,
+        id: DatasetId,
+        from: Option<Guid>,
+        to: Guid,
+        work: &'static str,
+    ) -> datasets::Result<ZfsSendPlan> {
+        self.locked_with_cache(id, work, move |inner, mut held| async move {
+            inner.plan(&mut held, from, to).await
+        })
+        .await
     }
 }
 
@@ -158,18 +180,9 @@ impl ZfsBackend {
         size.map(Some)
     }
 
-    /// Generates a stream and writes it. Returns its length.
-    pub(super) async fn write_stream(
-        &self,
-        plan: &ZfsSendPlan,
-        out: &mut (dyn AsyncWrite + Send + Unpin),
-    ) -> Result<u64> {
-        self.write_stream_for(plan, None, out).await
-    }
-
     /// Generates a stream that a pool with these features can receive, and writes it. Only its first record shows which
-    /// features it needs.
-    async fn write_stream_for(
+    /// features it needs. Returns its length.
+    pub(super) async fn write_stream(
         &self,
         plan: &ZfsSendPlan,
         receiver: Option<&BTreeSet<String>>,
@@ -281,7 +294,7 @@ case $* in *-c*) printf '\12\0\0\0\0compressed' ;; *) printf '\2\0\0\0\0plain' ;
         ] {
             let features = receiver.map(|it| it.split(' ').map(str::to_owned).collect());
             let mut out = Vec::new();
-            let found = match backend.write_stream_for(&plan, features.as_ref(), &mut out).await {
+            let found = match backend.write_stream(&plan, features.as_ref(), &mut out).await {
                 Ok(_) => String::from_utf8_lossy(&out).into_owned(),
                 Err(Cause::Io { source, .. }) if out.is_empty() => source.to_string(),
                 Err(other) => panic!("{receiver:?}: {other}"),

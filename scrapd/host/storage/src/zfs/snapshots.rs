@@ -13,6 +13,7 @@ use super::names::{self, CREATED};
 use super::{DatasetLockGuard, Result, ZfsBackend};
 use crate::datasets::{
     self, CLONE_TAG, Cause, Dataset, DatasetError, DatasetId, DatasetRole, Frozen, ORIGIN_TAG,
+    check,
 };
 
 /// How long a snapshot of several grains waits for grains that are locked.
@@ -24,16 +25,6 @@ fn find_by_name<'a>(found: &'a ZfsDataset, name: &SnapshotName) -> Option<&'a Po
 }
 
 impl ZfsBackend {
-    /// See `Datasets::snapshot`.
-    pub(super) async fn snapshot(
-        &self,
-        held: &mut DatasetLockGuard,
-        name: &SnapshotName,
-        now: Timestamp,
-    ) -> Result<Snapshot> {
-        Ok(self.snapshot_and_describe(held, name, now).await?.snapshot)
-    }
-
     async fn snapshot_owner(
         &self,
         found: &mut ZfsDataset,
@@ -43,12 +34,7 @@ impl ZfsBackend {
         if let Some(snap) = find_by_name(found, name) {
             return Ok(snap.snapshot.clone());
         }
-        match found.role()? {
-            DatasetRole::Owner => (),
-            is @ (DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template) => {
-                return Err(Cause::WrongRole { is });
-            }
-        }
+        check::role(found.role()?, DatasetRole::Owner)?;
         let snapshot = self.create_snapshot(found, name, now).await?;
         found.record_snapshot(snapshot.clone());
         Ok(snapshot)
@@ -117,7 +103,8 @@ impl ZfsBackend {
         all
     }
 
-    async fn snapshot_and_describe(
+    /// See `Datasets::snapshot`. Also returns the dataset.
+    pub(super) async fn snapshot_and_describe(
         &self,
         held: &mut DatasetLockGuard,
         name: &SnapshotName,
@@ -295,12 +282,7 @@ impl ZfsBackend {
             guids.iter().filter_map(|guid| found.find_snapshot(*guid).ok()).collect();
         for snap in &doomed {
             let guid = snap.snapshot.guid;
-            if let Some((tag, _)) = holds.iter().find(|(_, held)| **held == guid) {
-                return Err(Cause::Held(format!("snapshot {guid} is held by the tag `{tag}`")));
-            }
-            if found.newest_guid() == Some(guid) {
-                return Err(Cause::Held(format!("snapshot {guid} is the newest one")));
-            }
+            check::prunable(guid, &holds, found.newest_guid())?;
             if !found.snaps.permanent.contains(snap) {
                 return Err(Cause::Held(format!(
                     "snapshot {guid} belongs to another dataset: {}",

@@ -5,7 +5,7 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::datasets::Cause;
+use crate::datasets::{Cause, invalid_stream, read_error, write_error};
 
 pub(super) mod features;
 
@@ -31,21 +31,10 @@ pub(super) struct ZfsStreamHeader {
     pub(super) rest: bool,
 }
 
-pub(super) fn invalid_stream(why: impl Into<String>) -> Cause {
-    Cause::BadStream(why.into())
-}
-
 /// Estimates the length of the envelope with a ZFS stream of this length.
 pub(super) fn length(inside: u64) -> u64 {
     let pieces = inside.div_ceil(PIECE as u64);
     inside + pieces * PIECE_HEAD + 2 * PIECE_HEAD + MAGIC.len() as u64 + 300
-}
-
-fn read_error(error: &std::io::Error) -> Cause {
-    match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => invalid_stream("it ends too early"),
-        _ => invalid_stream(error.to_string()),
-    }
 }
 
 /// Writes an envelope.
@@ -69,11 +58,7 @@ impl<'a> EnvelopeWriter<'a> {
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), Cause> {
-        let written = self.out.write_all(bytes).await;
-        written.map_err(|source| Cause::Io {
-            what: "the stream cannot be written".to_owned(),
-            source,
-        })?;
+        self.out.write_all(bytes).await.map_err(write_error)?;
         self.written = self.written.saturating_add(bytes.len() as u64);
         Ok(())
     }
@@ -95,10 +80,7 @@ impl<'a> EnvelopeWriter<'a> {
     /// Writes the end. Returns the total length.
     pub(super) async fn end(mut self) -> Result<u64, Cause> {
         self.write_frame(&[]).await?;
-        self.out.flush().await.map_err(|source| Cause::Io {
-            what: "the stream cannot be written".to_owned(),
-            source,
-        })?;
+        self.out.flush().await.map_err(write_error)?;
         Ok(self.written)
     }
 }
@@ -122,7 +104,7 @@ impl<'a> EnvelopeReader<'a> {
         input: &'a mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(Self, ZfsStreamHeader), Cause> {
         let mut magic = [0; MAGIC.len()];
-        input.read_exact(&mut magic).await.map_err(|error| read_error(&error))?;
+        input.read_exact(&mut magic).await.map_err(read_error)?;
         if magic != *MAGIC {
             return Err(Cause::other_backend("zfs"));
         }
@@ -135,14 +117,14 @@ impl<'a> EnvelopeReader<'a> {
 
     async fn read_frame(&mut self, limit: u32) -> Result<Vec<u8>, Cause> {
         let mut length = [0; 4];
-        self.input.read_exact(&mut length).await.map_err(|error| read_error(&error))?;
+        self.input.read_exact(&mut length).await.map_err(read_error)?;
         if u32::from_be_bytes(length) > limit {
             return Err(invalid_stream("it contains a frame that is too long"));
         }
         let mut hash = [0; HASH];
-        self.input.read_exact(&mut hash).await.map_err(|error| read_error(&error))?;
+        self.input.read_exact(&mut hash).await.map_err(read_error)?;
         let mut bytes = vec![0; usize::try_from(u32::from_be_bytes(length)).unwrap_or(0)];
-        self.input.read_exact(&mut bytes).await.map_err(|error| read_error(&error))?;
+        self.input.read_exact(&mut bytes).await.map_err(read_error)?;
         if frame_hash(&self.pieces, length, &bytes) != hash {
             return Err(invalid_stream("it does not match its checksum"));
         }

@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 
 use rustix::fs::{AtFlags, Mode, OFlags, chmodat, fsync, openat, unlinkat};
 
-use super::DirTree;
+use super::{DirTree, read_chunk};
 use crate::dir::attributes;
-use crate::dir::files::{Result, damaged_file, path_error};
+use crate::dir::files::{Result, path_error};
 use crate::dir::manifest::{
-    CHUNK, Hash, ManifestEntry, ManifestEntryKind, SnapshotManifest, chunk_length,
+    CHUNK, ManifestEntry, ManifestEntryKind, SnapshotManifest, chunk_length,
 };
 use crate::dir::pack::Packs;
 use crate::dir::path::RelPath;
@@ -239,15 +238,5 @@ impl DirTree {
             }
         }
         file.set_len(*size).map_err(path_error("set the length of", &path))
-    }
-}
-
-/// Reads a chunk for a file at this path, and checks its length.
-fn read_chunk(packs: &mut Packs, hash: &Hash, length: u64, path: &Path) -> Result<Vec<u8>> {
-    let chunk = packs.read(hash)?;
-    if chunk.len() as u64 == length {
-        Ok(chunk)
-    } else {
-        Err(damaged_file(path, "a chunk has an invalid length"))
     }
 }
