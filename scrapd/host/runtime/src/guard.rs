@@ -113,13 +113,17 @@ pub enum AnyGuard {
 }
 
 impl AnyGuard {
+    fn guard(&self) -> Option<&Guard> {
+        match self {
+            Self::Off => None,
+            Self::On(guard) => Some(guard),
+        }
+    }
+
     /// Returns whether the node has a guard.
     #[must_use]
     pub fn is_on(&self) -> bool {
-        match self {
-            Self::Off => false,
-            Self::On(_) => true,
-        }
+        self.guard().is_some()
     }
 
     /// See [`Guard::ensure`].
@@ -147,10 +151,7 @@ impl AnyGuard {
     /// Returns the interval at which to call [`Self::ensure`].
     #[must_use]
     pub fn check_interval(&self) -> Duration {
-        match self {
-            Self::Off => Duration::MAX,
-            Self::On(guard) => guard.check_interval(),
-        }
+        self.guard().map_or(Duration::MAX, Guard::check_interval)
     }
 
     /// Sets the lease timeout `kill`, which is the upper limit for the timeout of the watchdog.
@@ -164,10 +165,7 @@ impl AnyGuard {
     /// Returns a problem with the watchdog, with a hint how to solve it.
     #[must_use]
     pub fn watchdog_error(&self) -> Option<String> {
-        match self {
-            Self::Off => None,
-            Self::On(guard) => guard.watchdog_error(),
-        }
+        self.guard()?.watchdog_error()
     }
 
     /// Begins a registration. The token, which proves its end, is passed only to the guard.
@@ -190,27 +188,18 @@ impl AnyGuard {
     /// afterwards.
     #[must_use]
     pub fn is_registration_closed(&self, boot: BootId) -> bool {
-        match self {
-            Self::Off => false,
-            Self::On(guard) => guard.shared_state().is_closed(boot),
-        }
+        self.guard().is_some_and(|guard| guard.shared_state().is_closed(boot))
     }
 
     /// Returns the number of grains that the guard had to kill because their keepers did not stop them.
     #[must_use]
     pub fn kills(&self) -> u64 {
-        match self {
-            Self::Off => 0,
-            Self::On(guard) => guard.shared_state().kills(),
-        }
+        self.guard().map_or(0, |guard| guard.shared_state().kills())
     }
 
     /// Returns the privileges that the guard has obtained.
     #[must_use]
     pub fn privileges(&self) -> Privileges {
-        match self {
-            Self::Off => Privileges::default(),
-            Self::On(guard) => guard.shared_state().privileges(),
-        }
+        self.guard().map(|guard| guard.shared_state().privileges()).unwrap_or_default()
     }
 }

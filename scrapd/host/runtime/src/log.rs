@@ -13,6 +13,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::Epoch;
 use scrap_schema::time::Timestamp;
 
@@ -46,13 +47,6 @@ fn part_offsets(folder: &Path) -> io::Result<Vec<u64>> {
 
 fn open_for_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 /// Appends to a log.
@@ -124,7 +118,7 @@ impl LogWriter {
         let parts = part_offsets(&self.folder)?;
         let old = parts.len().saturating_sub(PARTS);
         for offset in parts.into_iter().take(old) {
-            remove_if_exists(&marks_path(&self.folder, offset))?;
+            ignore_not_found(fs::remove_file(marks_path(&self.folder, offset)))?;
             fs::remove_file(part_path(&self.folder, offset))?;
         }
         Ok(())

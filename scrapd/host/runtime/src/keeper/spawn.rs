@@ -1,6 +1,8 @@
 //! Starts the grain's program. The keeper runs its own binary a second time. This process asks the kernel to kill it
 //! when the keeper dies, and then executes the program. No shell is used, and the program inherits nothing.
 
+use std::convert::Infallible;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, PipeWriter, Read, Write};
 use std::os::fd::OwnedFd;
@@ -28,9 +30,7 @@ pub(super) fn start(order: &KeeperOrder, log: &PipeWriter, errors: &PipeWriter) 
     let mut command = Command::new(processes::own_program()?);
     command.arg(EXEC_MODE).arg(getpid().to_string()).args(&order.command);
     command.env_clear();
-    if let Some(path) = std::env::var_os("PATH") {
-        command.env("PATH", path);
-    }
+    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.envs(&order.env).env(TAG, &order.tag).current_dir(&order.data).process_group(0);
     command.stdin(Stdio::from(OwnedFd::from(program_socket)));
     command.stdout(log.try_clone()?).stderr(errors.try_clone()?);
@@ -59,9 +59,7 @@ pub(super) fn spawn_detached(command: &[String], tag: &str) -> io::Result<()> {
     let (program, arguments) = scrap_host_os::run::split(command)?;
     let mut command = Command::new(program);
     command.args(arguments).env_clear().env(TAG, tag).process_group(0);
-    if let Some(path) = std::env::var_os("PATH") {
-        command.env("PATH", path);
-    }
+    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     priority::reset();
     let begun = command.spawn().map(|_| ());
@@ -71,53 +69,40 @@ pub(super) fn spawn_detached(command: &[String], tag: &str) -> io::Result<()> {
 
 /// Entry point of the second run. Writes a byte to its standard input, which is a socket, and waits for the answer. Then
 /// executes the program, or writes the error number.
-#[expect(clippy::disallowed_methods, reason = "executes the program of the grain")]
-pub(super) fn exec_program(mut arguments: impl Iterator<Item = std::ffi::OsString>) -> io::Error {
+pub(super) fn exec_program(
+    mut arguments: impl Iterator<Item = OsString>,
+) -> io::Result<Infallible> {
     let keeper = arguments.next().and_then(|pid| pid.to_str()?.parse().ok());
-    let program = arguments.next().unwrap_or_default();
-    let prepare = || {
-        let pair = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
-        rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
-        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-        Ok(UnixStream::from(pair))
-    };
     priority::reset();
-    let mut pair = match prepare() {
-        Ok(pair) => pair,
-        Err(error) => return error,
-    };
+    let mut pair = UnixStream::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
+    rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     if getppid().map(|pid| pid.as_raw_nonzero().get()) != keeper {
         // The keeper has died before the kernel was asked to kill this process with it.
-        return io::ErrorKind::BrokenPipe.into();
+        return Err(io::ErrorKind::BrokenPipe.into());
     }
-    if let Err(error) = pair.write_all(&[0]).and_then(|()| pair.read_exact(&mut [0])) {
-        return error;
-    }
-    let error = Command::new(program).args(arguments).exec();
-    let errno = error.raw_os_error().unwrap_or(rustix::io::Errno::INVAL.raw_os_error());
-    let _ = pair.write_all(&errno.to_be_bytes());
-    error
+    pair.write_all(&[0])?;
+    pair.read_exact(&mut [0])?;
+    Err(exec(arguments, pair))
 }
 
 /// Executes a program whose terminal is standard input. If this fails, writes the error number to standard error, which
 /// is a socket.
-#[expect(clippy::disallowed_methods, reason = "executes an additional program in the grain")]
 pub(super) fn exec_in_terminal(
-    mut arguments: impl Iterator<Item = std::ffi::OsString>,
-) -> io::Error {
-    let program = arguments.next().unwrap_or_default();
-    let prepare = || {
-        let pair = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stderr(), 3)?;
-        rustix::stdio::dup2_stderr(rustix::stdio::stdin())?;
-        rustix::process::setsid()?;
-        rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
-        io::Result::Ok(UnixStream::from(pair))
-    };
-    let mut pair = match prepare() {
-        Ok(pair) => pair,
-        Err(error) => return error,
-    };
-    let error = Command::new(program).args(arguments).exec();
+    arguments: impl Iterator<Item = OsString>,
+) -> io::Result<Infallible> {
+    let pair = UnixStream::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stderr(), 3)?);
+    rustix::stdio::dup2_stderr(rustix::stdio::stdin())?;
+    rustix::process::setsid()?;
+    rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
+    Err(exec(arguments, pair))
+}
+
+/// Executes a command. If this fails, writes the error number to the socket.
+#[expect(clippy::disallowed_methods, reason = "executes a program of the grain")]
+fn exec(mut command: impl Iterator<Item = OsString>, mut pair: UnixStream) -> io::Error {
+    let program = command.next().unwrap_or_default();
+    let error = Command::new(program).args(command).exec();
     let errno = error.raw_os_error().unwrap_or(rustix::io::Errno::INVAL.raw_os_error());
     let _ = pair.write_all(&errno.to_be_bytes());
     error

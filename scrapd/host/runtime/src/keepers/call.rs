@@ -34,9 +34,7 @@ pub(crate) async fn send_request<T: DeserializeOwned>(
         BufReader::new(limited).read_until(b'\n', &mut line).await?;
         Ok(serde_json::from_slice(&line)?)
     };
-    timeout(ANSWER_TIMEOUT, exchange)
-        .await
-        .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+    timeout(ANSWER_TIMEOUT, exchange).await?
 }
 
 /// Returns the remaining processes of an instance. Reads all processes, so it runs on a thread that may block.

@@ -68,14 +68,13 @@ enum IdmapError {
 
 type IdmapResult<T> = Result<T, IdmapError>;
 
-fn errno_at(path: &Path) -> impl FnOnce(Errno) -> IdmapError {
-    let path = path.to_owned();
-    move |errno| IdmapError::Io { path, source: errno.into() }
+fn io_at<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> IdmapError {
+    move |error| IdmapError::Io { path: path.to_owned(), source: error.into() }
 }
 
-fn io_at(path: &Path) -> impl FnOnce(io::Error) -> IdmapError {
-    let path = path.to_owned();
-    move |source| IdmapError::Io { path, source }
+fn open_folder(path: &Path) -> IdmapResult<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    open(path, flags, Mode::empty()).map_err(io_at(path))
 }
 
 struct IdmapTree {
@@ -85,10 +84,7 @@ struct IdmapTree {
 
 impl IdmapTree {
     fn open(data: &Path, ids: IdMapping) -> IdmapResult<Self> {
-        let path = data.join(TREE);
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let root = open(&path, flags, Mode::empty()).map_err(errno_at(&path))?;
-        Ok(Self { root, ids })
+        Ok(Self { root: open_folder(&data.join(TREE))?, ids })
     }
 
     fn open_below(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
@@ -112,28 +108,28 @@ impl IdmapTree {
                     Some(name) => (folder, Path::new(name)),
                     None => (Path::new(""), Path::new("")),
                 };
-                let parent = self.open_below(folder, OFlags::PATH).map_err(errno_at(&path))?;
+                let parent = self.open_below(folder, OFlags::PATH).map_err(io_at(&path))?;
                 let stat = if name.as_os_str().is_empty() {
                     rustix::fs::fstat(&parent)
                 } else {
                     statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
                 };
-                visit(&parent, &path, name, &stat.map_err(errno_at(&path))?)?;
+                visit(&parent, &path, name, &stat.map_err(io_at(&path))?)?;
                 continue;
             }
             todo.push((path.clone(), true));
             let opened = self.open_below(&path, OFlags::RDONLY | OFlags::DIRECTORY);
-            let folder = opened.map_err(errno_at(&path))?;
-            let entries = Dir::read_from(&folder).map_err(errno_at(&path))?;
+            let folder = opened.map_err(io_at(&path))?;
+            let entries = Dir::read_from(&folder).map_err(io_at(&path))?;
             for entry in entries {
-                let entry = entry.map_err(errno_at(&path))?;
+                let entry = entry.map_err(io_at(&path))?;
                 let name = Path::new(std::ffi::OsStr::from_bytes(entry.file_name().to_bytes()));
                 if name == Path::new(".") || name == Path::new("..") {
                     continue;
                 }
                 let entry_path = path.join(name);
-                let stat = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW)
-                    .map_err(errno_at(&entry_path))?;
+                let stat =
+                    statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io_at(&entry_path))?;
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                     todo.push((entry_path, false));
                 } else {
@@ -169,7 +165,7 @@ impl IdmapTree {
                 0 => None,
                 _ => open_entry(folder, name)
                     .and_then(|file| attribute(&file, CAPABILITY))
-                    .map_err(errno_at(path))?,
+                    .map_err(io_at(path))?,
             };
             if stat.st_mode & SETID_BITS != 0 || capability.is_some() {
                 let (path, mode) = (path.as_os_str().as_bytes().to_vec(), stat.st_mode & 0o7777);
@@ -190,11 +186,11 @@ impl IdmapTree {
             }
             // The owner is changed last, because it shows that the file is done.
             if has_access_lists {
-                self.map_access_lists(folder, name, stat).map_err(errno_at(path))?;
+                self.map_access_lists(folder, name, stat).map_err(io_at(path))?;
             }
             let (user, group) = (Uid::from_raw(user), Gid::from_raw(group));
             let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
-            chownat(folder, name, Some(user), Some(group), flags).map_err(errno_at(path))
+            chownat(folder, name, Some(user), Some(group), flags).map_err(io_at(path))
         })
     }
 
@@ -224,11 +220,11 @@ impl IdmapTree {
         for note in notes {
             let path = Path::new(std::ffi::OsStr::from_bytes(&note.path));
             let file =
-                self.open_below(path, OFlags::RDONLY | OFlags::NONBLOCK).map_err(errno_at(path))?;
-            fchmod(&file, Mode::from_raw_mode(note.mode)).map_err(errno_at(path))?;
+                self.open_below(path, OFlags::RDONLY | OFlags::NONBLOCK).map_err(io_at(path))?;
+            fchmod(&file, Mode::from_raw_mode(note.mode)).map_err(io_at(path))?;
             if let Some(new) = note.capability.as_ref().and_then(|old| self.ids.map_capability(old))
             {
-                fsetxattr(&file, CAPABILITY, &new, XattrFlags::empty()).map_err(errno_at(path))?;
+                fsetxattr(&file, CAPABILITY, &new, XattrFlags::empty()).map_err(io_at(path))?;
             }
         }
         Ok(())
@@ -260,24 +256,22 @@ fn attribute(file: &OwnedFd, name: &str) -> rustix::io::Result<Option<Vec<u8>>> 
 /// Gives the grain's root access to the folder of its data, and no other user of this machine. Otherwise a setuid file
 /// that the grain creates would give its rights to every user who can reach it.
 fn restrict_access(data: &Path, ids: IdRange) -> IdmapResult<()> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = open(data, flags, Mode::empty()).map_err(errno_at(data))?;
-    let stat = rustix::fs::fstat(&folder).map_err(errno_at(data))?;
+    let folder = open_folder(data)?;
+    let stat = rustix::fs::fstat(&folder).map_err(io_at(data))?;
     if (stat.st_uid, stat.st_gid, stat.st_mode & 0o7777) == (0, ids.base, DATA_MODE) {
         return Ok(());
     }
     // Removes all access first, because the folder may still belong to another group.
-    fchmod(&folder, Mode::RWXU).map_err(errno_at(data))?;
+    fchmod(&folder, Mode::RWXU).map_err(io_at(data))?;
     let (user, group) = (Uid::from_raw(0), Gid::from_raw(ids.base));
-    fchown(&folder, Some(user), Some(group)).map_err(errno_at(data))?;
-    fchmod(&folder, Mode::from_raw_mode(DATA_MODE)).map_err(errno_at(data))
+    fchown(&folder, Some(user), Some(group)).map_err(io_at(data))?;
+    fchmod(&folder, Mode::from_raw_mode(DATA_MODE)).map_err(io_at(data))
 }
 
 /// Gives only root access to the folder of a grain's data.
 fn deny_access(data: &Path) -> IdmapResult<()> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = open(data, flags, Mode::empty()).map_err(errno_at(data))?;
-    fchmod(&folder, Mode::RWXU).map_err(errno_at(data))
+    let folder = open_folder(data)?;
+    fchmod(&folder, Mode::RWXU).map_err(io_at(data))
 }
 
 /// Writes a file atomically, and puts it on stable storage.
@@ -293,7 +287,7 @@ fn write(path: &Path, text: &[u8]) -> IdmapResult<()> {
 }
 
 fn write_as_json(path: &Path, what: &impl Serialize) -> IdmapResult<()> {
-    let text = serde_json::to_vec(what).map_err(|error| io_at(path)(error.into()))?;
+    let text = serde_json::to_vec(what).map_err(io_at(path))?;
     write(path, &text)
 }
 
@@ -318,9 +312,7 @@ fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -
     let notes = match notes {
         // From the template, or from an interrupted attempt. The files that were changed by then have lost what is
         // recorded here.
-        Some(text) => {
-            serde_json::from_slice(&text).map_err(|error| io_at(&notes_path)(error.into()))?
-        }
+        Some(text) => serde_json::from_slice(&text).map_err(io_at(&notes_path))?,
         None => {
             let notes = tree.collect_attributes(|id| tree.ids.map(id).is_some())?;
             write_as_json(&notes_path, &notes)?;
@@ -335,7 +327,7 @@ fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -
     // Archives of templates contain no access control lists. Programs in a grain can create some.
     tree.change_owners(marker.ids.base != 0)?;
     tree.restore_attributes(&notes)?;
-    rustix::fs::syncfs(&tree.root).map_err(errno_at(data))?;
+    rustix::fs::syncfs(&tree.root).map_err(io_at(data))?;
     // Only now the grain's root gets access.
     restrict_access(data, ids)?;
     Marker { ids, grain: Some(grain), unfinished: Vec::new() }.write(data)?;

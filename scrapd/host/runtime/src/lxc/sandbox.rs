@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::{ContainerScope, Usage};
+use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use tokio::net::TcpStream;
@@ -63,11 +64,7 @@ impl Sandbox for Containers {
         self.processors.release(grain);
         let folder = self.lxc_folder().join(grain.to_string());
         let what = format!("cannot remove {}", folder.display());
-        let remove = move || match std::fs::remove_dir_all(&folder) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        };
-        blocking(&what, remove).await?;
+        blocking(&what, move || ignore_not_found(std::fs::remove_dir_all(&folder))).await?;
         let Some(scope) = self.keepers.scope(grain) else { return Ok(()) };
         blocking("cannot remove its cgroup", move || scope.group().remove()).await
     }

@@ -119,10 +119,7 @@ impl Sandbox for Processes {
             }
             command.envs(&order.env).envs(&exec.env).env(TAG, &order.tag).current_dir(&order.data);
         });
-        let child = spawned.await.map_err(|source| {
-            let program = exec.command.first().cloned().unwrap_or_default();
-            RuntimeCause::Program { program, source }
-        })?;
+        let child = spawned.await.map_err(|source| exec::program_failed(&exec.command, source))?;
         // The grain may have ended before the child existed. Then its keeper did not find the child, and dropping it
         // kills it.
         self.keepers.running_record(exec.grain).await?;

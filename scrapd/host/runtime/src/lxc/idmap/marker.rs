@@ -33,7 +33,7 @@ impl Marker {
     pub(super) fn read(data: &Path) -> IdmapResult<Option<Self>> {
         let path = data.join(IDS_FILE);
         let Some(text) = read(&path)? else { return Ok(None) };
-        serde_json::from_slice(&text).map(Some).map_err(|error| io_at(&path)(error.into()))
+        serde_json::from_slice(&text).map(Some).map_err(io_at(&path))
     }
 
     pub(super) fn write(&self, data: &Path) -> IdmapResult<()> {
