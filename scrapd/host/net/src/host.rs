@@ -18,9 +18,10 @@ use self::plan::{NetworkPlan, grain_interfaces};
 use self::xfrm::Block;
 use super::error::NetError;
 use super::interfaces::Interfaces;
+use super::policy::interface_on_node;
 use super::program::NetProgram;
 use super::routing::{self, PresentRouting, RoutingRequirements};
-use super::second_networks::{announcing_interface, second_addresses};
+use super::second_networks::announcing_interface;
 use super::{
     Attachment, ClusterAddresses, Interface, NetChanges, NetSettings, check, host_name, interface,
     name_servers,
@@ -161,19 +162,9 @@ impl HostNet {
         attachment: &Attachment,
         cluster_addresses: &ClusterAddresses,
     ) -> Interface {
-        let interface = interface(attachment);
-        let Ok(interfaces) = Interfaces::read() else { return interface };
-        Interface {
-            second: second_addresses(&self.settings, &interfaces, attachment),
-            name_servers: name_servers::usable_servers(
-                &name_servers::read_lists(),
-                &self.settings.uplink,
-                &interfaces,
-                attachment,
-                cluster_addresses,
-            ),
-            ..interface
-        }
+        let Ok(interfaces) = Interfaces::read() else { return interface(attachment) };
+        let lists = name_servers::read_lists();
+        interface_on_node(&self.settings, &interfaces, &lists, attachment, cluster_addresses)
     }
 
     /// Returns whether this machine or another one uses an address, in the network in which the grain has it. If none

@@ -1,6 +1,5 @@
 //! Translates the network interface of a grain to the configuration keys of LXC. The runtime writes the file.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use super::{Interface, filter, source_addresses};
@@ -63,13 +62,7 @@ fn filter_script(interface: &Interface) -> String {
 
 /// Formats a MAC address as `02:00:00:00:00:05`.
 pub(super) fn mac_text(mac: [u8; 6]) -> String {
-    let mut text = String::with_capacity(17);
-    for (index, byte) in mac.iter().enumerate() {
-        let colon = if index == 0 { "" } else { ":" };
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{colon}{byte:02x}");
-    }
-    text
+    mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! Finds the name servers of this machine that a grain can use. A grain that may reach the internet may also query
 //! them, although most of them are in the LAN: it could send all data to the internet anyway.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use crate::interfaces::Interfaces;
-use crate::policy::{HostNetwork, INSIDE4, INSIDE6, NEVER4, NEVER6, host_network};
-use crate::{AllowRule, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Prefix};
+use crate::policy::{HostNetwork, INSIDE4, INSIDE6, NEVER4, NEVER6};
+use crate::{AllowRule, Attachment, FirewallPeers, FirewallProtocol, Prefix};
 
 /// Files that list the name servers. The first one may contain only a resolver on this machine, such as 127.0.0.53.
 /// Then systemd-resolved or NetworkManager has the actual ones in another file.
@@ -19,18 +18,6 @@ const LISTS: [&str; 3] = [
 const PORT: u16 = 53;
 /// Number of name servers that programs use. They ignore further ones.
 const SERVERS_MAX: usize = 3;
-
-/// Returns the name servers in these lists that a grain may query. Servers in a second network are not used.
-pub(super) fn usable_servers(
-    lists: &[String],
-    uplink: &str,
-    interfaces: &Interfaces,
-    attachment: &Attachment,
-    cluster_addresses: &ClusterAddresses,
-) -> Vec<IpAddr> {
-    let network = host_network(uplink, interfaces, cluster_addresses, BTreeMap::new());
-    grain_servers(lists, attachment, &network)
-}
 
 /// Returns the contents of the files that list the name servers of this machine.
 pub(super) fn read_lists() -> Vec<String> {
@@ -62,8 +49,12 @@ pub(super) fn allow_queries(attachment: &mut Attachment, servers: &BTreeSet<IpAd
     }
 }
 
-/// Returns the name servers for a grain.
-fn grain_servers(lists: &[String], attachment: &Attachment, network: &HostNetwork) -> Vec<IpAddr> {
+/// Returns the name servers in these lists that a grain may query.
+pub(super) fn grain_servers(
+    lists: &[String],
+    attachment: &Attachment,
+    network: &HostNetwork,
+) -> Vec<IpAddr> {
     let mut attachment = attachment.clone();
     allow_queries(&mut attachment, &servers_in(lists));
     reachable_servers(lists, &attachment, network)

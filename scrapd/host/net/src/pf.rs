@@ -30,11 +30,10 @@ pub use self::system::{Command, FrameDevice, System};
 use super::error::{NetError, NetProblem};
 use super::interfaces::Interfaces;
 use super::jail::inner_name;
-use super::policy::{NodeNetwork, Policy};
-use super::second_networks::{announcing_interface, second_addresses};
+use super::policy::{NodeNetwork, Policy, interface_on_node};
+use super::second_networks::announcing_interface;
 use super::{
     Attachment, ClusterAddresses, Interface, NetSettings, check, interface, jail_connect_commands,
-    name_servers,
 };
 
 mod anchor;
@@ -187,19 +186,10 @@ impl<S: System> PfNet<S> {
         cluster_addresses: &ClusterAddresses,
     ) -> Interface {
         let interfaces = self.interfaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (interface, lists) = (interface(attachment), self.system.resolver_lists());
-        let uplink = &self.settings.uplink;
+        let lists = self.system.resolver_lists();
         Interface {
-            guest: inner_name(&interface.host),
-            second: second_addresses(&self.settings, &interfaces, attachment),
-            name_servers: name_servers::usable_servers(
-                &lists,
-                uplink,
-                &interfaces,
-                attachment,
-                cluster_addresses,
-            ),
-            ..interface
+            guest: inner_name(&interface(attachment).host),
+            ..interface_on_node(&self.settings, &interfaces, &lists, attachment, cluster_addresses)
         }
     }
 

@@ -9,10 +9,10 @@ use scrap_schema::id::GrainId;
 use super::check::{self, HostAddresses};
 use super::error::NetError;
 use super::interfaces::Interfaces;
-use super::second_networks::{second_lans, second_network_problem};
+use super::second_networks::{second_addresses, second_lans, second_network_problem};
 use super::{
-    Attachment, ClusterAddresses, INTERFACE_PREFIX, NetSettings, Prefix, is_grain_interface,
-    name_servers,
+    Attachment, ClusterAddresses, INTERFACE_PREFIX, Interface, NetSettings, Prefix, interface,
+    is_grain_interface, name_servers,
 };
 
 /// The facts of a node that its policy depends on.
@@ -166,5 +166,22 @@ pub(super) fn host_network(
         second,
         pools: cluster_addresses.pools.clone(),
         never,
+    }
+}
+
+/// Returns the interface of a grain on this node, with the name servers in these lists that it may query. Servers in a
+/// second network are not used.
+pub(super) fn interface_on_node(
+    settings: &NetSettings,
+    interfaces: &Interfaces,
+    lists: &[String],
+    attachment: &Attachment,
+    cluster_addresses: &ClusterAddresses,
+) -> Interface {
+    let network = host_network(&settings.uplink, interfaces, cluster_addresses, BTreeMap::new());
+    Interface {
+        second: second_addresses(settings, interfaces, attachment),
+        name_servers: name_servers::grain_servers(lists, attachment, &network),
+        ..interface(attachment)
     }
 }

@@ -109,21 +109,13 @@ pub fn change_commands(
     required: &BTreeSet<RouteEntry>,
     present: &BTreeSet<RouteEntry>,
 ) -> Vec<String> {
-    let (mut add, mut remove) = differences(required, present);
+    let mut add: Vec<&RouteEntry> = required.difference(present).collect();
+    let mut remove: Vec<&RouteEntry> = present.difference(required).collect();
     // Proxy entries are last, because the kernel rejects them if their interface has just disappeared.
     add.sort_by_key(|entry| entry.object == "neigh");
     remove.sort_by_key(|entry| entry.object == "neigh");
     let add = add.into_iter().map(|entry| entry.command("add"));
     add.chain(remove.into_iter().map(|entry| entry.command("del"))).collect()
-}
-
-/// Returns the missing entries, and those that are not required.
-#[must_use]
-pub fn differences<'a>(
-    required: &'a BTreeSet<RouteEntry>,
-    present: &'a BTreeSet<RouteEntry>,
-) -> (Vec<&'a RouteEntry>, Vec<&'a RouteEntry>) {
-    (required.difference(present).collect(), present.difference(required).collect())
 }
 
 /// Parses the answers to [`QUESTIONS`].

@@ -143,11 +143,10 @@ async fn routing_problems(
         existing_interfaces: known_interfaces.clone(),
         ..requirements.clone()
     });
-    let (missing, _) = routing::differences(&required, &present);
-    let missing = missing.into_iter().map(RouteEntry::to_string).map(NetProblem::Missing);
+    let missing = required.difference(&present).map(RouteEntry::to_string).map(NetProblem::Missing);
     let allowed = routing::required_entries(requirements);
-    let (_, unwanted) = routing::differences(&allowed, &present);
-    let unwanted = unwanted.into_iter().map(RouteEntry::to_string).map(NetProblem::Unwanted);
+    let unwanted =
+        present.difference(&allowed).map(RouteEntry::to_string).map(NetProblem::Unwanted);
     let local = is_local_outranked.then(|| local_rule_problem(requirements.v4));
     missing.chain(unwanted).chain(local).collect()
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
+use scrap_host_os::tmpfs::ignore_not_found;
 use serde::{Deserialize, Serialize};
 
 use crate::error::NetError;
@@ -55,10 +56,7 @@ impl Record {
     }
 
     pub(super) fn remove(path: &Path) -> Result<(), NetError> {
-        match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(path, error)),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        ignore_not_found(fs::remove_file(path)).map_err(|error| failed(path, error))
     }
 }
 
