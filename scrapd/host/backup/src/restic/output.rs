@@ -95,14 +95,19 @@ impl Entry {
     }
 }
 
+/// Returns the kind of a file with this `type`.
+pub(super) fn file_kind(name: &str) -> FileKind {
+    match name {
+        "file" => FileKind::File,
+        "dir" => FileKind::Folder,
+        "symlink" => FileKind::Link,
+        _ => FileKind::Other,
+    }
+}
+
 impl From<Entry> for FolderEntry {
     fn from(entry: Entry) -> Self {
-        let kind = match entry.r#type.as_str() {
-            "file" => FileKind::File,
-            "dir" => FileKind::Folder,
-            "symlink" => FileKind::Link,
-            _ => FileKind::Other,
-        };
+        let kind = file_kind(&entry.r#type);
         Self {
             name: entry.name.into_bytes(),
             kind,

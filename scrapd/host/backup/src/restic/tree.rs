@@ -9,7 +9,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustix::io::Errno;
 use scrap_host_storage::file_tree::{CONTAINER_FILES, FolderEntry, Resolver, spellings};
-use scrap_schema::api::FileKind;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use serde::Deserialize;
@@ -50,12 +49,7 @@ impl Node {
     }
 
     fn entry(&self) -> FolderEntry {
-        let kind = match self.r#type.as_str() {
-            "file" => FileKind::File,
-            "dir" => FileKind::Folder,
-            "symlink" => FileKind::Link,
-            _ => FileKind::Other,
-        };
+        let kind = output::file_kind(&self.r#type);
         let (name, target) = (unquote(&self.name), self.target());
         FolderEntry { name, kind, size: Bytes(self.size), modified: self.mtime, target }
     }
