@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::api::API_PORT;
 use scrap_schema::id::Name;
 use serde::{Deserialize, Serialize};
@@ -63,7 +64,8 @@ impl Layout {
     pub(super) fn of(args: &DemoCli) -> anyhow::Result<Self> {
         let dir = paths::resolve(&args.dir)
             .with_context(|| format!("cannot resolve the directory `{}`", args.dir.display()))?;
-        let remembered = DemoFile::read(&dir)?.map(|mark| mark.port_base);
+        let remembered =
+            paths::read_json::<DemoFile>(&dir.join(DEMO_FILE))?.map(|mark| mark.port_base);
         let port_base = match (args.port_base, remembered) {
             (Some(wanted), Some(is)) if wanted != is => {
                 let message =
@@ -155,13 +157,6 @@ impl Layout {
     }
 }
 
-fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
-}
-
 fn remove_dir(path: &Path) -> anyhow::Result<()> {
     ignore_not_found(std::fs::remove_dir_all(path))
         .with_context(|| format!("cannot remove `{}`", path.display()))
@@ -198,19 +193,6 @@ fn run_dir(folder: &Path, name: &str) -> PathBuf {
     }
     let hash = blake3::hash(folder.as_os_str().as_encoded_bytes()).to_hex();
     std::env::temp_dir().join(format!("scrap-demo-{name}-{}", hash.get(..12).unwrap_or_default()))
-}
-
-impl DemoFile {
-    fn read(dir: &Path) -> anyhow::Result<Option<Self>> {
-        let path = dir.join(DEMO_FILE);
-        match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map(Some)
-                .with_context(|| format!("`{}` is damaged", path.display())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read `{}`", path.display())),
-        }
-    }
 }
 
 impl DemoNode {

@@ -1,9 +1,12 @@
 //! Gives a directory one path, however the user has written it. Processes of a demo are found by the paths in their
-//! command lines and environments.
+//! command lines and environments. Also reads the JSON files of a demo.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
+
+use anyhow::Context as _;
+use serde::de::DeserializeOwned;
 
 /// Returns the absolute path without symbolic links, `.` and `..`. The file need not exist.
 pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
@@ -30,6 +33,16 @@ pub(crate) fn resolve(path: &Path) -> io::Result<PathBuf> {
 pub(crate) fn is_same_file(one: &Path, other: &Path) -> bool {
     let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// Reads a JSON file. Returns `None` if it does not exist.
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<Option<T>> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.with_context(|| format!("cannot read `{}`", path.display()))?,
+    };
+    let value = serde_json::from_slice::<T>(&bytes);
+    value.map(Some).with_context(|| format!("`{}` is damaged", path.display()))
 }
 
 #[cfg(test)]

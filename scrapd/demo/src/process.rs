@@ -46,15 +46,7 @@ impl ProcessRecord {
 
     /// Returns the process that a file records, if it still runs and its command line contains `mark`.
     pub(super) fn find(path: &Path, mark: &Path) -> anyhow::Result<Option<RunningProcess>> {
-        let bytes = match std::fs::read(path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => {
-                return Err(error).with_context(|| format!("cannot read `{}`", path.display()));
-            }
-        };
-        let record: Self = serde_json::from_slice(&bytes)
-            .with_context(|| format!("`{}` is damaged", path.display()))?;
+        let Some(record) = crate::paths::read_json::<Self>(path)? else { return Ok(None) };
         let Some(process) = RunningProcess::open(record.pid) else { return Ok(None) };
         let is_recorded_process = start_time(record.pid) == Some(record.start)
             && contains(&arguments(record.pid), mark.as_os_str().as_encoded_bytes());
