@@ -128,7 +128,6 @@ pub(super) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry
 /// Restores a backup. It replaces the data of its grain, whose previous state is kept as a snapshot. If that grain does
 /// not exist, or if the request contains a name, a new grain is created.
 #[utoipa::path(post, path = "/v1/backups/{id}/restore", operation_id = "restore_backup", tag = "backups",
-    params(("id" = String, Path, description = "Id of the backup")),
     request_body(content = BackupRestoreBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),

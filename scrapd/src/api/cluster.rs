@@ -107,7 +107,6 @@ pub(super) async fn orphans(State(api): State<Api>, head: Head) -> ApiResult {
 
 /// Returns an orphan.
 #[utoipa::path(get, path = "/v1/orphans/{id}", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     responses((status = 200, description = "The orphan", body = OrphanView)))]
 pub(super) async fn orphan(State(api): State<Api>, Named(id): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;

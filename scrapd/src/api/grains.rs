@@ -105,7 +105,6 @@ pub(super) async fn create(
 
 /// Returns a grain by name or id.
 #[utoipa::path(get, path = "/v1/grains/{name}", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 200, description = "The grain; its ETag is its modify index", body = GrainView)))]
 pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
@@ -125,7 +124,6 @@ pub(super) fn show<'a>(
 
 /// Replaces the manifest of a grain.
 #[utoipa::path(put, path = "/v1/grains/{name}", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
 pub(super) async fn put(
@@ -147,7 +145,6 @@ pub(super) async fn put(
 
 /// Changes parts of the manifest of a grain (RFC 7396).
 #[utoipa::path(patch, path = "/v1/grains/{name}", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content((GrainPatch = "application/merge-patch+json"), (GrainPatch = "application/json"))),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
 pub(super) async fn patch(
@@ -248,7 +245,6 @@ pub(super) fn grain_definition(manifest: Manifest) -> ApiResult<GrainDefinition>
 /// Moves a grain to the trash for 7 days. With `purge`, deletes it with all its data.
 #[utoipa::path(delete, path = "/v1/grains/{name}", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("purge" = Option<bool>, Query, description = "Delete the grain permanently, whether or not it is in the trash"),
         ("discardOrphans" = Option<bool>, Query, description = "With `purge`: also delete the orphans of the grain permanently"),
         ("dryRun" = Option<bool>, Query, description = "Only return what would be removed"),
@@ -419,7 +415,6 @@ fn removal_plan(
 
 /// Restores a grain from the trash.
 #[utoipa::path(post, path = "/v1/grains/{name}/undelete", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 200, description = "The restored grain", body = GrainView)))]
 pub(super) async fn undelete(
     State(api): State<Api>,

@@ -16,7 +16,6 @@ use super::{grains, nodes};
 ///
 /// Its id, its data and its copies stay the same, and it continues to run.
 #[utoipa::path(post, path = "/v1/grains/{name}/rename", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body = RenameBody,
     responses((status = 200, description = "The grain with its new name", body = GrainView)))]
 pub(super) async fn rename_grain(
@@ -36,7 +35,6 @@ pub(super) async fn rename_grain(
 ///
 /// Its id stays the same, and its grains continue to run.
 #[utoipa::path(post, path = "/v1/nodes/{name}/rename", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body = RenameBody,
     responses((status = 200, description = "The node with its new name", body = NodeView)))]
 pub(super) async fn rename_node(

@@ -47,7 +47,6 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 
 /// Returns a node.
 #[utoipa::path(get, path = "/v1/nodes/{name}", operation_id = "get_node", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The node; its ETag is its modify index", body = NodeView)))]
 pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
@@ -67,7 +66,6 @@ pub(super) fn find_node_id(api: &Api, name: &str) -> ApiResult<NodeId> {
 
 /// Changes the labels and the spec of a node.
 #[utoipa::path(put, path = "/v1/nodes/{name}", operation_id = "put_node", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body(content((NodeManifest = "application/json"), (NodeManifest = "application/yaml"))),
     responses((status = 200, description = "The node after the change", body = NodeView)))]
 pub(super) async fn put(
@@ -212,7 +210,6 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
 
 /// Moves all grains off a node and places no new ones there.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body(content = DrainBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -246,7 +243,6 @@ pub(super) async fn drain(
 
 /// Ends the drain of a node, so that it can run grains again.
 #[utoipa::path(post, path = "/v1/nodes/{name}/undrain", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The node", body = NodeView)))]
 pub(super) async fn undrain(
     State(api): State<Api>,
@@ -258,7 +254,6 @@ pub(super) async fn undrain(
 
 /// Prevents new grains and copies on a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/cordon", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The node", body = NodeView)))]
 pub(super) async fn cordon(
     State(api): State<Api>,
@@ -270,7 +265,6 @@ pub(super) async fn cordon(
 
 /// Allows new grains and copies on a node again.
 #[utoipa::path(post, path = "/v1/nodes/{name}/uncordon", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The node", body = NodeView)))]
 pub(super) async fn uncordon(
     State(api): State<Api>,
@@ -296,7 +290,6 @@ async fn change_node(
 /// Removes a node that owns no grains.
 #[utoipa::path(delete, path = "/v1/nodes/{name}", operation_id = "delete_node", tag = "nodes",
     params(
-        ("name" = String, Path, description = "Its name"),
         ("dryRun" = Option<bool>, Query, description = "Only return what would be removed"),
         ("leaveOrphans" = Option<bool>, Query, description = "Remove the node even if it has orphans. They stay on its disks"),
     ),

@@ -50,6 +50,18 @@ pub(super) enum GrainOrPlan {
 
 /// Content type of bodies without a structure.
 const BYTES: &str = "application/octet-stream";
+/// Paths of objects, each with the name and the description of its parameter. The handlers of these paths, and of those
+/// below them, do not declare it.
+const OBJECT_PATHS: [(&str, &str, &str); 8] = [
+    ("/v1/backups/{id}", "id", "Id of the backup"),
+    ("/v1/grains/{name}", "name", "Name or id"),
+    ("/v1/nodes/{name}", "name", "Its name"),
+    ("/v1/operations/{id}", "id", "Its id"),
+    ("/v1/orphans/{id}", "id", "`<grain id>.<epoch>@<node>`"),
+    ("/v1/secrets/{name}", "name", "Its name"),
+    ("/v1/templates/{name}", "name", "Name or id"),
+    ("/v1/tokens/{name}", "name", "Its name"),
+];
 /// Schemas of a single object. Responses with them have an ETag.
 const TAGGED: [&str; 8] = [
     "GrainView",
@@ -148,6 +160,9 @@ pub(super) fn add_required_role(paths: &mut Paths, needed: RequiredRole) {
 /// Adds the common parameters, headers and responses to one operation. `is_led` states whether the leader handles it.
 fn complete_operation(path: &str, method: &HttpMethod, is_led: bool, operation: &mut Operation) {
     let parameters = operation.parameters.get_or_insert_default();
+    if let Some((_, name, text)) = OBJECT_PATHS.iter().find(|(start, ..)| path.starts_with(start)) {
+        parameters.insert(0, parameter(name, ParameterIn::Path, Type::String, text));
+    }
     if *method == HttpMethod::Get && is_led {
         let text =
             "Return the state of the node that receives the request, without asking the leader";
@@ -318,10 +333,11 @@ fn header(name: &str, text: &str) -> RefOr<Parameter> {
 }
 
 fn parameter(name: &str, place: ParameterIn, of: Type, text: &str) -> RefOr<Parameter> {
+    let required = if place == ParameterIn::Path { Required::True } else { Required::False };
     let parameter = ParameterBuilder::new()
         .name(name)
         .parameter_in(place)
-        .required(Required::False)
+        .required(required)
         .description(Some(text))
         .schema(Some(ObjectBuilder::new().schema_type(of).build()))
         .build();

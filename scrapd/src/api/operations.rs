@@ -53,10 +53,7 @@ pub(super) async fn list(
 
 /// Returns an operation. With `wait`, the response is sent when the operation has ended or the time is up.
 #[utoipa::path(get, path = "/v1/operations/{id}", operation_id = "get_operation", tag = "operations",
-    params(
-        ("id" = String, Path, description = "Its id"),
-        ("wait" = Option<String>, Query, description = "Maximum time to wait until it ends: `30s`"),
-    ),
+    params(("wait" = Option<String>, Query, description = "Maximum time to wait until it ends: `30s`")),
     responses((status = 200, description = "The operation", body = OperationView)))]
 pub(super) async fn get(
     State(api): State<Api>,
@@ -85,7 +82,6 @@ fn check_visible(api: &Api, principal: &Principal, id: OperationId) -> ApiResult
 
 /// Requests that an operation is cancelled and undone.
 #[utoipa::path(delete, path = "/v1/operations/{id}", tag = "operations",
-    params(("id" = String, Path, description = "Its id")),
     responses((status = 202, description = "The operation, which is being undone", body = OperationView)))]
 pub(super) async fn cancel(
     State(api): State<Api>,

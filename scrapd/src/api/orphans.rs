@@ -36,10 +36,7 @@ const CHANGES_MAX: u64 = 100_000;
 
 /// Lists the changes in an orphan since the last common snapshot with its grain.
 #[utoipa::path(get, path = "/v1/orphans/{id}/diff", tag = "orphans",
-    params(
-        ("id" = String, Path, description = "`<grain id>.<epoch>@<node>`"),
-        ("limit" = Option<u64>, Query, description = "Maximum number of changes; 1000 by default"),
-    ),
+    params(("limit" = Option<u64>, Query, description = "Maximum number of changes; 1000 by default")),
     responses((status = 200, description = "The changes since the common state", body = OrphanDiff)))]
 pub(super) async fn diff(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
     let limit = QueryParams::of(request.uri(), &["limit"])?.number("limit")?.unwrap_or(CHANGES);
@@ -60,7 +57,6 @@ pub(super) async fn diff(State(api): State<Api>, Named(id): Named, request: Requ
 
 /// Mounts an orphan read-only in a directory of its node.
 #[utoipa::path(post, path = "/v1/orphans/{id}/view", operation_id = "view_orphan", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     responses((status = 200, description = "The directory where the orphan is mounted", body = OrphanMount)))]
 pub(super) async fn view(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
@@ -77,7 +73,6 @@ pub(super) async fn view(State(api): State<Api>, Named(id): Named, request: Requ
 
 /// Unmounts an orphan.
 #[utoipa::path(delete, path = "/v1/orphans/{id}/view", operation_id = "conceal", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     responses((status = 204, description = "The orphan is not mounted any more")))]
 pub(super) async fn unmount(
     State(api): State<Api>,
@@ -96,7 +91,6 @@ pub(super) async fn unmount(
 
 /// Creates a new grain from an orphan, on the same node. The orphan is kept.
 #[utoipa::path(post, path = "/v1/orphans/{id}/fork", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     request_body = ForkBody,
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -161,7 +155,6 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
 
 /// Makes an orphan the current data of its grain. The previous data are kept as an orphan.
 #[utoipa::path(post, path = "/v1/orphans/{id}/promote", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     request_body(content = PromoteBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -229,7 +222,6 @@ fn client_name(request: &ApiRequest) -> String {
 
 /// Deletes an orphan permanently.
 #[utoipa::path(post, path = "/v1/orphans/{id}/discard", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     request_body(content = DiscardBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),

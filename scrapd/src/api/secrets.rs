@@ -39,7 +39,6 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 
 /// Creates or changes a secret. Grains receive the value when they start.
 #[utoipa::path(put, path = "/v1/secrets/{name}", operation_id = "put_secret", tag = "secrets",
-    params(("name" = String, Path, description = "Its name")),
     request_body(content = String, description = "The value of the secret", content_type = "application/octet-stream"),
     responses((status = 200, description = "The secret, without its value", body = SecretView)))]
 pub(super) async fn put(
@@ -74,7 +73,6 @@ pub(super) async fn put(
 
 /// Removes a secret that no grain uses.
 #[utoipa::path(delete, path = "/v1/secrets/{name}", operation_id = "delete_secret", tag = "secrets",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It was removed")))]
 pub(super) async fn delete(
     State(api): State<Api>,

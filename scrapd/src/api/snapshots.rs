@@ -34,10 +34,7 @@ type NodeSnapshots = (NodeId, Option<Vec<SnapshotReport>>);
 ///
 /// While the node of the grain does not answer, these are the snapshots of its copies.
 #[utoipa::path(get, path = "/v1/grains/{name}/snapshots", tag = "grains",
-    params(
-        ("name" = String, Path, description = "Name or id"),
-        ("snapshot" = Option<String>, Query, description = "Only the snapshot that this text selects: a name, a guid or the first digits of it, or a time"),
-    ),
+    params(("snapshot" = Option<String>, Query, description = "Only the snapshot that this text selects: a name, a guid or the first digits of it, or a time")),
     responses((status = 200, description = "Oldest first", body = SnapshotsView)))]
 pub(super) async fn snapshots(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
     let query = head.query(&["snapshot", "stale"])?;

@@ -33,7 +33,6 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 
 /// Returns a template.
 #[utoipa::path(get, path = "/v1/templates/{name}", operation_id = "get_template", tag = "templates",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 200, description = "The template; its ETag is its modify index", body = TemplateView)))]
 pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
@@ -60,7 +59,6 @@ fn find<'a>(cluster: &'a Cluster, text: &str) -> ApiResult<&'a TemplateState> {
 
 /// Removes a template that no grain uses, on every node.
 #[utoipa::path(delete, path = "/v1/templates/{name}", operation_id = "delete_template", tag = "templates",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 204, description = "It was removed")))]
 pub(super) async fn delete(
     State(api): State<Api>,

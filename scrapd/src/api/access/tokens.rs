@@ -135,7 +135,6 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
 
 /// Revokes a token and ends its open streams and sessions.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", tag = "tokens",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It was removed")))]
 pub(crate) async fn revoke(
     State(api): State<Api>,

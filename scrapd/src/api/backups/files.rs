@@ -112,10 +112,7 @@ async fn locate(
 
 /// Lists a folder in a backup.
 #[utoipa::path(get, path = "/v1/backups/{id}/files", operation_id = "list_backup_files", tag = "backups",
-    params(
-        ("id" = String, Path, description = "Id of the backup"),
-        ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
-    ),
+    params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
@@ -135,7 +132,6 @@ pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Req
 /// Returns a file in a backup, or a folder as a tar archive. The response begins when the node has read all of it.
 #[utoipa::path(get, path = "/v1/backups/{id}/download", operation_id = "download_from_backup", tag = "backups",
     params(
-        ("id" = String, Path, description = "Id of the backup"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
         ("archive" = Option<bool>, Query, description = "Return a file as a tar archive, too, with all its attributes"),
         ("link" = Option<bool>, Query, description = "The path is a symbolic link. Return it as a tar archive, instead of its target"),

@@ -48,7 +48,6 @@ pub(crate) fn find_grain_id(api: &Api, name: &str) -> ApiResult<GrainId> {
 
 /// Starts a stopped grain. A grain whose program has failed is restarted.
 #[utoipa::path(post, path = "/v1/grains/{name}/start", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn start(
     State(api): State<Api>,
@@ -93,7 +92,6 @@ pub(crate) async fn restart_failed_grain(
 
 /// Stops a grain and keeps it stopped.
 #[utoipa::path(post, path = "/v1/grains/{name}/stop", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn stop(
     State(api): State<Api>,
@@ -108,7 +106,6 @@ pub(crate) async fn stop(
 
 /// Restarts a grain on its node.
 #[utoipa::path(post, path = "/v1/grains/{name}/restart", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn restart(
     State(api): State<Api>,
@@ -123,7 +120,6 @@ pub(crate) async fn restart(
 
 /// Moves a grain to another node without losing data.
 #[utoipa::path(post, path = "/v1/grains/{name}/migrate", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content = MigrateBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -183,7 +179,6 @@ fn check_migration_target(
 
 /// Starts a grain from a copy because its owner has failed.
 #[utoipa::path(post, path = "/v1/grains/{name}/failover", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content = FailoverBody, description = "May be left out"),
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -272,7 +267,6 @@ pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
 
 /// Creates a snapshot with a name.
 #[utoipa::path(post, path = "/v1/grains/{name}/snapshots", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body = SnapshotBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn snapshot(
@@ -297,7 +291,6 @@ pub(crate) async fn snapshot(
 
 /// Restores the data of a grain from a snapshot. The previous state is kept as a snapshot.
 #[utoipa::path(post, path = "/v1/grains/{name}/restore", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body = RestoreBody,
     responses(
         (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
@@ -339,7 +332,6 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
 
 /// Creates a new grain from the data of another one.
 #[utoipa::path(post, path = "/v1/grains/{name}/clone", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body = CloneBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn clone(
@@ -386,7 +378,6 @@ pub(crate) async fn clone(
 
 /// Rates all nodes as places for a grain.
 #[utoipa::path(get, path = "/v1/grains/{name}/placement", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 200, description = "Best first", body = PlacementView)))]
 pub(crate) async fn placement(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;

@@ -26,7 +26,6 @@ const NOT_EXECUTABLE: i32 = 126;
 
 /// Runs a program inside a grain.
 #[utoipa::path(post, path = "/v1/grains/{name}/exec", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content = ExecBody, description = "One line of JSON. The rest of the body is the input of the program"),
     responses((status = 200, description = "Frames: kind (1 byte: 1 stdout, 2 stderr, 3 end), length (4 bytes, big endian), payload. The payload of the end is an ExecEnd as JSON",
         content((ExecEnd = "application/octet-stream")))))]

@@ -57,7 +57,6 @@ struct CopyProgram {
 /// Copies a file or a folder into a running grain, or into an ordinary program that does not run.
 #[utoipa::path(post, path = "/v1/grains/{name}/upload", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("path" = String, Query, description = "The copy, or an existing folder that gets it. `/` is the root of the grain's files"),
         ("basename" = Option<String>, Query, description = "Name of the copy if `path` is an existing folder"),
         ("unpack" = Option<bool>, Query, description = "The body is a tar archive with the content of a folder"),

@@ -39,10 +39,7 @@ const RUN_CHECK: Duration = Duration::from_millis(200);
 ///
 /// The request body contains the bytes for the program, and the response those from it.
 #[utoipa::path(post, path = "/v1/grains/{name}/forward", tag = "grains",
-    params(
-        ("name" = String, Path, description = "Name or id"),
-        ("port" = u16, Query, description = "TCP port inside the grain"),
-    ),
+    params(("port" = u16, Query, description = "TCP port inside the grain")),
     request_body(content = String, description = "Its end closes only this direction", content_type = "application/octet-stream"),
     responses((status = 200, description = "The bytes from the program", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn forward(

@@ -28,7 +28,6 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Returns the output of a grain's program.
 #[utoipa::path(get, path = "/v1/grains/{name}/logs", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("tail" = Option<u32>, Query, description = "Maximum number of lines, counted from the end"),
         ("follow" = Option<bool>, Query, description = "Continue with new output"),
         ("timestamps" = Option<bool>, Query, description = "Begin each line with the time at which it was written, or `-` if it is unknown"),

@@ -22,7 +22,6 @@ const MAX: Span = Span::from_secs(24 * 3_600);
 ///
 /// During maintenance, failed health checks restart nothing. If the node fails, the grain still fails over.
 #[utoipa::path(post, path = "/v1/grains/{name}/maintenance", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content = MaintenanceBody, description = "May be left out"),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
 pub(crate) async fn maintenance(

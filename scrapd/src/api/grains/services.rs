@@ -13,7 +13,6 @@ use crate::api::state::Api;
 
 /// Lists the services inside a grain, as its init system reports them.
 #[utoipa::path(get, path = "/v1/grains/{name}/services", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     responses((status = 200, description = "Services by name. Empty if the init system does not list them", body = ServicesView)))]
 pub(crate) async fn services(
     State(api): State<Api>,

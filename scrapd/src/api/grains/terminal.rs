@@ -25,7 +25,6 @@ use crate::logging::chain;
 
 /// Opens the console of a grain's system.
 #[utoipa::path(post, path = "/v1/grains/{name}/console", tag = "grains",
-    params(("name" = String, Path, description = "Name or id")),
     request_body(content = ConsoleBody, description = "One line of JSON; frames follow it: kind (1 byte: 1 input, 2 rows and columns of the window in 2 bytes each, 3 end of input), length (4 bytes, big endian), payload"),
     responses((status = 200, description = "Frames: kind (1 byte: 1 output, 3 end), length (4 bytes, big endian), payload. The payload of the end is an ExecEnd as JSON",
         content((ExecEnd = "application/octet-stream")))))]

@@ -18,7 +18,6 @@ use crate::api::state::{Api, find_node, fresh_operation, json_response};
 ///
 /// A node on battery is drained. If no node has mains power, the grains stop before the first battery is empty.
 #[utoipa::path(post, path = "/v1/nodes/{name}/power", operation_id = "report_power", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body = PowerBody,
     responses((status = 200, description = "The node after the change", body = NodeView)))]
 pub(crate) async fn power(
@@ -40,7 +39,6 @@ pub(crate) async fn power(
 ///
 /// The node that handles the request broadcasts it in its own network. This needs no quorum.
 #[utoipa::path(post, path = "/v1/nodes/{name}/wake", operation_id = "wake_node", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body(content = WakeBody, description = "May be left out"),
     responses((status = 200, description = "The packet was sent", body = WakeView)))]
 pub(crate) async fn wake(

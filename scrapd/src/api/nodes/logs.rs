@@ -21,7 +21,6 @@ use crate::grains::grain_log::PIECE;
 /// Returns the log of the daemon on a node.
 #[utoipa::path(get, path = "/v1/nodes/{name}/logs", tag = "nodes",
     params(
-        ("name" = String, Path, description = "Its name"),
         ("tail" = Option<u32>, Query, description = "Maximum number of lines, counted from the end"),
         ("follow" = Option<bool>, Query, description = "Continue with new lines"),
     ),

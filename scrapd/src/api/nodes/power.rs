@@ -21,7 +21,6 @@ const BY_MAX: usize = 80;
 
 /// Confirms that an unresponsive node is off, so that its grains can start elsewhere immediately.
 #[utoipa::path(post, path = "/v1/nodes/{name}/confirm-off", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     request_body(content = ConfirmOffBody, description = "May be left out"),
     responses((status = 200, description = "What would happen with each of its grains (`dryRun`), or the node", body = NodeOrPlan)))]
 pub(crate) async fn confirm_off(
@@ -78,7 +77,6 @@ fn confirm_off_plan(
 ///
 /// The node that handles the request runs the query with its own settings. It changes nothing.
 #[utoipa::path(post, path = "/v1/nodes/{name}/fence-test", tag = "nodes",
-    params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The power state that the fence device reports", body = FenceTest)))]
 pub(crate) async fn fence_test(
     State(api): State<Api>,

@@ -123,10 +123,7 @@ fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
 
 /// Lists a folder in an orphan.
 #[utoipa::path(get, path = "/v1/orphans/{id}/files", operation_id = "list_orphan_files", tag = "orphans",
-    params(
-        ("id" = String, Path, description = "`<grain id>.<epoch>@<node>`"),
-        ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
-    ),
+    params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
@@ -142,10 +139,7 @@ pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Req
 
 /// Returns a file of an orphan, or a folder as a tar archive.
 #[utoipa::path(get, path = "/v1/orphans/{id}/download", operation_id = "download_from_orphan", tag = "orphans",
-    params(
-        ("id" = String, Path, description = "`<grain id>.<epoch>@<node>`"),
-        ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
-    ),
+    params(("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain")),
     responses((status = 200, description = "The same as for a snapshot", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
     State(api): State<Api>,
@@ -168,7 +162,6 @@ pub(crate) async fn download(
 /// the folders above them. Files that were only renamed are left out.
 #[utoipa::path(get, path = "/v1/orphans/{id}/changes", operation_id = "download_orphan_changes", tag = "orphans",
     params(
-        ("id" = String, Path, description = "`<grain id>.<epoch>@<node>`"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
         ("exclude" = Option<String>, Query, description = "Names to leave out, separated by `/`. `*` stands for any characters"),
         ("all" = Option<bool>, Query, description = "Include the files of the common snapshot"),
@@ -199,7 +192,6 @@ pub(crate) async fn changes(
 
 /// Copies the files that only an orphan has into its grain, with their owners. Changes no existing file.
 #[utoipa::path(post, path = "/v1/orphans/{id}/copy", operation_id = "copy_from_orphan", tag = "orphans",
-    params(("id" = String, Path, description = "`<grain id>.<epoch>@<node>`")),
     request_body(content = OrphanCopyBody, description = "May be left out"),
     responses((status = 200, description = "The files that were copied, or would be (`dryRun`)", body = MissingFiles)))]
 pub(crate) async fn copy(

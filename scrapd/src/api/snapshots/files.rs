@@ -42,7 +42,6 @@ struct Wanted {
 /// Lists a folder in a snapshot of a grain.
 #[utoipa::path(get, path = "/v1/grains/{name}/files", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("snapshot" = String, Query, description = "The snapshot, as for a restore"),
         ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
     ),
@@ -77,7 +76,6 @@ pub(crate) async fn files(
 /// Returns a file of a grain or of one of its snapshots, or a folder as a tar archive.
 #[utoipa::path(get, path = "/v1/grains/{name}/download", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("snapshot" = Option<String>, Query, description = "The snapshot, as for a restore; by default the present files of the running grain"),
         ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
     ),

@@ -22,7 +22,6 @@ use crate::api::state::{Api, find_grain, json_response};
 /// From then on, nothing can be restored from it. Its space becomes free when no copy and no operation needs it.
 #[utoipa::path(delete, path = "/v1/grains/{name}/snapshots/{id}", tag = "grains",
     params(
-        ("name" = String, Path, description = "Name or id"),
         ("id" = String, Path, description = "A name, or a guid or the first digits of it"),
         ("dryRun" = Option<bool>, Query, description = "Only return what would be removed"),
     ),
