@@ -15,7 +15,7 @@ use scrap_decide::proposal_policy::require_platform;
 use scrap_host::os::clock;
 use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
-    OperationView, SimulationView,
+    SimulationView,
 };
 use scrap_schema::command::BackupCommand;
 use scrap_schema::id::{GrainId, Name};
@@ -26,7 +26,7 @@ use scrap_schema::unit::Span;
 
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named};
-use super::openapi::PlanOrOperation;
+use super::openapi::PlannedOrStarted;
 use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
 
@@ -129,10 +129,7 @@ pub(super) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry
 /// not exist, or if the request contains a name, a new grain is created.
 #[utoipa::path(post, path = "/v1/backups/{id}/restore", operation_id = "restore_backup", tag = "backups",
     request_body(content = BackupRestoreBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(super) async fn restore(
     State(api): State<Api>,
     Named(id): Named,

@@ -11,9 +11,7 @@ use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
 use scrap_decide::cluster::{Cluster, Node, Outcome};
 use scrap_decide::preview;
 use scrap_host::os::clock;
-use scrap_schema::api::{
-    DrainBody, DryRun, InvitationView, JoinBody, Joined, NodeView, OperationView, is_older,
-};
+use scrap_schema::api::{DrainBody, DryRun, InvitationView, JoinBody, Joined, NodeView, is_older};
 use scrap_schema::command::{Command, NewNode};
 use scrap_schema::id::NodeId;
 use scrap_schema::manifest::ManifestKind;
@@ -25,7 +23,7 @@ use super::error::{ApiError, ApiResult, bad_manifest};
 use super::grains::actions::{add_refusal, as_dry_run};
 use super::input::{ApiRequest, Head, Named};
 use super::manifests::{NodeManifest, reject_ignored_metadata, wrong_kind};
-use super::openapi::PlanOrOperation;
+use super::openapi::PlannedOrStarted;
 use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_node, fresh_operation, json_response, json_response_with_etag};
 use super::view;
@@ -211,10 +209,7 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
 /// Moves all grains off a node and places no new ones there.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", tag = "nodes",
     request_body(content = DrainBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(super) async fn drain(
     State(api): State<Api>,
     Named(name): Named,

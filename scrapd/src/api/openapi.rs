@@ -21,6 +21,19 @@ use utoipa::{PartialSchema, ToSchema};
 use super::access::authorization::RequiredRole;
 use super::error::PROBLEM_JSON;
 
+/// The responses of an endpoint that starts an operation and has a dry run.
+#[derive(utoipa::IntoResponses)]
+#[expect(dead_code, reason = "only its description is used")]
+pub(super) enum PlannedOrStarted {
+    #[response(
+        status = 200,
+        description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)"
+    )]
+    Done(PlanOrOperation),
+    #[response(status = 202, description = "The operation")]
+    Started(OperationView),
+}
+
 /// The plan of a dry run, or the operation that was started.
 #[derive(serde::Serialize, utoipa::ToSchema)]
 #[serde(untagged)]
@@ -73,6 +86,8 @@ const TAGGED: [&str; 8] = [
     "TemplateView",
     "TargetView",
 ];
+/// Description of the header `x-request-id`.
+const REQUEST_ID: &str = "Id of the request, which log lines also contain";
 /// Name of the security scheme of all endpoints that need a role.
 const TOKEN_SCHEME: &str = "token";
 /// Schemas of operations. Responses with them have a header `Location`.
@@ -92,6 +107,8 @@ pub(super) fn complete(mut document: OpenApi, led: &OpenApi) -> OpenApi {
     let components = document.components.get_or_insert_with(Components::new);
     let mut schemas = vec![(Problem::name().into_owned(), Problem::schema())];
     Problem::schemas(&mut schemas);
+    // `utoipa` does not collect the schemas of `PlannedOrStarted`.
+    schemas.push((PlanOrOperation::name().into_owned(), PlanOrOperation::schema()));
     components.schemas.extend(schemas);
     components.add_security_scheme(TOKEN_SCHEME, token_scheme());
     add_manifest_names(components);
@@ -276,7 +293,7 @@ fn add_response_headers(method: &HttpMethod, status: &str, is_led: bool, respons
     // The path of a GET request for an operation already is its address.
     let located = *method != HttpMethod::Get && has_schema(response, &LOCATED);
     let mut add = |name: &str, of: Type, text: &str| add_header(response, name, of, text);
-    add("x-request-id", Type::String, "Id of the request, which log lines also contain");
+    add("x-request-id", Type::String, REQUEST_ID);
     if is_led {
         add(HEADER_INDEX, Type::Integer, "Log index of the returned state");
         add(
@@ -313,12 +330,7 @@ fn problem_response() -> Described {
         .description("The problem (RFC 9457): `code` for programs, `detail` and `hint` for people")
         .content(PROBLEM_JSON, content)
         .build();
-    add_header(
-        &mut problem,
-        "x-request-id",
-        Type::String,
-        "Id of the request, which log lines also contain",
-    );
+    add_header(&mut problem, "x-request-id", Type::String, REQUEST_ID);
     let text = "Seconds until the client should retry, if a retry can help";
     add_header(&mut problem, "retry-after", Type::Integer, text);
     problem

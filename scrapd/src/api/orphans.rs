@@ -9,9 +9,7 @@ use scrap_decide::apply::orphan_gone_with;
 use scrap_decide::cluster::{Orphan, OrphanKey};
 use scrap_decide::preview;
 use scrap_decide::refusal::Refusal;
-use scrap_schema::api::{
-    DiscardBody, ForkBody, OperationView, OrphanDiff, OrphanMount, PromoteBody,
-};
+use scrap_schema::api::{DiscardBody, ForkBody, OrphanDiff, OrphanMount, PromoteBody};
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::GrainId;
 use scrap_schema::operation::Work;
@@ -21,7 +19,7 @@ use super::access::authorization;
 use super::error::{ApiError, ApiResult};
 use super::grains::actions::{self, as_dry_run, start_operation};
 use super::input::{ApiRequest, Named, QueryParams};
-use super::openapi::PlanOrOperation;
+use super::openapi::PlannedOrStarted;
 use super::server::owner_proxy::route_to_node;
 use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
@@ -92,10 +90,7 @@ pub(super) async fn unmount(
 /// Creates a new grain from an orphan, on the same node. The orphan is kept.
 #[utoipa::path(post, path = "/v1/orphans/{id}/fork", tag = "orphans",
     request_body = ForkBody,
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(super) async fn fork(
     State(api): State<Api>,
     Named(id): Named,
@@ -156,10 +151,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
 /// Makes an orphan the current data of its grain. The previous data are kept as an orphan.
 #[utoipa::path(post, path = "/v1/orphans/{id}/promote", tag = "orphans",
     request_body(content = PromoteBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(super) async fn promote(
     State(api): State<Api>,
     Named(id): Named,
@@ -223,10 +215,7 @@ fn client_name(request: &ApiRequest) -> String {
 /// Deletes an orphan permanently.
 #[utoipa::path(post, path = "/v1/orphans/{id}/discard", tag = "orphans",
     request_body(content = DiscardBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(super) async fn discard(
     State(api): State<Api>,
     Named(id): Named,

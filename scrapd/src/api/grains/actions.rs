@@ -21,7 +21,7 @@ use super::{child_datasets, grain_definition};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::input::{ApiRequest, Head, Named};
 use crate::api::manifests::GrainManifest;
-use crate::api::openapi::PlanOrOperation;
+use crate::api::openapi::PlannedOrStarted;
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::snapshots;
 use crate::api::state::{Api, find_grain, fresh_operation, json_response, new_id};
@@ -121,10 +121,7 @@ pub(crate) async fn restart(
 /// Moves a grain to another node without losing data.
 #[utoipa::path(post, path = "/v1/grains/{name}/migrate", tag = "grains",
     request_body(content = MigrateBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(crate) async fn migrate(
     State(api): State<Api>,
     Named(name): Named,
@@ -180,10 +177,7 @@ fn check_migration_target(
 /// Starts a grain from a copy because its owner has failed.
 #[utoipa::path(post, path = "/v1/grains/{name}/failover", tag = "grains",
     request_body(content = FailoverBody, description = "May be left out"),
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(crate) async fn failover(
     State(api): State<Api>,
     Named(name): Named,
@@ -292,10 +286,7 @@ pub(crate) async fn snapshot(
 /// Restores the data of a grain from a snapshot. The previous state is kept as a snapshot.
 #[utoipa::path(post, path = "/v1/grains/{name}/restore", tag = "grains",
     request_body = RestoreBody,
-    responses(
-        (status = 200, description = "What would happen (`dryRun`), or the operation if it has ended in time (`wait`)", body = PlanOrOperation),
-        (status = 202, description = "The operation", body = OperationView),
-    ))]
+    responses(PlannedOrStarted))]
 pub(crate) async fn restore(
     State(api): State<Api>,
     Named(name): Named,
