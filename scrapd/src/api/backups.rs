@@ -4,7 +4,6 @@ pub(super) mod files;
 pub(super) mod recovery;
 pub(super) mod targets;
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::backup::{CatalogEntry, backup_policy, find_backup, grain_of_series, simulate};
@@ -37,7 +36,7 @@ const YEAR: Span = Span::from_secs(365 * 24 * 3600);
 #[utoipa::path(get, path = "/v1/backups", operation_id = "list_backups", tag = "backups",
     params(("grain" = Option<String>, Query, description = "Only those of grains with this name")),
     responses((status = 200, description = "By grain and target", body = [BackupSeriesView])))]
-pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["stale", "grain"])?;
     query.flag("stale")?;
     let grain = query.parsed::<Name>("grain", Code::BadRequest)?;
@@ -52,7 +51,7 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 #[utoipa::path(post, path = "/v1/backups", operation_id = "request_backups", tag = "backups",
     request_body(content = BackupBody, description = "May be left out"),
     responses((status = 200, description = "The series on which the work is pending", body = [BackupSeriesView])))]
-pub(super) async fn request(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(super) async fn request(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let BackupBody { grains, target, test, keep } = request.json_or_default()?;
     let ids = api.read(|cluster| requested_grains(cluster, &grains, target.as_ref()))?;
@@ -101,7 +100,7 @@ fn requested_grains(
 #[utoipa::path(post, path = "/v1/backups/discard", operation_id = "discard_backups", tag = "backups",
     request_body = BackupDiscardBody,
     responses((status = 204, description = "The next prune of each target frees their space")))]
-pub(super) async fn discard(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(super) async fn discard(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let BackupDiscardBody { backups } = request.json()?;
     api.propose(&request, BackupCommand::Discard { backups }.into()).await?;
@@ -112,7 +111,7 @@ pub(super) async fn discard(State(api): State<Api>, request: ApiRequest) -> ApiR
 #[utoipa::path(post, path = "/v1/backups/keep", operation_id = "keep_backups", tag = "backups",
     request_body = BackupKeepBody,
     responses((status = 204, description = "It is recorded")))]
-pub(super) async fn keep(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(super) async fn keep(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let BackupKeepBody { backups, keep } = request.json()?;
     api.propose(&request, BackupCommand::Keep { backups, keep }.into()).await?;
@@ -131,7 +130,7 @@ pub(super) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry
     request_body(content = BackupRestoreBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(super) async fn restore(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -222,11 +221,7 @@ fn plan_restore(
         ("for" = Option<String>, Query, description = "The simulated time; by default 365d"),
     ),
     responses((status = 200, description = "The backups at the end", body = SimulationView)))]
-pub(super) async fn simulation(
-    State(api): State<Api>,
-    Named(name): Named,
-    head: Head,
-) -> ApiResult {
+pub(super) async fn simulation(api: Api, Named(name): Named, head: Head) -> ApiResult {
     let query = head.query(&["stale", "for"])?;
     query.flag("stale")?;
     let duration = query.parsed::<Span>("for", Code::BadQuantity)?.unwrap_or(YEAR);

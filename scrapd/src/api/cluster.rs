@@ -3,7 +3,6 @@
 pub(super) mod arm;
 pub(super) mod health;
 
-use axum::extract::State;
 use scrap_schema::api::{ApiInfo, ClusterView, OrphanView, QuorumView, StateHash};
 use scrap_schema::problem::Code;
 
@@ -15,7 +14,7 @@ use super::view;
 /// Describes the node that handles the request: its version, its name and its cluster.
 #[utoipa::path(get, path = "/v1", tag = "cluster",
     responses((status = 200, description = "The node that handles the request", body = ApiInfo)))]
-pub(super) async fn info(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn info(api: Api, head: Head) -> ApiResult {
     head.query(&[])?;
     let node = api.node_name();
     api.read(|cluster| {
@@ -40,7 +39,7 @@ fn not_formed() -> ApiError {
 /// Returns the health of the cluster, with the reasons if it is not healthy.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "Health with its reasons", body = ClusterView)))]
-pub(super) async fn cluster(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn cluster(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     show(&api)
 }
@@ -55,7 +54,7 @@ pub(super) fn show(api: &Api) -> ApiResult {
 /// Returns the members of the consensus, and the effect of losing one more.
 #[utoipa::path(get, path = "/v1/cluster/quorum", tag = "cluster",
     responses((status = 200, description = "Votes and members", body = QuorumView)))]
-pub(super) async fn quorum(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn quorum(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     let consensus = &api.daemon.consensus;
     let part = view::MembershipProgress {
@@ -72,7 +71,7 @@ pub(super) async fn quorum(State(api): State<Api>, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/cluster/hash", tag = "cluster",
     params(("index" = Option<u64>, Query, description = "After this log index; the newest by default")),
     responses((status = 200, description = "The hash", body = StateHash)))]
-pub(super) async fn hash(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn hash(api: Api, head: Head) -> ApiResult {
     let wanted = head.query(&["index"])?.number("index")?;
     let consensus = &api.daemon.consensus;
     let Some((index, hash)) = consensus.hash_at(wanted) else {
@@ -95,7 +94,7 @@ pub(super) async fn hash(State(api): State<Api>, head: Head) -> ApiResult {
 /// Lists all orphans: diverged data that the cluster has preserved.
 #[utoipa::path(get, path = "/v1/orphans", tag = "orphans",
     responses((status = 200, description = "By grain, epoch and node", body = [OrphanView])))]
-pub(super) async fn orphans(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn orphans(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     Ok(api.with_view_input(|input| {
         let orphans = input.cluster.orphans.values();
@@ -108,7 +107,7 @@ pub(super) async fn orphans(State(api): State<Api>, head: Head) -> ApiResult {
 /// Returns an orphan.
 #[utoipa::path(get, path = "/v1/orphans/{id}", tag = "orphans",
     responses((status = 200, description = "The orphan", body = OrphanView)))]
-pub(super) async fn orphan(State(api): State<Api>, Named(id): Named, head: Head) -> ApiResult {
+pub(super) async fn orphan(api: Api, Named(id): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     api.with_view_input(|input| {
         let mut orphans = input.cluster.orphans.values();

@@ -15,7 +15,6 @@ pub(super) mod terminal;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Grain};
@@ -56,7 +55,7 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
     ),
     responses((status = 200, description = "Grains by name", body = [GrainView])))]
 pub(super) async fn list(
-    State(api): State<Api>,
+    api: Api,
     Extension(principal): Extension<Principal>,
     head: Head,
 ) -> ApiResult {
@@ -85,11 +84,7 @@ pub(super) async fn list(
 #[utoipa::path(post, path = "/v1/grains", tag = "grains",
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 202, description = "The operation that creates the grain", body = OperationView)))]
-pub(super) async fn create(
-    State(api): State<Api>,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) -> ApiResult {
     let query = request.query(&["wait"])?;
     let wait = request.wait(&query)?;
     let definition = grain_definition(request.manifest()?)?;
@@ -106,7 +101,7 @@ pub(super) async fn create(
 /// Returns a grain by name or id.
 #[utoipa::path(get, path = "/v1/grains/{name}", tag = "grains",
     responses((status = 200, description = "The grain; its ETag is its modify index", body = GrainView)))]
-pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+pub(super) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     show(&api, |cluster| find_grain(cluster, &name))
 }
@@ -126,11 +121,7 @@ pub(super) fn show<'a>(
 #[utoipa::path(put, path = "/v1/grains/{name}", tag = "grains",
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
-pub(super) async fn put(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let query = request.query(&["force"])?;
     let (manifest, version) = request.returned_manifest()?;
     let text = grain_definition(manifest)?;
@@ -147,11 +138,7 @@ pub(super) async fn put(
 #[utoipa::path(patch, path = "/v1/grains/{name}", tag = "grains",
     request_body(content((GrainPatch = "application/merge-patch+json"), (GrainPatch = "application/json"))),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
-pub(super) async fn patch(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn patch(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     const TRIES: u32 = 3;
     let query = request.query(&["force"])?;
     let patch = request.patch()?;
@@ -255,11 +242,7 @@ pub(super) fn grain_definition(manifest: Manifest) -> ApiResult<GrainDefinition>
         (status = 200, description = "The grain in the trash, with its ETag; with `dryRun`, what would be removed", body = GrainOrPlan),
         (status = 204, description = "The grain was deleted permanently (`purge`)"),
     ))]
-pub(super) async fn delete(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let query = request.query(&[
         "purge",
         "discardOrphans",
@@ -416,11 +399,7 @@ fn removal_plan(
 /// Restores a grain from the trash.
 #[utoipa::path(post, path = "/v1/grains/{name}/undelete", tag = "grains",
     responses((status = 200, description = "The restored grain", body = GrainView)))]
-pub(super) async fn undelete(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn undelete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let grain = api.read(|cluster| find_grain_to_undelete(cluster, &name).map(|grain| grain.id))?;

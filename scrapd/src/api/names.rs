@@ -1,6 +1,5 @@
 //! `/v1/grains/{name}/rename` and `/v1/nodes/{name}/rename`: gives grains and nodes other names.
 
-use axum::extract::State;
 use scrap_decide::cluster::Cluster;
 use scrap_schema::api::{GrainView, NodeView, RenameBody};
 use scrap_schema::command::Command;
@@ -18,11 +17,7 @@ use super::{grains, nodes};
 #[utoipa::path(post, path = "/v1/grains/{name}/rename", tag = "grains",
     request_body = RenameBody,
     responses((status = 200, description = "The grain with its new name", body = GrainView)))]
-pub(super) async fn rename_grain(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn rename_grain(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let to = new_name(&request)?;
     let (grain, from) = find_to_rename(&api, &request, &name, &to, |cluster, name| {
         find_grain_anywhere(cluster, name).map(|grain| (grain.id, grain.name.clone()))
@@ -37,11 +32,7 @@ pub(super) async fn rename_grain(
 #[utoipa::path(post, path = "/v1/nodes/{name}/rename", tag = "nodes",
     request_body = RenameBody,
     responses((status = 200, description = "The node with its new name", body = NodeView)))]
-pub(super) async fn rename_node(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn rename_node(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let to = new_name(&request)?;
     let (node, from) = find_to_rename(&api, &request, &name, &to, |cluster, name| {
         find_node(cluster, name).map(|node| (node.id, node.name.clone()))

@@ -4,7 +4,6 @@ pub(super) mod battery;
 pub(super) mod logs;
 pub(super) mod power;
 
-use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
@@ -33,7 +32,7 @@ use crate::trust::{CertificateSigningRequest, CertificateSubject, TrustError, ip
 /// Lists all nodes by name.
 #[utoipa::path(get, path = "/v1/nodes", operation_id = "list_nodes", tag = "nodes",
     responses((status = 200, description = "Nodes by name", body = [NodeView])))]
-pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     Ok(api.with_view_input(|input| {
         let mut nodes: Vec<&Node> = input.cluster.nodes.values().collect();
@@ -46,7 +45,7 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 /// Returns a node.
 #[utoipa::path(get, path = "/v1/nodes/{name}", operation_id = "get_node", tag = "nodes",
     responses((status = 200, description = "The node; its ETag is its modify index", body = NodeView)))]
-pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+pub(super) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     show(&api, &name)
 }
@@ -66,11 +65,7 @@ pub(super) fn find_node_id(api: &Api, name: &str) -> ApiResult<NodeId> {
 #[utoipa::path(put, path = "/v1/nodes/{name}", operation_id = "put_node", tag = "nodes",
     request_body(content((NodeManifest = "application/json"), (NodeManifest = "application/yaml"))),
     responses((status = 200, description = "The node after the change", body = NodeView)))]
-pub(super) async fn put(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let query = request.query(&["force"])?;
     let (manifest, version) = request.returned_manifest()?;
     let ManifestKind::Node(spec) = &manifest.kind else {
@@ -96,7 +91,7 @@ pub(super) async fn put(
 /// Describes the invitation with which the request is sent, and the backends that the new node needs.
 #[utoipa::path(get, path = "/v1/invitation", operation_id = "get_invitation", tag = "nodes",
     responses((status = 200, description = "What the new node needs", body = InvitationView)))]
-pub(super) async fn invitation(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(super) async fn invitation(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let storage = api.daemon.host.datasets.backend();
     Ok(api.read(|cluster| {
@@ -118,7 +113,7 @@ pub(super) async fn invitation(State(api): State<Api>, request: ApiRequest) -> A
 #[utoipa::path(post, path = "/v1/nodes", tag = "nodes",
     request_body = JoinBody,
     responses((status = 201, description = "The machine is a member now", body = Joined)))]
-pub(super) async fn join(State(api): State<Api>, api_request: ApiRequest) -> ApiResult {
+pub(super) async fn join(api: Api, api_request: ApiRequest) -> ApiResult {
     api_request.query(&[])?;
     let JoinBody { name, role, labels, addresses, facts, request } = api_request.json()?;
     check_addresses(&addresses.api, "/addresses/api")?;
@@ -211,7 +206,7 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
     request_body(content = DrainBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(super) async fn drain(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -239,33 +234,21 @@ pub(super) async fn drain(
 /// Ends the drain of a node, so that it can run grains again.
 #[utoipa::path(post, path = "/v1/nodes/{name}/undrain", tag = "nodes",
     responses((status = 200, description = "The node", body = NodeView)))]
-pub(super) async fn undrain(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn undrain(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     change_node(&api, &request, &name, |node| Command::UndrainNode { node }).await
 }
 
 /// Prevents new grains and copies on a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/cordon", tag = "nodes",
     responses((status = 200, description = "The node", body = NodeView)))]
-pub(super) async fn cordon(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn cordon(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     change_node(&api, &request, &name, |node| Command::SetCordon { node, cordoned: true }).await
 }
 
 /// Allows new grains and copies on a node again.
 #[utoipa::path(post, path = "/v1/nodes/{name}/uncordon", tag = "nodes",
     responses((status = 200, description = "The node", body = NodeView)))]
-pub(super) async fn uncordon(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn uncordon(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     change_node(&api, &request, &name, |node| Command::SetCordon { node, cordoned: false }).await
 }
 
@@ -292,11 +275,7 @@ async fn change_node(
         (status = 200, description = "What would be removed (`dryRun`)", body = DryRun),
         (status = 204, description = "The node was removed"),
     ))]
-pub(super) async fn delete(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let query = request.query(&["dryRun", "force", "leaveOrphans"])?;
     request.expect_no_body()?;
     let leave_orphans = query.flag("leaveOrphans")?;

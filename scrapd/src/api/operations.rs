@@ -3,7 +3,6 @@
 use std::cmp::Reverse;
 
 use axum::Extension;
-use axum::extract::State;
 use scrap_schema::access::Role;
 use scrap_schema::api::OperationView;
 use scrap_schema::command::Command;
@@ -29,7 +28,7 @@ const LIMIT: u64 = 100;
     ),
     responses((status = 200, description = "Newest first", body = [OperationView])))]
 pub(super) async fn list(
-    State(api): State<Api>,
+    api: Api,
     Extension(principal): Extension<Principal>,
     head: Head,
 ) -> ApiResult {
@@ -56,7 +55,7 @@ pub(super) async fn list(
     params(("wait" = Option<String>, Query, description = "Maximum time to wait until it ends: `30s`")),
     responses((status = 200, description = "The operation", body = OperationView)))]
 pub(super) async fn get(
-    State(api): State<Api>,
+    api: Api,
     Extension(principal): Extension<Principal>,
     Named(id): Named,
     closing: StreamGuard,
@@ -84,7 +83,7 @@ fn check_visible(api: &Api, principal: &Principal, id: OperationId) -> ApiResult
 #[utoipa::path(delete, path = "/v1/operations/{id}", tag = "operations",
     responses((status = 202, description = "The operation, which is being undone", body = OperationView)))]
 pub(super) async fn cancel(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: ApiRequest,

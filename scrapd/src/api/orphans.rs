@@ -2,7 +2,7 @@
 
 pub(super) mod files;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use scrap_decide::apply::orphan_gone_with;
@@ -36,7 +36,7 @@ const CHANGES_MAX: u64 = 100_000;
 #[utoipa::path(get, path = "/v1/orphans/{id}/diff", tag = "orphans",
     params(("limit" = Option<u64>, Query, description = "Maximum number of changes; 1000 by default")),
     responses((status = 200, description = "The changes since the common state", body = OrphanDiff)))]
-pub(super) async fn diff(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
+pub(super) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiResult {
     let limit = QueryParams::of(request.uri(), &["limit"])?.number("limit")?.unwrap_or(CHANGES);
     let (orphan, id) = match locate(&api, id, request).await? {
         LocatedOrphan::Here(orphan, id) => (orphan, id),
@@ -56,7 +56,7 @@ pub(super) async fn diff(State(api): State<Api>, Named(id): Named, request: Requ
 /// Mounts an orphan read-only in a directory of its node.
 #[utoipa::path(post, path = "/v1/orphans/{id}/view", operation_id = "view_orphan", tag = "orphans",
     responses((status = 200, description = "The directory where the orphan is mounted", body = OrphanMount)))]
-pub(super) async fn view(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
+pub(super) async fn view(api: Api, Named(id): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
     let who = authorization::count_audited_action(&api, &request)?;
     let (orphan, id) = match locate(&api, id, request).await? {
@@ -72,11 +72,7 @@ pub(super) async fn view(State(api): State<Api>, Named(id): Named, request: Requ
 /// Unmounts an orphan.
 #[utoipa::path(delete, path = "/v1/orphans/{id}/view", operation_id = "conceal", tag = "orphans",
     responses((status = 204, description = "The orphan is not mounted any more")))]
-pub(super) async fn unmount(
-    State(api): State<Api>,
-    Named(id): Named,
-    request: Request,
-) -> ApiResult {
+pub(super) async fn unmount(api: Api, Named(id): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
     match locate(&api, id, request).await? {
         LocatedOrphan::Here(orphan, _) => {
@@ -92,7 +88,7 @@ pub(super) async fn unmount(
     request_body = ForkBody,
     responses(PlannedOrStarted))]
 pub(super) async fn fork(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -153,7 +149,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     request_body(content = PromoteBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(super) async fn promote(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -217,7 +213,7 @@ fn client_name(request: &ApiRequest) -> String {
     request_body(content = DiscardBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(super) async fn discard(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: ApiRequest,

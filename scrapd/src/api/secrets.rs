@@ -1,7 +1,6 @@
 //! `/v1/secrets`: secrets of grains, for example passwords and keys. The API accepts their values but never returns
 //! them.
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::cluster::{Cluster, SecretState};
@@ -27,7 +26,7 @@ fn view(cluster: &Cluster, name: &Name, secret: &SecretState) -> SecretView {
 /// Lists all secrets by name, without their values.
 #[utoipa::path(get, path = "/v1/secrets", operation_id = "list_secrets", tag = "secrets",
     responses((status = 200, description = "Secrets by name", body = [SecretView])))]
-pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     Ok(api.read(|cluster| {
         let secrets = cluster.secrets.iter();
@@ -41,11 +40,7 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 #[utoipa::path(put, path = "/v1/secrets/{name}", operation_id = "put_secret", tag = "secrets",
     request_body(content = String, description = "The value of the secret", content_type = "application/octet-stream"),
     responses((status = 200, description = "The secret, without its value", body = SecretView)))]
-pub(super) async fn put(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let name: Name = name.parse()?;
     if request.body.is_empty() || request.body.len() > SECRET_MAX {
@@ -74,11 +69,7 @@ pub(super) async fn put(
 /// Removes a secret that no grain uses.
 #[utoipa::path(delete, path = "/v1/secrets/{name}", operation_id = "delete_secret", tag = "secrets",
     responses((status = 204, description = "It was removed")))]
-pub(super) async fn delete(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let name: Name = name.parse()?;

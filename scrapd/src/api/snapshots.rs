@@ -6,7 +6,6 @@ pub(super) mod removal;
 
 use std::time::Duration;
 
-use axum::extract::State;
 use futures_util::future::join_all;
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::snapshot_choice::{self, NotChosen, choose, is_usable, user_name};
@@ -36,7 +35,7 @@ type NodeSnapshots = (NodeId, Option<Vec<SnapshotReport>>);
 #[utoipa::path(get, path = "/v1/grains/{name}/snapshots", tag = "grains",
     params(("snapshot" = Option<String>, Query, description = "Only the snapshot that this text selects: a name, a guid or the first digits of it, or a time")),
     responses((status = 200, description = "Oldest first", body = SnapshotsView)))]
-pub(super) async fn snapshots(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+pub(super) async fn snapshots(api: Api, Named(name): Named, head: Head) -> ApiResult {
     let query = head.query(&["snapshot", "stale"])?;
     query.flag("stale")?;
     let (index, grain) = api

@@ -1,8 +1,11 @@
 //! Gives handlers access to the daemon and to the replicated state.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Json;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Grain};
@@ -21,6 +24,13 @@ use super::view::{self, RaftStatus, ViewInput};
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) daemon: Arc<Daemon>,
+}
+
+impl FromRequestParts<Api> for Api {
+    type Rejection = Infallible;
+    async fn from_request_parts(_: &mut Parts, api: &Api) -> Result<Self, Infallible> {
+        Ok(api.clone())
+    }
 }
 
 /// If there is no leader for longer than this, a majority of the voters cannot be reached.

@@ -1,6 +1,6 @@
 //! `/v1/templates`: base images of grains. A node imports the archives that clients upload to it.
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, TemplateState};
@@ -20,7 +20,7 @@ use crate::logging::chain;
 /// Lists all templates by name.
 #[utoipa::path(get, path = "/v1/templates", operation_id = "list_templates", tag = "templates",
     responses((status = 200, description = "Templates by name", body = [TemplateView])))]
-pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     Ok(api.with_view_input(|input| {
         let templates = input.cluster.templates.values();
@@ -34,7 +34,7 @@ pub(super) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 /// Returns a template.
 #[utoipa::path(get, path = "/v1/templates/{name}", operation_id = "get_template", tag = "templates",
     responses((status = 200, description = "The template; its ETag is its modify index", body = TemplateView)))]
-pub(super) async fn get(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+pub(super) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     show(&api, &name)
 }
@@ -60,11 +60,7 @@ fn find<'a>(cluster: &'a Cluster, text: &str) -> ApiResult<&'a TemplateState> {
 /// Removes a template that no grain uses, on every node.
 #[utoipa::path(delete, path = "/v1/templates/{name}", operation_id = "delete_template", tag = "templates",
     responses((status = 204, description = "It was removed")))]
-pub(super) async fn delete(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     let query = request.query(&["force"])?;
     request.expect_no_body()?;
     let template = api.read(|cluster| find(cluster, &name).map(|template| template.id))?;
@@ -82,7 +78,7 @@ pub(super) async fn delete(
     ),
     request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "A tar archive of a Linux or FreeBSD system, of an OCI image, or of a Bastille or iocage jail, optionally compressed with zstd, xz or gzip. It is streamed, so only the free space limits its size"),
     responses((status = 201, description = "The template", body = TemplateView)))]
-pub(super) async fn import(State(api): State<Api>, request: Request) -> ApiResult {
+pub(super) async fn import(api: Api, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["name", "description", "arch"])?;
     let name = query.parsed::<Name>("name", Code::BadRequest)?;
     let name = name.ok_or_else(|| {

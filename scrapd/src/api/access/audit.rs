@@ -1,6 +1,5 @@
 //! `/v1/audit`: the audit log of changes, rejected requests and sessions inside grains.
 
-use axum::extract::State;
 use scrap_schema::api::AuditView;
 use scrap_schema::audit::AuditEntry;
 
@@ -18,7 +17,7 @@ const LIMIT: u64 = 100;
         ("limit" = Option<u64>, Query, description = "Maximum number; 100 by default"),
     ),
     responses((status = 200, description = "Oldest first", body = AuditView)))]
-pub(crate) async fn audit(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn audit(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["since", "limit", "stale"])?;
     query.flag("stale")?;
     let since = query.number("since")?;

@@ -2,7 +2,6 @@
 //! handles logins, so the section `[login]` of the configuration must be the same on every node.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_schema::access::{Grant, Role};
@@ -65,7 +64,7 @@ fn failure(api: &Api, error: &LoginError) -> ApiError {
 /// Returns the identity provider, and a connection string without a token.
 #[utoipa::path(get, path = "/v1/login", tag = "tokens",
     responses((status = 200, description = "The identity provider", body = LoginView)))]
-pub(crate) async fn view(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn view(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     let issuer = login(&api)?.config().issuer.clone();
     let pass = tokens::connection_string(&api, None)?.expose_secret();
@@ -76,7 +75,7 @@ pub(crate) async fn view(State(api): State<Api>, head: Head) -> ApiResult {
 #[utoipa::path(post, path = "/v1/login", tag = "tokens",
     request_body = LoginBody,
     responses((status = 200, description = "The page to open", body = LoginStarted)))]
-pub(crate) async fn begin(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn begin(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let login = login(&api)?;
     let LoginBody { redirect } = request.json_or_default()?;
@@ -101,7 +100,7 @@ fn acquire_login_slot() -> ApiResult<tokio::sync::SemaphorePermit<'static>> {
     request_body = LoginCompletion,
     responses((status = 201, description = "The token with its secret", body = TokenMade),
               (status = 202, description = "The user has not approved the login yet. Repeat the request")))]
-pub(crate) async fn end(State(api): State<Api>, mut request: ApiRequest) -> ApiResult {
+pub(crate) async fn end(api: Api, mut request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let shown: LoginCompletion = request.json()?;
     let login = login(&api)?;
@@ -157,11 +156,7 @@ fn token_name(person: &str) -> ApiResult<Name> {
 #[utoipa::path(delete, path = "/v1/login/{name}", operation_id = "leave", tag = "tokens",
     params(("name" = String, Path, description = "The name of that token")),
     responses((status = 204, description = "It was removed")))]
-pub(crate) async fn logout(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn logout(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let name: Name = name.parse()?;

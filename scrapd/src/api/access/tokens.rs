@@ -1,7 +1,6 @@
 //! `/v1/tokens`: tokens for users, programs and new machines. The secret of a token is returned only once, when it is
 //! created.
 
-use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Node, TokenState};
@@ -39,7 +38,7 @@ fn view(cluster: &Cluster, name: &Name, token: &TokenState) -> TokenView {
 /// Lists all tokens by name, without their secrets.
 #[utoipa::path(get, path = "/v1/tokens", operation_id = "list_tokens", tag = "tokens",
     responses((status = 200, description = "Tokens by name", body = [TokenView])))]
-pub(crate) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     Ok(api.read(|cluster| {
         let tokens = cluster.tokens.iter();
@@ -53,7 +52,7 @@ pub(crate) async fn list(State(api): State<Api>, head: Head) -> ApiResult {
 #[utoipa::path(post, path = "/v1/tokens", operation_id = "create_token", tag = "tokens",
     request_body = TokenBody,
     responses((status = 201, description = "The token with its secret", body = TokenMade)))]
-pub(crate) async fn create(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn create(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let TokenBody { name, role, grains, node, expires } = request.json()?;
     let (usual, longest) = if role == Role::Join { (HOUR, DAY) } else { (YEAR, LONGEST) };
@@ -136,11 +135,7 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
 /// Revokes a token and ends its open streams and sessions.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", tag = "tokens",
     responses((status = 204, description = "It was removed")))]
-pub(crate) async fn revoke(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn revoke(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let name: Name = name.parse()?;
@@ -151,7 +146,7 @@ pub(crate) async fn revoke(
 /// Returns the certificates of the cluster's authority, which verify its nodes (PEM).
 #[utoipa::path(get, path = "/v1/authority", tag = "tokens",
     responses((status = 200, description = "Certificates", body = String, content_type = "application/x-pem-file")))]
-pub(crate) async fn authority(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn authority(api: Api, head: Head) -> ApiResult {
     head.query(&[])?;
     let roots = api.daemon.certificates.files.roots();
     let roots =

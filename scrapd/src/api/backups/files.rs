@@ -1,7 +1,7 @@
 //! `/v1/backups/{id}/files` and `/v1/backups/{id}/download`: the files in a backup, read on a node that can reach its
 //! target.
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::Response;
 use scrap_decide::backup::node_of_target;
 use scrap_decide::cluster::Cluster;
@@ -114,7 +114,7 @@ async fn locate(
 #[utoipa::path(get, path = "/v1/backups/{id}/files", operation_id = "list_backup_files", tag = "backups",
     params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let wanted = match locate(&api, &id, &query, request).await? {
         Ok(wanted) => wanted,
@@ -138,7 +138,7 @@ pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Req
     ),
     responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or `application/x-tar`", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: Request,

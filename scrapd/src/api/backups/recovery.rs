@@ -1,6 +1,5 @@
 //! `/v1/recovery-key` and `/v1/recover`: the key for the backups of this cluster, and the recovery of a lost one.
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_schema::api::{RecoverBody, RecoverPoolsBody, RecoveryKeyBody, RecoveryView};
@@ -23,7 +22,7 @@ fn no_ca_key() -> ApiError {
 /// Returns the recovery key. The audit log records each request.
 #[utoipa::path(get, path = "/v1/recovery-key", operation_id = "get_recovery_key", tag = "backups",
     responses((status = 200, description = "The key", body = RecoveryKeyBody)))]
-pub(crate) async fn get_key(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn get_key(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let key = recovery_key(&api.daemon.certificates)?.ok_or_else(no_ca_key)?;
     api.daemon.audit_buffer.record(&request.principal.who, "read the recovery key", None);
@@ -35,7 +34,7 @@ pub(crate) async fn get_key(State(api): State<Api>, request: ApiRequest) -> ApiR
 #[utoipa::path(put, path = "/v1/recovery-key", operation_id = "put_recovery_key", tag = "backups",
     request_body = RecoveryKeyBody,
     responses((status = 204, description = "It was replaced")))]
-pub(crate) async fn put_key(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn put_key(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let body: RecoveryKeyBody = request.json()?;
     let key = body.key.parse::<RecoveryKey>();
@@ -53,7 +52,7 @@ pub(crate) async fn put_key(State(api): State<Api>, request: ApiRequest) -> ApiR
 #[utoipa::path(post, path = "/v1/recover/target", operation_id = "recover_from_target", tag = "backups",
     request_body = RecoverBody,
     responses((status = 200, description = "What is recovered, and what is missing", body = RecoveryView)))]
-pub(crate) async fn from_target(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn from_target(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let mut body: RecoverBody = request.json()?;
     let is_local =
@@ -77,7 +76,7 @@ pub(crate) async fn from_target(State(api): State<Api>, request: ApiRequest) -> 
 #[utoipa::path(post, path = "/v1/recover/pools", operation_id = "recover_from_pools", tag = "backups",
     request_body(content = RecoverPoolsBody, description = "May be left out"),
     responses((status = 200, description = "What is recovered, and what is missing", body = RecoveryView)))]
-pub(crate) async fn from_pools(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn from_pools(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let RecoverPoolsBody { dry_run } = request.json_or_default()?;
     let view =

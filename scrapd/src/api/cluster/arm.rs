@@ -1,7 +1,6 @@
 //! `/v1/cluster/disarm` and `…/arm`: switches automatic failover off during work on the network or on machines, and on
 //! again.
 
-use axum::extract::State;
 use scrap_host::os::clock;
 use scrap_schema::api::{ArmBody, ClusterView, DisarmBody};
 use scrap_schema::command::Command;
@@ -19,7 +18,7 @@ use crate::api::state::{Api, find_node};
 #[utoipa::path(post, path = "/v1/cluster/disarm", tag = "cluster",
     request_body(content = DisarmBody, description = "May be left out"),
     responses((status = 200, description = "The cluster after the change", body = ClusterView)))]
-pub(crate) async fn disarm(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn disarm(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let DisarmBody { node, r#for, by } = request.json_or_default()?;
     let (node, by) = (scope(&api, node.as_ref())?, person_name(by.as_deref())?);
@@ -32,7 +31,7 @@ pub(crate) async fn disarm(State(api): State<Api>, request: ApiRequest) -> ApiRe
 #[utoipa::path(post, path = "/v1/cluster/arm", tag = "cluster",
     request_body(content = ArmBody, description = "May be left out"),
     responses((status = 200, description = "The cluster after the change", body = ClusterView)))]
-pub(crate) async fn arm(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn arm(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let ArmBody { node, by } = request.json_or_default()?;
     let (node, by) = (scope(&api, node.as_ref())?, person_name(by.as_deref())?);

@@ -1,6 +1,5 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
-use axum::extract::State;
 use scrap_decide::cluster::{Grain, Stage};
 use scrap_decide::health::has_program_failed;
 use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
@@ -50,7 +49,7 @@ pub(crate) fn find_grain_id(api: &Api, name: &str) -> ApiResult<GrainId> {
 #[utoipa::path(post, path = "/v1/grains/{name}/start", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn start(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -94,7 +93,7 @@ pub(crate) async fn restart_failed_grain(
 #[utoipa::path(post, path = "/v1/grains/{name}/stop", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn stop(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -108,7 +107,7 @@ pub(crate) async fn stop(
 #[utoipa::path(post, path = "/v1/grains/{name}/restart", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn restart(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -123,7 +122,7 @@ pub(crate) async fn restart(
     request_body(content = MigrateBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(crate) async fn migrate(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -179,7 +178,7 @@ fn check_migration_target(
     request_body(content = FailoverBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(crate) async fn failover(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -264,7 +263,7 @@ pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
     request_body = SnapshotBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn snapshot(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -288,7 +287,7 @@ pub(crate) async fn snapshot(
     request_body = RestoreBody,
     responses(PlannedOrStarted))]
 pub(crate) async fn restore(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -326,7 +325,7 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     request_body = CloneBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
 pub(crate) async fn clone(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: ApiRequest,
@@ -370,7 +369,7 @@ pub(crate) async fn clone(
 /// Rates all nodes as places for a grain.
 #[utoipa::path(get, path = "/v1/grains/{name}/placement", tag = "grains",
     responses((status = 200, description = "Best first", body = PlacementView)))]
-pub(crate) async fn placement(State(api): State<Api>, Named(name): Named, head: Head) -> ApiResult {
+pub(crate) async fn placement(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     api.with_view_input(|input| {
         let grain = find_grain(input.cluster, &name)?;
@@ -387,7 +386,7 @@ pub(crate) async fn placement(State(api): State<Api>, Named(name): Named, head: 
 #[utoipa::path(post, path = "/v1/place", tag = "grains",
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 200, description = "Best first. No grain is created", body = PlacementView)))]
-pub(crate) async fn place_new(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn place_new(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let definition = grain_definition(request.manifest()?)?;
     api.ensure_linearizable().await?;

@@ -2,7 +2,7 @@
 //! passed to a shell.
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use scrap_host::runtime::{Exec, Runtime, RuntimeCause, RuntimeError};
 use scrap_schema::api::{ExecBody, ExecEnd};
 use scrap_schema::problem::Code;
@@ -30,7 +30,7 @@ const NOT_EXECUTABLE: i32 = 126;
     responses((status = 200, description = "Frames: kind (1 byte: 1 stdout, 2 stderr, 3 end), length (4 bytes, big endian), payload. The payload of the end is an ExecEnd as JSON",
         content((ExecEnd = "application/octet-stream")))))]
 pub(crate) async fn exec(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

@@ -6,7 +6,7 @@ use std::io;
 use std::process::ExitStatus;
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
@@ -69,7 +69,7 @@ struct CopyProgram {
         (status = 204, description = "The copy is complete"),
     ))]
 pub(crate) async fn upload(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

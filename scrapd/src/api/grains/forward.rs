@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::StreamExt;
@@ -43,7 +43,7 @@ const RUN_CHECK: Duration = Duration::from_millis(200);
     request_body(content = String, description = "Its end closes only this direction", content_type = "application/octet-stream"),
     responses((status = 200, description = "The bytes from the program", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn forward(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::stream::unfold;
@@ -36,7 +36,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
     ),
     responses((status = 200, description = "The text as it was written. `x-scrap-missing` names the nodes whose part of the log is missing, because they do not answer", body = String, content_type = "text/plain")))]
 pub(crate) async fn logs(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

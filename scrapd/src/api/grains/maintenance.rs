@@ -1,6 +1,5 @@
 //! `/v1/grains/{name}/maintenance`: begins and ends the maintenance of a grain.
 
-use axum::extract::State;
 use scrap_host::os::clock;
 use scrap_schema::api::{GrainView, MaintenanceBody};
 use scrap_schema::command::Command;
@@ -24,11 +23,7 @@ const MAX: Span = Span::from_secs(24 * 3_600);
 #[utoipa::path(post, path = "/v1/grains/{name}/maintenance", tag = "grains",
     request_body(content = MaintenanceBody, description = "May be left out"),
     responses((status = 200, description = "The grain after the change", body = GrainView)))]
-pub(crate) async fn maintenance(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn maintenance(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let MaintenanceBody { r#for, end } = request.json_or_default()?;
     let span = r#for.unwrap_or(DEFAULT);

@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/services`: the services inside a grain, as its init system reports them on the owner node.
 
 use axum::Json;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::IntoResponse;
 use scrap_host::runtime::{Activity, Runtime, ServiceState};
 use scrap_schema::api::{ServiceActivity, ServiceView, ServicesView};
@@ -14,11 +14,7 @@ use crate::api::state::Api;
 /// Lists the services inside a grain, as its init system reports them.
 #[utoipa::path(get, path = "/v1/grains/{name}/services", tag = "grains",
     responses((status = 200, description = "Services by name. Empty if the init system does not list them", body = ServicesView)))]
-pub(crate) async fn services(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: Request,
-) -> ApiResult {
+pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
     let (grain, name) = match route_to_owner(&api, &name, request).await? {
         Routed::Here { grain, name, request: _ } => (grain, name),

@@ -2,7 +2,7 @@
 //! consist of frames.
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use scrap_schema::api::{ConsoleBody, ExecEnd, Window, terminal};
@@ -29,7 +29,7 @@ use crate::logging::chain;
     responses((status = 200, description = "Frames: kind (1 byte: 1 output, 3 end), length (4 bytes, big endian), payload. The payload of the end is an ExecEnd as JSON",
         content((ExecEnd = "application/octet-stream")))))]
 pub(crate) async fn console(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

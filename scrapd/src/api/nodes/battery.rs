@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use axum::extract::State;
 use scrap_host::os::wake;
 use scrap_schema::api::{NodeView, PowerBody, WakeBody, WakeView};
 use scrap_schema::command::Command;
@@ -20,11 +19,7 @@ use crate::api::state::{Api, find_node, fresh_operation, json_response};
 #[utoipa::path(post, path = "/v1/nodes/{name}/power", operation_id = "report_power", tag = "nodes",
     request_body = PowerBody,
     responses((status = 200, description = "The node after the change", body = NodeView)))]
-pub(crate) async fn power(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn power(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let PowerBody { supply, runtime } = request.json()?;
     let node = find_node_id(&api, &name)?;
@@ -41,11 +36,7 @@ pub(crate) async fn power(
 #[utoipa::path(post, path = "/v1/nodes/{name}/wake", operation_id = "wake_node", tag = "nodes",
     request_body(content = WakeBody, description = "May be left out"),
     responses((status = 200, description = "The packet was sent", body = WakeView)))]
-pub(crate) async fn wake(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn wake(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let body: WakeBody = request.json_or_default()?;
     let (index, node, reported, own) = api.read(|cluster| {

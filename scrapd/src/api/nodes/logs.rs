@@ -3,7 +3,7 @@
 use std::io;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::stream::unfold;
@@ -26,7 +26,7 @@ use crate::grains::grain_log::PIECE;
     ),
     responses((status = 200, description = "The newest lines, a few MiB", body = String, content_type = "text/plain")))]
 pub(crate) async fn node_logs(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

@@ -1,6 +1,5 @@
 //! `/v1/nodes/{name}/confirm-off` and `…/fence-test`: confirms that a node is off, and tests its fence device.
 
-use axum::extract::State;
 use scrap_decide::preview;
 use scrap_host::os::{clock, fence};
 use scrap_schema::api::{ConfirmOffBody, DryRun, FenceTest};
@@ -23,11 +22,7 @@ const BY_MAX: usize = 80;
 #[utoipa::path(post, path = "/v1/nodes/{name}/confirm-off", tag = "nodes",
     request_body(content = ConfirmOffBody, description = "May be left out"),
     responses((status = 200, description = "What would happen with each of its grains (`dryRun`), or the node", body = NodeOrPlan)))]
-pub(crate) async fn confirm_off(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn confirm_off(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let body: ConfirmOffBody = request.json_or_default()?;
     let confirmation = confirmed_by(body.by.as_deref())?;
@@ -78,11 +73,7 @@ fn confirm_off_plan(
 /// The node that handles the request runs the query with its own settings. It changes nothing.
 #[utoipa::path(post, path = "/v1/nodes/{name}/fence-test", tag = "nodes",
     responses((status = 200, description = "The power state that the fence device reports", body = FenceTest)))]
-pub(crate) async fn fence_test(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn fence_test(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     request.expect_no_body()?;
     let (index, node, settings, spec) = api.read(|cluster| {

@@ -2,7 +2,7 @@
 //! the grain lacks into the grain.
 
 use axum::body::Body;
-use axum::extract::{FromRequest as _, Request, State};
+use axum::extract::{FromRequest as _, Request};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use axum::response::Response;
@@ -125,7 +125,7 @@ fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
 #[utoipa::path(get, path = "/v1/orphans/{id}/files", operation_id = "list_orphan_files", tag = "orphans",
     params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let wanted = match Wanted::locate(api, id, &query, request).await? {
         Ok(wanted) => wanted,
@@ -142,7 +142,7 @@ pub(crate) async fn files(State(api): State<Api>, Named(id): Named, request: Req
     params(("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain")),
     responses((status = 200, description = "The same as for a snapshot", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
@@ -169,7 +169,7 @@ pub(crate) async fn download(
     ),
     responses((status = 200, description = "The archive. Its paths begin at the root of the grain", body = String, content_type = "application/x-tar")))]
 pub(crate) async fn changes(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
@@ -195,7 +195,7 @@ pub(crate) async fn changes(
     request_body(content = OrphanCopyBody, description = "May be left out"),
     responses((status = 200, description = "The files that were copied, or would be (`dryRun`)", body = MissingFiles)))]
 pub(crate) async fn copy(
-    State(api): State<Api>,
+    api: Api,
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
@@ -220,14 +220,14 @@ pub(crate) async fn copy(
     let (path, exclude) = (path.unwrap_or_default(), exclude.join(SEPARATOR));
     let query = [("path", &*path), ("exclude", &exclude), ("all", &all), ("empty", &dry_run)];
     let read = for_client(&client, Method::GET, &format!("orphans/{id}/changes"), &query)?;
-    let archive = changes(State(api.clone()), Named(id), closing.clone(), read).await?;
+    let archive = changes(api.clone(), Named(id), closing.clone(), read).await?;
     if !archive.status().is_success() {
         return Ok(archive);
     }
     let query = [("path", "/"), ("unpack", "true"), ("missing", "true"), ("dryRun", &dry_run)];
     let write = for_client(&client, Method::POST, &format!("grains/{grain}/upload"), &query)?;
     let write = write.map(|_| archive.into_body());
-    files::upload(State(api), Named(grain.to_string()), closing, write).await
+    files::upload(api, Named(grain.to_string()), closing, write).await
 }
 
 /// Returns another request of the same client, so that the node that handles it checks the rights of this client.

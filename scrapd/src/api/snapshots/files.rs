@@ -2,7 +2,7 @@
 //! grain does not have to run. Without a snapshot, `grains::files` handles a download.
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::response::Response;
 use futures_util::stream::unfold;
 use scrap_decide::snapshot_choice::choose;
@@ -46,11 +46,7 @@ struct Wanted {
         ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
     ),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(
-    State(api): State<Api>,
-    Named(name): Named,
-    request: Request,
-) -> ApiResult {
+pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> ApiResult {
     let wanted = match locate(&api, &name, request).await? {
         Located::Here(wanted) => wanted,
         Located::Answered(response) => return Ok(response),
@@ -81,7 +77,7 @@ pub(crate) async fn files(
     ),
     responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or a folder as `application/x-tar`. A client that accepts `application/vnd.scrap.file+tar` gets a file in an archive, with all attributes", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
-    State(api): State<Api>,
+    api: Api,
     Named(name): Named,
     closing: StreamGuard,
     request: Request,

@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/snapshots/{id}`: deletes one snapshot.
 
+use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::cluster::Grain;
@@ -30,7 +30,7 @@ use crate::api::state::{Api, find_grain, json_response};
         (status = 204, description = "The snapshot was removed"),
     ))]
 pub(crate) async fn remove_snapshot(
-    State(api): State<Api>,
+    api: Api,
     path: Result<Path<(String, String)>, PathRejection>,
     request: ApiRequest,
 ) -> ApiResult {
