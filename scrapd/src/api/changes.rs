@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::apply::cancellable;
 use scrap_decide::cluster::{Cluster, Outcome};
@@ -171,17 +171,12 @@ impl Api {
 
 /// Returns an operation as a response: 202 while it runs, 200 if it has ended.
 pub(super) fn operation_answer(index: u64, view: &OperationView) -> Response {
-    let over = view.state.is_final();
-    let status = if over { StatusCode::OK } else { StatusCode::ACCEPTED };
-    let mut response = (status, json_response(index, view)).into_response();
-    let headers = response.headers_mut();
-    if let Ok(location) = HeaderValue::from_str(&format!("/v1/operations/{}", view.id)) {
-        headers.insert(header::LOCATION, location);
+    let location = [(header::LOCATION, format!("/v1/operations/{}", view.id))];
+    let response = (location, json_response(index, view)).into_response();
+    if view.state.is_final() {
+        return response;
     }
-    if !over {
-        headers.insert(header::RETRY_AFTER, HeaderValue::from(1_u16));
-    }
-    response
+    (StatusCode::ACCEPTED, [(header::RETRY_AFTER, "1")], response).into_response()
 }
 
 #[cfg(test)]

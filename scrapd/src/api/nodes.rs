@@ -4,7 +4,7 @@ pub(super) mod battery;
 pub(super) mod logs;
 pub(super) mod power;
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
 use scrap_decide::cluster::{Cluster, Node, Outcome};
@@ -160,11 +160,8 @@ pub(super) async fn join(api: Api, api_request: ApiRequest) -> ApiResult {
         members,
         storage: api.daemon.host.datasets.backend().map(str::to_owned),
     };
-    let mut response = (StatusCode::CREATED, json_response(index, joined)).into_response();
-    if let Ok(location) = HeaderValue::from_str(&format!("/v1/nodes/{name}")) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    Ok(response)
+    let location = [(header::LOCATION, format!("/v1/nodes/{name}"))];
+    Ok((StatusCode::CREATED, location, json_response(index, joined)).into_response())
 }
 
 /// Rejects a machine whose daemon is older than those of all members. The log can contain entries that it cannot decode.

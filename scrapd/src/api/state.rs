@@ -129,18 +129,12 @@ impl Api {
 
 /// Returns a JSON response with the log index of its content.
 pub(super) fn json_response(index: u64, body: impl Serialize) -> Response {
-    let mut response = Json(body).into_response();
-    response.headers_mut().insert(HEADER_INDEX, HeaderValue::from(index));
-    response
+    ([(HEADER_INDEX, HeaderValue::from(index))], Json(body)).into_response()
 }
 
 /// Returns a JSON response with one object, its log index and its ETag.
 pub(super) fn json_response_with_etag(index: u64, modified: u64, body: impl Serialize) -> Response {
-    let mut response = json_response(index, body);
-    if let Ok(tag) = HeaderValue::from_str(&format!("\"{modified}\"")) {
-        response.headers_mut().insert(header::ETAG, tag);
-    }
-    response
+    ([(header::ETAG, format!("\"{modified}\""))], json_response(index, body)).into_response()
 }
 
 /// Returns a new id. Newer ids are greater.

@@ -1,8 +1,8 @@
 //! `/v1/templates`: base images of grains. A node imports the archives that clients upload to it.
 
 use axum::extract::Request;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use scrap_decide::cluster::{Cluster, TemplateState};
 use scrap_schema::api::TemplateView;
 use scrap_schema::command::Command;
@@ -102,17 +102,8 @@ pub(super) async fn import(api: Api, request: Request) -> ApiResult {
         archive,
     )
     .await?;
-    let mut response = show(&api, &template.to_string())?;
-    *response.status_mut() = StatusCode::CREATED;
-    Ok(add_location(response, template))
-}
-
-fn add_location(mut response: Response, template: TemplateId) -> Response {
-    let address = format!("/v1/templates/{template}");
-    if let Ok(address) = axum::http::HeaderValue::from_str(&address) {
-        response.headers_mut().insert(axum::http::header::LOCATION, address);
-    }
-    response
+    let location = [(header::LOCATION, format!("/v1/templates/{template}"))];
+    Ok((StatusCode::CREATED, location, show(&api, &template.to_string())?).into_response())
 }
 
 impl From<ImportError> for ApiError {

@@ -97,12 +97,8 @@ pub(crate) async fn create_token(
     };
     let pass = connection_string(api, Some(token.clone()))?.expose_secret();
     let created = TokenMade { token: view, bearer: token.expose_secret(), pass };
-    let mut response: Response =
-        (StatusCode::CREATED, json_response(index, created)).into_response();
-    if let Ok(location) = HeaderValue::from_str("/v1/tokens") {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    Ok(no_store(response))
+    let location = [(header::LOCATION, "/v1/tokens")];
+    Ok(no_store((StatusCode::CREATED, location, json_response(index, created)).into_response()))
 }
 
 /// Forbids proxies and browsers to store a response.

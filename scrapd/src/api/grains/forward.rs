@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::Request;
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::IntoResponse;
 use futures_util::StreamExt;
 use scrap_host::runtime::{Listener, Runtime, RuntimeCause, RuntimeError};
 use scrap_schema::id::GrainId;
@@ -60,10 +60,8 @@ pub(crate) async fn forward(
     let input = request.into_body().into_data_stream();
     let (output, queue) = mpsc::channel(QUEUE);
     tokio::spawn(relay(program, input, output, wait_for_end(api, grain, closing)));
-    let mut response = Response::new(Body::from_stream(ReceiverStream::new(queue)));
-    let kind = HeaderValue::from_static("application/octet-stream");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(response)
+    let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
+    Ok((kind, Body::from_stream(ReceiverStream::new(queue))).into_response())
 }
 
 fn port(request: &Request) -> ApiResult<u16> {

@@ -4,8 +4,8 @@ use std::io;
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::IntoResponse;
 use futures_util::stream::unfold;
 use scrap_host::runtime::{LogChunk, log};
 use scrap_schema::problem::Code;
@@ -46,10 +46,8 @@ pub(crate) async fn node_logs(
         let piece = reading.next_piece().await?;
         Some((piece, reading))
     });
-    let mut response = Response::new(Body::from_stream(pieces));
-    let text = HeaderValue::from_static("text/plain; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, text);
-    Ok(response)
+    let kind = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
+    Ok((kind, Body::from_stream(pieces)).into_response())
 }
 
 /// Reads a part of this daemon's log on a thread that may block.
