@@ -40,11 +40,11 @@ pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["stale", "grain"])?;
     query.flag("stale")?;
     let grain = query.parsed::<Name>("grain", Code::BadRequest)?;
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let mut all = backup_series(input);
         all.retain(|series| grain.as_ref().is_none_or(|grain| series.status.grain == *grain));
-        json_response(input.cluster.index, all)
-    }))
+        Ok(all)
+    })
 }
 
 /// Requests backups or restore tests now. `pending` in their status shows when they have ended.
@@ -60,15 +60,15 @@ pub(super) async fn request(api: Api, request: ApiRequest) -> ApiResult {
         BackupCommand::Request { grains: ids, target: target.clone(), test, keep }.into(),
     )
     .await?;
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let mut all = backup_series(input);
         all.retain(|BackupSeriesView { status, .. }| {
             status.pending
                 && (grains.is_empty() || grains.contains(&status.grain))
                 && target.as_ref().is_none_or(|target| *target == status.target)
         });
-        json_response(input.cluster.index, all)
-    }))
+        Ok(all)
+    })
 }
 
 /// Returns the grains with these names, or all that have a target which can be reached.

@@ -45,10 +45,7 @@ pub(super) async fn cluster(api: Api, head: Head) -> ApiResult {
 }
 
 pub(super) fn show(api: &Api) -> ApiResult {
-    api.with_view_input(|input| {
-        let view = view::cluster(input).ok_or_else(not_formed)?;
-        Ok(json_response(input.cluster.index, view))
-    })
+    api.respond(|input| view::cluster(input).ok_or_else(not_formed))
 }
 
 /// Returns the members of the consensus, and the effect of losing one more.
@@ -61,10 +58,7 @@ pub(super) async fn quorum(api: Api, head: Head) -> ApiResult {
         changing: consensus.members().joint,
         behind: consensus.missing_entries(),
     };
-    api.with_view_input(|input| {
-        let view = view::quorum(input, &part).ok_or_else(not_formed)?;
-        Ok(json_response(input.cluster.index, view))
-    })
+    api.respond(|input| view::quorum(input, &part).ok_or_else(not_formed))
 }
 
 /// Returns a hash of the replicated state of the node that handles the request.
@@ -96,12 +90,10 @@ pub(super) async fn hash(api: Api, head: Head) -> ApiResult {
     responses((status = 200, description = "By grain, epoch and node", body = [OrphanView])))]
 pub(super) async fn orphans(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let orphans = input.cluster.orphans.values();
-        let views: Vec<OrphanView> =
-            orphans.filter_map(|orphan| view::orphan(input, orphan)).collect();
-        json_response(input.cluster.index, views)
-    }))
+        Ok(orphans.filter_map(|orphan| view::orphan(input, orphan)).collect::<Vec<_>>())
+    })
 }
 
 /// Returns an orphan.
@@ -109,12 +101,11 @@ pub(super) async fn orphans(api: Api, head: Head) -> ApiResult {
     responses((status = 200, description = "The orphan", body = OrphanView)))]
 pub(super) async fn orphan(api: Api, Named(id): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    api.with_view_input(|input| {
+    api.respond(|input| {
         let mut orphans = input.cluster.orphans.values();
         let found = orphans.find(|orphan| view::orphan_id(input, orphan) == id);
         let view = found.and_then(|orphan| view::orphan(input, orphan));
         let short: String = id.chars().take(120).collect();
-        let view = view.ok_or_else(|| ApiError::not_found("orphan", short))?;
-        Ok(json_response(input.cluster.index, view))
+        view.ok_or_else(|| ApiError::not_found("orphan", short))
     })
 }

@@ -39,7 +39,7 @@ use super::orphans::discard_orphans;
 use super::server::stream_guard::StreamGuard;
 use super::snapshots::removal::removal_step;
 use super::state::{
-    Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
+    Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation,
     json_response_with_etag, new_id,
 };
 use super::view;
@@ -63,7 +63,7 @@ pub(super) async fn list(
     let selector: Option<Selector> = query.parsed("selector", Code::BadRequest)?;
     let trashed = query.flag("trashed")?;
     query.flag("stale")?;
-    let (index, views) = api.with_view_input(|input| {
+    api.respond(|input| {
         let mut grains: Vec<&Grain> = input
             .cluster
             .grains
@@ -73,11 +73,8 @@ pub(super) async fn list(
             .filter(|grain| selector.as_ref().is_none_or(|wanted| wanted.matches(&grain.labels)))
             .collect();
         grains.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
-        let views: Vec<GrainView> =
-            grains.into_iter().map(|grain| view::grain(input, grain)).collect();
-        (input.cluster.index, views)
-    });
-    Ok(json_response(index, views))
+        Ok(grains.into_iter().map(|grain| view::grain(input, grain)).collect::<Vec<_>>())
+    })
 }
 
 /// Creates a grain.
@@ -265,11 +262,11 @@ pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     api.refresh_child_datasets(grain.owner.into_iter().chain(grain.receivers())).await;
     let grain = api.read(find)?;
     if dry {
-        return Ok(api.with_view_input(|input| {
+        return api.respond(|input| {
             let mut plan = removal_plan(input, &grain, purge, discards);
             child_datasets::add_to_removal(input.cluster, &grain, (leaves, purge), &mut plan);
-            json_response(input.cluster.index, plan)
-        }));
+            Ok(plan)
+        });
     }
     if !leaves {
         api.read(|cluster| child_datasets::check_removal(cluster, &grain, purge))?;

@@ -34,12 +34,11 @@ use crate::trust::{CertificateSigningRequest, CertificateSubject, TrustError, ip
     responses((status = 200, description = "Nodes by name", body = [NodeView])))]
 pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let mut nodes: Vec<&Node> = input.cluster.nodes.values().collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        let views: Vec<NodeView> = nodes.into_iter().map(|node| view::node(input, node)).collect();
-        json_response(input.cluster.index, views)
-    }))
+        Ok(nodes.into_iter().map(|node| view::node(input, node)).collect::<Vec<_>>())
+    })
 }
 
 /// Returns a node.
@@ -278,9 +277,9 @@ pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     let leave_orphans = query.flag("leaveOrphans")?;
     if query.flag("dryRun")? {
         api.ensure_linearizable().await?;
-        return api.with_view_input(|input| {
+        return api.respond(|input| {
             let node = find_node(input.cluster, &name)?;
-            Ok(json_response(input.cluster.index, removal_plan(input, node, leave_orphans)))
+            Ok(removal_plan(input, node, leave_orphans))
         });
     }
     let node = find_node_id(&api, &name)?;

@@ -37,17 +37,15 @@ pub(super) async fn list(
     let words = ["running", "succeeded", "failed", "cancelled"];
     let state: Option<OperationState> = query.one_of("state", &words)?;
     let limit = usize::try_from(query.number("limit")?.unwrap_or(LIMIT)).unwrap_or(usize::MAX);
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let all = input.cluster.operations.values();
         let all = all.filter(|it| principal.may_see_id(input.cluster, it.work.grain()));
         let mut found: Vec<_> =
             all.filter(|operation| state.is_none_or(|state| operation.state == state)).collect();
         found.sort_by_key(|operation| Reverse((operation.created_index, operation.id)));
-        let views = found.into_iter().take(limit);
-        let views: Vec<OperationView> =
-            views.map(|operation| view::operation(input, operation)).collect();
-        json_response(input.cluster.index, views)
-    }))
+        let newest = found.into_iter().take(limit);
+        Ok(newest.map(|operation| view::operation(input, operation)).collect::<Vec<_>>())
+    })
 }
 
 /// Returns an operation. With `wait`, the response is sent when the operation has ended or the time is up.

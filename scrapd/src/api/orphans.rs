@@ -22,7 +22,7 @@ use super::input::{ApiRequest, Named, QueryParams};
 use super::openapi::PlannedOrStarted;
 use super::server::owner_proxy::route_to_node;
 use super::server::stream_guard::StreamGuard;
-use super::state::{Api, find_grain, fresh_operation, json_response, new_id};
+use super::state::{Api, find_grain, fresh_operation, new_id};
 use super::view;
 use crate::grains::orphans::{self, OrphanError};
 use crate::logging::chain;
@@ -49,8 +49,7 @@ pub(super) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiRes
     };
     let limit = usize::try_from(limit.min(CHANGES_MAX)).unwrap_or(usize::MAX);
     let (changes, more) = orphans::diff(&api.daemon.local_node(), of(&orphan), base, limit).await?;
-    let index = api.read(|cluster| cluster.index);
-    Ok(json_response(index, OrphanDiff { id, base, changes, more }))
+    Ok(api.json(OrphanDiff { id, base, changes, more }))
 }
 
 /// Mounts an orphan read-only in a directory of its node.
@@ -65,8 +64,7 @@ pub(super) async fn view(api: Api, Named(id): Named, request: Request) -> ApiRes
     };
     api.daemon.audit_buffer.record(&who, &format!("read orphan {id}"), None);
     let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
-    let (index, node) = (api.read(|cluster| cluster.index), api.node_name());
-    Ok(json_response(index, OrphanMount { id, node, path: path.display().to_string() }))
+    Ok(api.json(OrphanMount { id, node: api.node_name(), path: path.display().to_string() }))
 }
 
 /// Unmounts an orphan.
@@ -100,11 +98,9 @@ pub(super) async fn fork(
     let text = fork_definition(&api, &orphan, body)?;
     if dry_run {
         api.ensure_linearizable().await?;
-        let (index, dry) = api.with_view_input(|input| {
-            let preview = preview::fork(input.cluster, input.observed, input.now, &orphan, &text);
-            (input.cluster.index, as_dry_run(preview))
+        return api.respond(|input| {
+            Ok(as_dry_run(preview::fork(input.cluster, input.observed, input.now, &orphan, &text)))
         });
-        return Ok(json_response(index, dry));
     }
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(new_id()), of, epoch, node };

@@ -58,6 +58,19 @@ impl Api {
         })
     }
 
+    /// Returns a JSON response with the result of `f`, and the log index of its input. `f` must be short, too.
+    pub(super) fn respond<T: Serialize>(
+        &self,
+        f: impl FnOnce(&ViewInput<'_>) -> ApiResult<T>,
+    ) -> ApiResult {
+        self.with_view_input(|input| Ok(json_response(input.cluster.index, f(input)?)))
+    }
+
+    /// Returns a JSON response with the newest log index of this node. Do not call this inside of [`Self::read`].
+    pub(super) fn json(&self, body: impl Serialize) -> Response {
+        json_response(self.read(|cluster| cluster.index), body)
+    }
+
     /// Calls `f` with the replicated state.
     pub(super) fn read<R>(&self, f: impl FnOnce(&Cluster) -> R) -> R {
         self.daemon.consensus.read(f)

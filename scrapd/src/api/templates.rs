@@ -12,7 +12,7 @@ use scrap_schema::problem::Code;
 use super::access::authorization;
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named, QueryParams};
-use super::state::{Api, json_response, json_response_with_etag};
+use super::state::{Api, json_response_with_etag};
 use super::view;
 use crate::grains::templates::{Import, ImportError};
 use crate::logging::chain;
@@ -22,13 +22,13 @@ use crate::logging::chain;
     responses((status = 200, description = "Templates by name", body = [TemplateView])))]
 pub(super) async fn list(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    Ok(api.with_view_input(|input| {
+    api.respond(|input| {
         let templates = input.cluster.templates.values();
         let mut views: Vec<TemplateView> =
             templates.map(|template| view::template(input, template)).collect();
         views.sort_by(|one, other| one.metadata.name.cmp(&other.metadata.name));
-        json_response(input.cluster.index, views)
-    }))
+        Ok(views)
+    })
 }
 
 /// Returns a template.

@@ -19,7 +19,7 @@ use super::principal::PrincipalSource;
 use super::tokens;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::input::{ApiRequest, Head, Named};
-use crate::api::state::{Api, json_response};
+use crate::api::state::Api;
 
 /// Maximum number of logins at the same time. The leader waits for the provider in each of them.
 static BUSY: Semaphore = Semaphore::const_new(BUSY_MAX);
@@ -68,7 +68,7 @@ pub(crate) async fn view(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     let issuer = login(&api)?.config().issuer.clone();
     let pass = tokens::connection_string(&api, None)?.expose_secret();
-    Ok(json_response(api.read(|cluster| cluster.index), LoginView { issuer, pass }))
+    Ok(api.json(LoginView { issuer, pass }))
 }
 
 /// Starts a login and returns the page that the user has to open.

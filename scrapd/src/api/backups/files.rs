@@ -20,7 +20,7 @@ use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::route_to_node;
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::snapshots::files::{FILES_MAX, file_view, path_error, queued_response};
-use crate::api::state::{Api, json_response};
+use crate::api::state::Api;
 use crate::backup::files::{self, BackupPath, FilesError, Form};
 
 /// A request that this node handles.
@@ -123,10 +123,7 @@ pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiRe
     let listed = files::list(api.daemon.local_node(), wanted.path.clone(), FILES_MAX).await;
     let (entries, more) = listed.map_err(|error| wanted.failure(error))?;
     let files = entries.into_iter().map(file_view).collect();
-    Ok(json_response(
-        api.read(|cluster| cluster.index),
-        FolderView { snapshot: wanted.id, files, more },
-    ))
+    Ok(api.json(FolderView { snapshot: wanted.id, files, more }))
 }
 
 /// Returns a file in a backup, or a folder as a tar archive. The response begins when the node has read all of it.

@@ -9,7 +9,7 @@ use scrap_schema::strict::Validate as _;
 
 use crate::api::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::input::ApiRequest;
-use crate::api::state::{Api, json_response};
+use crate::api::state::Api;
 use crate::backup::access::recovery_key;
 use crate::backup::recover;
 use crate::logging::chain;
@@ -26,7 +26,7 @@ pub(crate) async fn get_key(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let key = recovery_key(&api.daemon.certificates)?.ok_or_else(no_ca_key)?;
     api.daemon.audit_buffer.record(&request.principal.who, "read the recovery key", None);
-    Ok(json_response(api.read(|cluster| cluster.index), RecoveryKeyBody { key: key.reveal() }))
+    Ok(api.json(RecoveryKeyBody { key: key.reveal() }))
 }
 
 /// Replaces the recovery key by that of an earlier cluster, so that this one can open its targets. Targets that were
@@ -69,7 +69,7 @@ pub(crate) async fn from_target(api: Api, request: ApiRequest) -> ApiResult {
     let recovered =
         tokio::spawn(async move { recover::from_target(&local, &by, body).await }).await;
     let view = recovered.map_err(|error| ApiError::internal(error.to_string()))??;
-    Ok(json_response(api.read(|cluster| cluster.index), view))
+    Ok(api.json(view))
 }
 
 /// Creates a grain for each dataset that an earlier cluster has left on the nodes.
@@ -81,5 +81,5 @@ pub(crate) async fn from_pools(api: Api, request: ApiRequest) -> ApiResult {
     let RecoverPoolsBody { dry_run } = request.json_or_default()?;
     let view =
         recover::from_pools(&api.daemon.local_node(), &request.principal.who, dry_run).await?;
-    Ok(json_response(api.read(|cluster| cluster.index), view))
+    Ok(api.json(view))
 }

@@ -23,7 +23,7 @@ use crate::api::manifests::GrainManifest;
 use crate::api::openapi::PlannedOrStarted;
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::snapshots;
-use crate::api::state::{Api, find_grain, fresh_operation, json_response, new_id};
+use crate::api::state::{Api, find_grain, fresh_operation, new_id};
 use crate::api::view::{self, ViewInput};
 
 /// Starts an operation on a grain or on an orphan.
@@ -234,12 +234,11 @@ pub(crate) async fn dry_run(
     preview: impl FnOnce(&ViewInput<'_>) -> Preview,
 ) -> ApiResult {
     api.ensure_linearizable().await?;
-    let (index, dry) = api.with_view_input(|input| {
+    api.respond(|input| {
         let mut dry = as_dry_run(preview(input));
         add_refusal(input, &work, &mut dry);
-        (input.cluster.index, dry)
-    });
-    Ok(json_response(index, dry))
+        Ok(dry)
+    })
 }
 
 /// If the replicated state would refuse the work now, adds the reason to the plan, with the hint that the work itself
@@ -371,14 +370,11 @@ pub(crate) async fn clone(
     responses((status = 200, description = "Best first", body = PlacementView)))]
 pub(crate) async fn placement(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    api.with_view_input(|input| {
+    api.respond(|input| {
         let grain = find_grain(input.cluster, &name)?;
-        let ranking = place(
-            input.cluster,
-            input.observed,
-            PlacementRequest::of(grain, PlacementPurpose::Run),
-        );
-        Ok(json_response(input.cluster.index, view::placement(input, &ranking, grain.owner)))
+        let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
+        let ranking = place(input.cluster, input.observed, wanted);
+        Ok(view::placement(input, &ranking, grain.owner))
     })
 }
 
@@ -390,10 +386,10 @@ pub(crate) async fn place_new(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let definition = grain_definition(request.manifest()?)?;
     api.ensure_linearizable().await?;
-    api.with_view_input(|input| {
+    api.respond(|input| {
         let GrainDefinition { spec, labels, .. } = &definition;
         let wanted = PlacementRequest { purpose: PlacementPurpose::Run, grain: None, spec, labels };
         let ranking = place(input.cluster, input.observed, wanted);
-        Ok(json_response(input.cluster.index, view::placement(input, &ranking, None)))
+        Ok(view::placement(input, &ranking, None))
     })
 }

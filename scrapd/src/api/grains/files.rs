@@ -28,7 +28,7 @@ use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::{Routed, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
-use crate::api::state::{Api, json_response};
+use crate::api::state::Api;
 use crate::grains::orphans::printable_path;
 use crate::logging::chain;
 
@@ -99,7 +99,7 @@ pub(crate) async fn upload(
         data.check_present()?;
     }
     Ok(match copy {
-        FileCopy::UnpackMissing { .. } => json_response(api.read(|cluster| cluster.index), result),
+        FileCopy::UnpackMissing { .. } => api.json(result),
         FileCopy::Read { .. } | FileCopy::Write(..) | FileCopy::Unpack(..) => {
             StatusCode::NO_CONTENT.into_response()
         }

@@ -28,10 +28,7 @@ pub(crate) async fn confirm_off(api: Api, Named(name): Named, request: ApiReques
     let confirmation = confirmed_by(body.by.as_deref())?;
     if body.dry_run {
         api.ensure_linearizable().await?;
-        return api.with_view_input(|input| {
-            let plan = confirm_off_plan(input, &name, confirmation)?;
-            Ok(json_response(input.cluster.index, plan))
-        });
+        return api.respond(|input| confirm_off_plan(input, &name, confirmation));
     }
     let command = api.with_view_input(|input| confirm_off_command(input, &name, confirmation))?;
     api.propose(&request, command).await?;

@@ -21,7 +21,7 @@ use crate::api::grains::files::{self, Downloaded};
 use crate::api::input::{ApiRequest, Named, QueryParams};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::snapshots::files::{FILES_MAX, file_view, path_error, queued_response, short};
-use crate::api::state::{Api, json_response};
+use crate::api::state::Api;
 use crate::grains::orphans::{self, OrphanError};
 use crate::grains::snapshots::{self, Download, ReadError};
 use crate::logging::chain;
@@ -133,8 +133,7 @@ pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiRe
     };
     let (entries, more) = wanted.read(|tree, path| tree.find(path)?.list(FILES_MAX)).await?;
     let files = entries.into_iter().map(file_view).collect();
-    let view = FolderView { snapshot: wanted.orphan.head.guid, files, more };
-    Ok(json_response(wanted.api.read(|cluster| cluster.index), view))
+    Ok(wanted.api.json(FolderView { snapshot: wanted.orphan.head.guid, files, more }))
 }
 
 /// Returns a file of an orphan, or a folder as a tar archive.

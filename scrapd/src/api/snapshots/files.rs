@@ -21,7 +21,7 @@ use crate::api::grains::files::Downloaded;
 use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::{Routed, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
-use crate::api::state::{Api, find_grain, json_response};
+use crate::api::state::{Api, find_grain};
 use crate::grains::orphans::printable_path;
 use crate::grains::snapshots::{self, ReadError};
 use crate::logging::chain;
@@ -65,8 +65,7 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Api
         return Err(ApiError::bad_value(Code::BadRequest, "/query/path", &detail).hint(hint));
     };
     let files = entries.into_iter().map(file_view).collect();
-    let index = api.read(|cluster| cluster.index);
-    Ok(json_response(index, FolderView { snapshot: *guid, files, more }))
+    Ok(api.json(FolderView { snapshot: *guid, files, more }))
 }
 
 /// Returns a file of a grain or of one of its snapshots, or a folder as a tar archive.

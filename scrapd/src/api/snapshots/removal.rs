@@ -15,7 +15,7 @@ use scrap_schema::time::Timestamp;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::input::ApiRequest;
 use crate::api::snapshots;
-use crate::api::state::{Api, find_grain, json_response};
+use crate::api::state::{Api, find_grain};
 
 /// Deletes one snapshot permanently, on all nodes.
 ///
@@ -45,7 +45,7 @@ pub(crate) async fn remove_snapshot(
     let snapshot = choose(&api, &grain, &text).await?;
     if is_dry {
         let plan = DryRun { steps: vec![removal_step(&snapshot)], ..DryRun::default() };
-        return Ok(json_response(api.read(|cluster| cluster.index), plan));
+        return Ok(api.json(plan));
     }
     let command = Command::RemoveSnapshot { grain: grain.id, snapshot: snapshot.guid };
     api.propose(&request, command).await?;
