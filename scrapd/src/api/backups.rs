@@ -24,6 +24,7 @@ use scrap_schema::spec::BackupPolicy;
 use scrap_schema::unit::Span;
 
 use super::error::{ApiError, ApiResult};
+use super::grains::actions::clear_addresses;
 use super::input::{ApiRequest, Head, Named};
 use super::openapi::PlannedOrStarted;
 use super::server::stream_guard::StreamGuard;
@@ -150,14 +151,7 @@ pub(super) async fn restore(
         let refused = refused.or_else(|| state_after(cluster, clock::now(), command).err());
         let (refused, hint) =
             refused.map(|it| ApiError::from(it).problem).map(|it| (it.detail, it.hint)).unzip();
-        let dry = DryRun {
-            steps,
-            loss: None,
-            expected_downtime_ms: None,
-            refused,
-            waits: false,
-            hint: hint.flatten(),
-        };
+        let dry = DryRun { steps, refused, hint: hint.flatten(), ..DryRun::default() };
         json_response(cluster.index, dry)
     }))
 }
@@ -194,10 +188,7 @@ fn plan_restore(
     let mut new = definition.clone();
     if let Some(name) = &body.name {
         (new.name, new.spec.running) = (name.clone(), body.running);
-        // An address belongs to one grain, so the new grain gets its own.
-        for network in [&mut new.spec.network, &mut new.spec.second_network].into_iter().flatten() {
-            (network.address, network.address6) = (None, None);
-        }
+        clear_addresses(&mut new.spec);
     }
     let create = format!(
         "create grain {} with the manifest that {} had at its last backup",

@@ -19,12 +19,12 @@ use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 
 use super::error::{ApiError, ApiResult, bad_manifest};
-use super::grains::actions::{add_refusal, as_dry_run};
+use super::grains::actions::{dry_run, start_operation};
 use super::input::{ApiRequest, Head, Named};
 use super::manifests::{NodeManifest, reject_ignored_metadata, wrong_kind};
 use super::openapi::PlannedOrStarted;
 use super::server::stream_guard::StreamGuard;
-use super::state::{Api, find_node, fresh_operation, json_response, json_response_with_etag};
+use super::state::{Api, find_node, json_response, json_response_with_etag};
 use super::view;
 use crate::logging::chain;
 use crate::trust::{CertificateSigningRequest, CertificateSubject, TrustError, ip_addresses};
@@ -207,24 +207,18 @@ pub(super) async fn drain(
     closing: StreamGuard,
     request: ApiRequest,
 ) -> ApiResult {
-    let wait = request.wait(&request.query(&["wait"])?)?;
+    request.wait(&request.query(&["wait"])?)?;
     let body: DrainBody = request.json_or_default()?;
     let node = find_node_id(&api, &name)?;
     api.refresh_child_datasets([node]).await;
-    if body.dry_run {
-        api.ensure_linearizable().await?;
-        let (index, dry) = api.with_view_input(|input| {
-            let mut dry =
-                as_dry_run(preview::drain(input.cluster, input.observed, input.now, node));
-            add_refusal(input, &Work::Drain { node }, &mut dry);
-            (input.cluster.index, dry)
-        });
-        return Ok(json_response(index, dry));
-    }
     let work = Work::Drain { node };
-    let command = Command::StartOperation { operation: fresh_operation(), work, definition: None };
-    let outcome = api.propose(&request, command).await?;
-    api.operation_started(outcome, wait, &closing).await
+    if body.dry_run {
+        let preview = |input: &view::ViewInput<'_>| {
+            preview::drain(input.cluster, input.observed, input.now, node)
+        };
+        return dry_run(&api, work, preview).await;
+    }
+    start_operation(&api, &closing, &request, work, None).await
 }
 
 /// Ends the drain of a node, so that it can run grains again.

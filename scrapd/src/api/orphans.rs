@@ -128,10 +128,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     let mut spec = like.spec;
     spec.change_env(body.env);
     spec.running = body.running;
-    // An address belongs to one grain, so the new grain gets its own.
-    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
-        (network.address, network.address6) = (None, None);
-    }
+    actions::clear_addresses(&mut spec);
     let faults = scrap_schema::strict::Validate::validate(&spec);
     if !faults.is_empty() {
         return Err(super::error::bad_manifest(faults));

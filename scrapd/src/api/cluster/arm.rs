@@ -9,8 +9,9 @@ use scrap_schema::id::{Name, NodeId};
 use crate::api::cluster;
 use crate::api::error::ApiResult;
 use crate::api::input::ApiRequest;
+use crate::api::nodes::find_node_id;
 use crate::api::nodes::power::person_name;
-use crate::api::state::{Api, find_node};
+use crate::api::state::Api;
 
 /// Disarms the cluster or a node: its grains neither fail over automatically nor stop when a lease expires.
 ///
@@ -40,6 +41,5 @@ pub(crate) async fn arm(api: Api, request: ApiRequest) -> ApiResult {
 }
 
 fn scope(api: &Api, node: Option<&Name>) -> ApiResult<Option<NodeId>> {
-    let id = |name: &Name| api.read(|cluster| find_node(cluster, name.as_str()).map(|it| it.id));
-    node.map(id).transpose()
+    node.map(|name| find_node_id(api, name.as_str())).transpose()
 }

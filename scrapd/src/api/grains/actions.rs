@@ -15,6 +15,7 @@ use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::snapshot::Snapshot;
+use scrap_schema::spec::GrainSpec;
 
 use super::{child_datasets, grain_definition};
 use crate::api::error::{ApiError, ApiResult};
@@ -236,20 +237,15 @@ pub(crate) async fn dry_run(
     api.ensure_linearizable().await?;
     api.respond(|input| {
         let mut dry = as_dry_run(preview(input));
-        add_refusal(input, &work, &mut dry);
+        // The plan contains the hint that the work itself would get.
+        if let Err(refusal) = preview::state_with_request(input.cluster, input.now, &work) {
+            let problem = ApiError::from(refusal).problem;
+            dry.refused = Some(problem.detail);
+            dry.waits = false;
+            dry.hint = problem.hint;
+        }
         Ok(dry)
     })
-}
-
-/// If the replicated state would refuse the work now, adds the reason to the plan, with the hint that the work itself
-/// would get.
-pub(crate) fn add_refusal(input: &ViewInput<'_>, work: &Work, dry: &mut DryRun) {
-    if let Err(refusal) = preview::state_with_request(input.cluster, input.now, work) {
-        let problem = ApiError::from(refusal).problem;
-        dry.refused = Some(problem.detail);
-        dry.waits = false;
-        dry.hint = problem.hint;
-    }
 }
 
 pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
@@ -340,10 +336,7 @@ pub(crate) async fn clone(
     spec.change_env(body.env);
     spec.resources.ids = body.ids.or(spec.resources.ids);
     spec.running = body.running;
-    // An address belongs to one grain, so the new grain gets its own.
-    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
-        (network.address, network.address6) = (None, None);
-    }
+    clear_addresses(&mut spec);
     let mut faults = scrap_schema::strict::Validate::validate(&spec);
     let present = source.spec.ids();
     if faults.is_empty() && spec.ids() < present {
@@ -363,6 +356,13 @@ pub(crate) async fn clone(
     };
     let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()) };
     start_operation(&api, &closing, &request, work, Some(definition)).await
+}
+
+/// Removes the addresses from a copied spec. An address belongs to one grain, so the new grain gets its own.
+pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
+    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
+        (network.address, network.address6) = (None, None);
+    }
 }
 
 /// Rates all nodes as places for a grain.
