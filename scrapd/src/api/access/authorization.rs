@@ -9,7 +9,6 @@ use axum::body::{Body, HttpBody as _};
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt as _;
 use scrap_schema::access::Role;
 use scrap_schema::problem::{Code, Problem};
@@ -65,7 +64,7 @@ pub(crate) async fn authenticate_layer(
     State(api): State<Api>,
     mut request: Request,
     next: Next,
-) -> Response {
+) -> ApiResult {
     let caller = request.extensions().get::<Caller>().copied().unwrap_or_default();
     if caller.node().is_none() {
         // Only nodes forward requests, so ignore these headers from other clients.
@@ -74,7 +73,7 @@ pub(crate) async fn authenticate_layer(
     }
     // Health checks must not wait for the database of users.
     if is_health_check(&request) {
-        return next.run(request).await;
+        return Ok(next.run(request).await);
     }
     // The node that forwarded the request has counted the client already.
     let from = request.extensions().get::<ClientAddress>().map(|origin| origin.0);
@@ -91,13 +90,8 @@ pub(crate) async fn authenticate_layer(
     {
         slot.assign_to_account(&principal.account, api.daemon.limits.allowance.at_once);
     }
-    if let Err(failure) = api.daemon.limits.count_request(&principal, from) {
-        return failure.into_response();
-    }
-    let under_way = match api.daemon.limits.count_running_request(&principal, &api.node_name()) {
-        Ok(under_way) => under_way,
-        Err(failure) => return failure.into_response(),
-    };
+    api.daemon.limits.count_request(&principal, from)?;
+    let under_way = api.daemon.limits.count_running_request(&principal, &api.node_name())?;
     if let Some(invitation) = guessed {
         authentication::record_failed_invitation(&api, invitation);
     }
@@ -112,7 +106,7 @@ pub(crate) async fn authenticate_layer(
     {
         api.daemon.audit_buffer.record(&client.who, &description, Some(&problem.detail));
     }
-    match under_way {
+    Ok(match under_way {
         // A stream counts as a running request until it ends.
         Some(under_way) if response.body().size_hint().exact().is_none() => response.map(|body| {
             Body::new(body.map_frame(move |frame| {
@@ -121,7 +115,7 @@ pub(crate) async fn authenticate_layer(
             }))
         }),
         Some(_) | None => response,
-    }
+    })
 }
 
 /// Middleware of every endpoint: checks that the client has the required role.
@@ -129,24 +123,17 @@ pub(crate) async fn check_role(
     State(needed): State<RequiredRole>,
     request: Request,
     next: Next,
-) -> Response {
-    let allowed = match needed {
-        RequiredRole::Nothing => require_tls(&request),
-        RequiredRole::Invitation => {
-            of(&request).and_then(|principal| match principal.invitation() {
-                Some(_) => Ok(()),
-                None => principal.authorize(Role::Admin),
-            })
-        }
-        RequiredRole::All(role) => of(&request).and_then(|principal| principal.authorize(role)),
+) -> ApiResult {
+    match needed {
+        RequiredRole::Nothing => require_tls(&request)?,
+        RequiredRole::Invitation if of(&request)?.invitation().is_some() => (),
+        RequiredRole::Invitation => of(&request)?.authorize(Role::Admin)?,
+        RequiredRole::All(role) => of(&request)?.authorize(role)?,
         RequiredRole::Grain(role) | RequiredRole::Some(role) => {
-            of(&request).and_then(|principal| principal.authorize_for_some_grains(role))
+            of(&request)?.authorize_for_some_grains(role)?;
         }
-    };
-    match allowed {
-        Ok(()) => next.run(request).await,
-        Err(failure) => failure.into_response(),
     }
+    Ok(next.run(request).await)
 }
 
 /// Requires TLS for public endpoints. Without TLS only the health checks are available.
@@ -179,24 +166,16 @@ pub(crate) async fn enforce_scope(
     path: Result<RawPathParams, RawPathParamsRejection>,
     mut request: Request,
     next: Next,
-) -> Response {
-    let Ok(path) = path else {
-        return ApiError::new(Code::BadRequest, "the path is not UTF-8").into_response();
-    };
+) -> ApiResult {
+    let path = path.map_err(|_| ApiError::new(Code::BadRequest, "the path is not UTF-8"))?;
     let name = path.iter().find_map(|(key, value)| (key == "name").then_some(value));
-    let scope = match of(&request) {
-        Ok(principal) if principal.grains.is_empty() => return next.run(request).await,
-        Ok(principal) => GrainScope {
-            name: name.unwrap_or_default().to_owned(),
-            grains: principal.grains.clone(),
-        },
-        Err(failure) => return failure.into_response(),
-    };
-    if let Err(failure) = api.read(|cluster| scope.check_valid(cluster)) {
-        return failure.into_response();
+    let grains = of(&request)?.grains.clone();
+    if !grains.is_empty() {
+        let scope = GrainScope { name: name.unwrap_or_default().to_owned(), grains };
+        api.read(|cluster| scope.check_valid(cluster))?;
+        request.extensions_mut().insert(scope);
     }
-    request.extensions_mut().insert(scope);
-    next.run(request).await
+    Ok(next.run(request).await)
 }
 
 /// Returns whether the request is a health check.
