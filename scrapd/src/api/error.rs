@@ -107,6 +107,12 @@ impl ApiError {
         self
     }
 
+    /// Names the field that causes the failure.
+    pub(super) fn at(self, pointer: impl Into<String>) -> Self {
+        let fault = FieldError::new(pointer, self.problem.detail.clone());
+        self.errors(vec![fault])
+    }
+
     /// Adds the refusals that would follow if the user removed only the cause of this one. Each hint is added once.
     pub(super) fn with_other_refusals(self, refusals: Vec<Refusal>) -> Self {
         let mut hints = vec![self.problem.hint.clone()];
@@ -157,7 +163,7 @@ impl ApiError {
 
     /// Creates a failure for an invalid value in the query or in a header.
     pub(super) fn bad_value(code: Code, pointer: impl Into<String>, detail: &str) -> Self {
-        Self::new(code, detail).errors(vec![FieldError::new(pointer, detail)])
+        Self::new(code, detail).at(pointer)
     }
 
     /// Creates a failure for an unknown query parameter. The hint contains the most similar known one.

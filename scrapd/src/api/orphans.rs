@@ -112,10 +112,8 @@ pub(super) async fn fork(
 fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<GrainDefinition> {
     let like = match &body.like {
         Some(like) => {
-            api.read(|cluster| find_grain(cluster, like.as_str()).cloned()).map_err(|failure| {
-                let fault = FieldError::new("/like", failure.problem.detail.clone());
-                failure.errors(vec![fault])
-            })?
+            let found = api.read(|cluster| find_grain(cluster, like.as_str()).cloned());
+            found.map_err(|failure| failure.at("/like"))?
         }
         None => {
             api.read(|cluster| cluster.grains.get(&orphan.key.grain).cloned()).ok_or_else(|| {

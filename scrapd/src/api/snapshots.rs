@@ -11,7 +11,7 @@ use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::snapshot_choice::{self, NotChosen, choose, is_usable, user_name};
 use scrap_schema::api::{SnapshotPurpose, SnapshotView, SnapshotsView};
 use scrap_schema::id::{GrainId, Name, NodeId};
-use scrap_schema::problem::{Code, FieldError};
+use scrap_schema::problem::Code;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
 use super::error::{ApiError, ApiResult};
@@ -220,6 +220,5 @@ pub(super) fn not_chosen(grain: &Grain, text: &str, why: NotChosen) -> ApiError 
             (Code::Conflict, detail, format!("use more digits: {}", guids.join(", ")))
         }
     };
-    let fault = FieldError::new("/snapshot", detail.clone());
-    ApiError::new(code, detail).hint(hint).errors(vec![fault])
+    ApiError::new(code, detail).hint(hint).at("/snapshot")
 }

@@ -219,11 +219,8 @@ fn with_target(api: &Api, name: &str, to: Option<&Name>) -> ApiResult<(Grain, Op
     api.read(|cluster| {
         let grain = find_grain(cluster, name)?.clone();
         let Some(to) = to else { return Ok((grain, None)) };
-        let node = cluster.node_named(to).ok_or_else(|| {
-            let missing = ApiError::not_found("node", to);
-            let fault = FieldError::new("/to", missing.problem.detail.clone());
-            missing.errors(vec![fault])
-        })?;
+        let node =
+            cluster.node_named(to).ok_or_else(|| ApiError::not_found("node", to).at("/to"))?;
         Ok((grain, Some(node.id)))
     })
 }

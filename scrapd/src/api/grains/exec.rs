@@ -48,9 +48,7 @@ pub(crate) async fn exec(
     let faults = validate_program(&command, &env);
     if let Some(first) = faults.first() {
         let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
-        if let Some(hint) = first.hint.clone() {
-            failure = failure.hint(hint);
-        }
+        failure.problem.hint = first.hint.clone();
         return Err(failure.errors(faults));
     }
     // Only the program is recorded, because arguments may be secrets.
