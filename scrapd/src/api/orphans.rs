@@ -38,9 +38,9 @@ const CHANGES_MAX: u64 = 100_000;
     responses((status = 200, description = "The changes since the common state", body = OrphanDiff)))]
 pub(super) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiResult {
     let limit = QueryParams::of(request.uri(), &["limit"])?.number("limit")?.unwrap_or(CHANGES);
-    let (orphan, id) = match locate(&api, id, request).await? {
-        LocatedOrphan::Here(orphan, id) => (orphan, id),
-        LocatedOrphan::Answered(response) => return Ok(response),
+    let orphan = match locate(&api, &id, request).await? {
+        Ok(orphan) => orphan,
+        Err(response) => return Ok(response),
     };
     let Some(base) = orphan.base else {
         let detail = "the orphan has no common snapshot with its grain, so all of its data are new";
@@ -58,9 +58,9 @@ pub(super) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiRes
 pub(super) async fn view(api: Api, Named(id): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
     let who = authorization::count_audited_action(&api, &request)?;
-    let (orphan, id) = match locate(&api, id, request).await? {
-        LocatedOrphan::Here(orphan, id) => (orphan, id),
-        LocatedOrphan::Answered(response) => return Ok(response),
+    let orphan = match locate(&api, &id, request).await? {
+        Ok(orphan) => orphan,
+        Err(response) => return Ok(response),
     };
     api.daemon.audit_buffer.record(&who, &format!("read orphan {id}"), None);
     let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
@@ -72,11 +72,9 @@ pub(super) async fn view(api: Api, Named(id): Named, request: Request) -> ApiRes
     responses((status = 204, description = "The orphan is not mounted any more")))]
 pub(super) async fn unmount(api: Api, Named(id): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
-    match locate(&api, id, request).await? {
-        LocatedOrphan::Here(orphan, _) => {
-            orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?
-        }
-        LocatedOrphan::Answered(response) => return Ok(response),
+    match locate(&api, &id, request).await? {
+        Ok(orphan) => orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?,
+        Err(response) => return Ok(response),
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -246,14 +244,13 @@ pub(super) fn of(orphan: &Orphan) -> (scrap_schema::id::GrainId, scrap_schema::i
     (grain, epoch)
 }
 
-pub(super) enum LocatedOrphan {
-    Here(Orphan, String),
-    Answered(Response),
-}
-
 /// Finds the node of an orphan in the local state, and forwards the request if that is another node.
-pub(super) async fn locate(api: &Api, id: String, request: Request) -> ApiResult<LocatedOrphan> {
-    let orphan = find(api, &id)?;
+pub(super) async fn locate(
+    api: &Api,
+    id: &str,
+    request: Request,
+) -> ApiResult<Result<Orphan, Response>> {
+    let orphan = find(api, id)?;
     if let Some((node, why)) = api.read(|cluster| orphan_gone_with(cluster, &orphan)) {
         let detail = format!("the orphan is on the disks of node {node}, which {why}");
         let hint = format!(
@@ -262,8 +259,8 @@ pub(super) async fn locate(api: &Api, id: String, request: Request) -> ApiResult
         return Err(ApiError::new(Code::WrongState, detail).hint(hint));
     }
     Ok(match route_to_node(api, orphan.key.node, request).await? {
-        None => LocatedOrphan::Here(orphan, id),
-        Some(response) => LocatedOrphan::Answered(response),
+        None => Ok(orphan),
+        Some(response) => Err(response),
     })
 }
 

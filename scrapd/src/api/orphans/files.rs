@@ -14,7 +14,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
 
-use super::{LocatedOrphan, find, locate, of};
+use super::{find, locate, of};
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::grains::files::{self, Downloaded};
@@ -52,9 +52,9 @@ impl Wanted {
         let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
         require_upgrade(&api, find(&api, &id)?.key.node)?;
         let who = authorization::count_audited_action(&api, &request)?;
-        Ok(match locate(&api, id, request).await? {
-            LocatedOrphan::Answered(response) => Err(response),
-            LocatedOrphan::Here(orphan, id) => {
+        Ok(match locate(&api, &id, request).await? {
+            Err(response) => Err(response),
+            Ok(orphan) => {
                 api.daemon.audit_buffer.record(&who, &format!("read files in orphan {id}"), None);
                 Ok(Self { api, orphan, id, path, base: None })
             }

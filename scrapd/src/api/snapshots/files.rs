@@ -48,8 +48,8 @@ struct Wanted {
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> ApiResult {
     let wanted = match locate(&api, &name, request).await? {
-        Located::Here(wanted) => wanted,
-        Located::Answered(response) => return Ok(response),
+        Ok(wanted) => wanted,
+        Err(response) => return Ok(response),
     };
     let Wanted { grain, guid, path, .. } = &wanted;
     let (local, folder) = (api.daemon.local_node(), path.clone());
@@ -87,8 +87,8 @@ pub(crate) async fn download(
     }
     let packed = files::accepts_packed_file(&request);
     let wanted = match locate(&api, &name, request).await? {
-        Located::Here(wanted) => wanted,
-        Located::Answered(response) => return Ok(response),
+        Ok(wanted) => wanted,
+        Err(response) => return Ok(response),
     };
     let (local, path) = (api.daemon.local_node(), wanted.path.clone());
     let kind = snapshots::with_files(local.clone(), wanted.grain, wanted.guid, move |tree| {
@@ -133,13 +133,8 @@ async fn next_piece(
     }
 }
 
-enum Located {
-    Here(Wanted),
-    Answered(Response),
-}
-
 /// Finds the snapshot if this node owns the grain, and forwards the request otherwise.
-async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Located> {
+async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Result<Wanted, Response>> {
     let query = QueryParams::of(request.uri(), &["snapshot", "path"])?;
     let Some(text) = query.text("snapshot").map(str::to_owned) else {
         let detail = "the query parameter `snapshot` is missing";
@@ -149,7 +144,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Located> {
     let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
     let (grain, name, request) = match route_to_owner(api, name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(Located::Answered(response)),
+        Routed::Answered(response) => return Ok(Err(response)),
     };
     let who = authorization::count_audited_action(api, &request)?;
     let mut known = api.daemon.agent.with(|state| {
@@ -163,7 +158,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Located> {
     })?;
     let what = format!("read files in snapshot {guid} of grain {name}");
     api.daemon.audit_buffer.record(&who, &what, None);
-    Ok(Located::Here(Wanted { grain, name, guid, snapshot, path }))
+    Ok(Ok(Wanted { grain, name, guid, snapshot, path }))
 }
 
 /// Returns the name of a snapshot, or its time if it has none.
