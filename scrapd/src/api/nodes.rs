@@ -207,6 +207,7 @@ pub(super) async fn drain(
     closing: StreamGuard,
     request: ApiRequest,
 ) -> ApiResult {
+    // A dry run rejects an invalid `wait`, too.
     request.wait(&request.query(&["wait"])?)?;
     let body: DrainBody = request.json_or_default()?;
     let node = find_node_id(&api, &name)?;
