@@ -20,21 +20,6 @@ pub(crate) enum Repeat {
     Never,
 }
 
-/// A request body and its type.
-#[derive(Debug, Clone)]
-enum Body {
-    Bytes {
-        content_type: &'static str,
-        bytes: Vec<u8>,
-    },
-    /// The output of this source.
-    Streamed {
-        content_type: String,
-        source: BodySource,
-    },
-    Nothing,
-}
-
 /// A request.
 #[derive(Debug, Clone)]
 pub(crate) struct ApiCall {
@@ -42,7 +27,8 @@ pub(crate) struct ApiCall {
     path: Vec<String>,
     query: Vec<(String, String)>,
     headers: Vec<(&'static str, String)>,
-    body: Body,
+    /// The content type and the content.
+    body: Option<(String, BodySource)>,
     /// Whether the request may be sent twice.
     pub(crate) repeat: Repeat,
     /// Time limit for one node to answer.
@@ -60,7 +46,7 @@ impl ApiCall {
             path,
             query: Vec::new(),
             headers: vec![("accept", "application/json".to_owned())],
-            body: Body::Nothing,
+            body: None,
             repeat: Repeat::Safe,
             answer_within: ANSWER_WITHIN,
             retry_for: REQUEST_LIMIT,
@@ -132,9 +118,9 @@ impl ApiCall {
     }
 
     /// Sets a body with this content type.
-    pub(crate) fn bytes(mut self, content_type: &'static str, bytes: Vec<u8>) -> Self {
-        self.body = Body::Bytes { content_type, bytes };
-        self
+    pub(crate) fn bytes(self, content_type: &'static str, bytes: Vec<u8>) -> Self {
+        let source = BodySource::new(move || reqwest::Body::from(bytes.clone()));
+        self.streamed_as(content_type.to_owned(), source)
     }
 
     /// Sets a body that is created for each attempt and read while it is sent.
@@ -144,7 +130,7 @@ impl ApiCall {
 
     /// Does the same with this content type.
     pub(crate) fn streamed_as(mut self, content_type: String, source: BodySource) -> Self {
-        self.body = Body::Streamed { content_type, source };
+        self.body = Some((content_type, source));
         self
     }
 
@@ -189,14 +175,9 @@ impl ApiCall {
         for (name, value) in &self.headers {
             request = request.header(*name, value);
         }
-        Some(match &self.body {
-            Body::Nothing => request,
-            Body::Bytes { content_type, bytes } => {
-                request.header("content-type", *content_type).body(bytes.clone())
-            }
-            Body::Streamed { content_type, source } => {
-                request.header("content-type", content_type).body(source.body())
-            }
-        })
+        if let Some((content_type, source)) = &self.body {
+            request = request.header("content-type", content_type).body(source.body());
+        }
+        Some(request)
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 
-use futures_util::stream::unfold;
+use futures_util::stream::{self, Stream, StreamExt as _, try_unfold, unfold};
 use scrap_archive::{IdMap, Packer, Packing};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -30,7 +30,7 @@ impl std::fmt::Debug for BodySource {
 }
 
 impl BodySource {
-    fn new(make: impl Fn() -> reqwest::Body + Send + Sync + 'static) -> Self {
+    pub(super) fn new(make: impl Fn() -> reqwest::Body + Send + Sync + 'static) -> Self {
         Self(Arc::new(make))
     }
 
@@ -43,31 +43,19 @@ impl BodySource {
 pub(crate) fn file(first: Vec<u8>, path: PathBuf, sent: Arc<AtomicU64>) -> BodySource {
     BodySource::new(move || {
         sent.store(0, Ordering::Relaxed);
-        let state = (Some(first.clone()), None::<tokio::fs::File>, path.clone(), sent.clone());
-        let pieces = unfold(state, |(first, file, path, sent)| async move {
-            if let Some(first) = first.filter(|first| !first.is_empty()) {
-                return Some((Ok(first), (None, file, path, sent)));
-            }
-            let opened = match file {
-                Some(file) => Ok(file),
-                None => tokio::fs::File::open(&path).await,
-            };
-            let mut file = match opened {
-                Ok(file) => file,
-                Err(error) => return Some((Err(error), (None, None, path, sent))),
+        let state = (None::<tokio::fs::File>, path.clone(), sent.clone());
+        let pieces = try_unfold(state, |(file, path, sent)| async move {
+            let mut file = match file {
+                Some(file) => file,
+                None => tokio::fs::File::open(&path).await?,
             };
             let mut piece = vec![0; PIECE];
-            match file.read(&mut piece).await {
-                Ok(0) => None,
-                Ok(length) => {
-                    piece.truncate(length);
-                    sent.fetch_add(length as u64, Ordering::Relaxed);
-                    Some((Ok(piece), (None, Some(file), path, sent)))
-                }
-                Err(error) => Some((Err(error), (None, Some(file), path, sent))),
-            }
+            let length = file.read(&mut piece).await?;
+            piece.truncate(length);
+            sent.fetch_add(length as u64, Ordering::Relaxed);
+            Ok::<_, std::io::Error>((length > 0).then_some((piece, (Some(file), path, sent))))
         });
-        reqwest::Body::wrap_stream(pieces)
+        body_of(first.clone(), pieces)
     })
 }
 
@@ -96,7 +84,7 @@ pub(crate) fn folder(path: PathBuf, packed: Packed, sent: Arc<AtomicU64>) -> Bod
                 drop(pieces.blocking_send(Err(error)));
             }
         });
-        stream(Arc::new(Mutex::new(queue)))
+        reqwest::Body::wrap_stream(received(queue))
     })
 }
 
@@ -105,15 +93,11 @@ pub(crate) fn folder(path: PathBuf, packed: Packed, sent: Arc<AtomicU64>) -> Bod
 pub(crate) fn queue(first: Vec<u8>, queue: mpsc::Receiver<std::io::Result<Vec<u8>>>) -> BodySource {
     let queue = Arc::new(Mutex::new(queue));
     BodySource::new(move || {
-        let state = (Some(first.clone()), queue.clone());
-        let pieces = unfold(state, |(first, queue)| async move {
-            if let Some(first) = first.filter(|first| !first.is_empty()) {
-                return Some((Ok(first), (None, queue)));
-            }
+        let pieces = unfold(queue.clone(), |queue| async move {
             let piece = queue.lock().await.recv().await?;
-            Some((piece, (None, queue)))
+            Some((piece, queue))
         });
-        reqwest::Body::wrap_stream(pieces)
+        body_of(first.clone(), pieces)
     })
 }
 
@@ -148,13 +132,6 @@ impl HeldInput {
     }
 }
 
-/// The part of a body with held input that is sent next.
-enum NextPart {
-    First(Vec<u8>, oneshot::Receiver<Pieces>),
-    Held(oneshot::Receiver<Pieces>),
-    Released(Pieces),
-}
-
 /// Returns a source of these bytes, followed by input that the caller releases when a node has accepted the request.
 pub(crate) fn held(first: Vec<u8>) -> (BodySource, HeldInput) {
     let input = HeldInput::default();
@@ -163,16 +140,7 @@ pub(crate) fn held(first: Vec<u8>) -> (BodySource, HeldInput) {
         let (accepted, held) = oneshot::channel();
         // This also ends the body of the previous attempt.
         *latest.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(accepted);
-        let pieces = unfold(NextPart::First(first.clone(), held), |part| async move {
-            let mut pieces = match part {
-                NextPart::First(first, held) => return Some((Ok(first), NextPart::Held(held))),
-                NextPart::Held(held) => held.await.ok()?,
-                NextPart::Released(pieces) => pieces,
-            };
-            let piece = pieces.recv().await?;
-            Some((piece, NextPart::Released(pieces)))
-        });
-        reqwest::Body::wrap_stream(pieces)
+        body_of(first.clone(), stream::once(held).flat_map(stream::iter).flat_map(received))
     });
     (source, input)
 }
@@ -222,12 +190,17 @@ pub(crate) fn stdin_once() -> BodySource {
     })
 }
 
-fn stream(queue: Arc<Mutex<Pieces>>) -> reqwest::Body {
-    let pieces = unfold(queue, |queue| async move {
-        let piece = queue.lock().await.recv().await?;
-        Some((piece, queue))
-    });
-    reqwest::Body::wrap_stream(pieces)
+/// Returns a body of these bytes, followed by a stream.
+fn body_of(
+    first: Vec<u8>,
+    rest: impl Stream<Item = std::io::Result<Vec<u8>>> + Send + 'static,
+) -> reqwest::Body {
+    let first = (!first.is_empty()).then_some(Ok::<_, std::io::Error>(first));
+    reqwest::Body::wrap_stream(stream::iter(first).chain(rest))
+}
+
+fn received(mut pieces: Pieces) -> impl Stream<Item = std::io::Result<Vec<u8>>> {
+    stream::poll_fn(move |context| pieces.poll_recv(context))
 }
 
 /// Writer that puts pieces into a queue.
