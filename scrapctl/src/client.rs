@@ -76,10 +76,8 @@ pub(crate) struct ApiResponse {
 impl ApiResponse {
     /// Parses the body as JSON.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, CommandFailure> {
-        serde_json::from_slice(&self.body).map_err(|error| CommandFailure::Strange {
-            server: without_scheme(&self.server),
-            reason: error.to_string(),
-        })
+        serde_json::from_slice(&self.body)
+            .map_err(|error| invalid_response(&self.server, error.to_string()))
     }
 }
 
@@ -127,8 +125,11 @@ impl ApiClient {
             }
         };
         let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let builder = builder.connect_timeout(retry::connect_limit(left, self.servers().len()));
-        let way = (apply_common_options(builder).build().ok()?, url);
+        let builder = builder
+            .connect_timeout(retry::connect_limit(left, self.servers().len()))
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("scrapctl/", env!("CARGO_PKG_VERSION")));
+        let way = (builder.build().ok()?, url);
         ways.insert(server.to_owned(), way.clone());
         Some(way)
     }
@@ -222,15 +223,10 @@ impl ApiClient {
             Ok(match self.read(response, call).await? {
                 AttemptResult::Refused(problem) => AttemptResult::Refused(problem),
                 AttemptResult::Again { attempt, sent } => AttemptResult::Again { attempt, sent },
-                AttemptResult::Done(reply) => AttemptResult::Again {
-                    attempt: NodeAttempt {
-                        server: reply.server,
-                        outcome: format!("answered with HTTP status {}", reply.status),
-                        connected: true,
-                        problem: None,
-                    },
-                    sent: true,
-                },
+                AttemptResult::Done(reply) => {
+                    let outcome = format!("answered with HTTP status {}", reply.status);
+                    failed_attempt(&reply.server, outcome, true)
+                }
             })
         })
         .await
@@ -329,21 +325,11 @@ impl ApiClient {
         call: &ApiCall,
         end: Instant,
     ) -> Result<reqwest::Response, AttemptResult<T>> {
-        let again = |outcome: String, sent: bool| AttemptResult::Again {
-            attempt: NodeAttempt {
-                server: without_scheme(server),
-                outcome,
-                connected: sent,
-                problem: None,
-            },
-            sent,
-        };
+        let again = |outcome: String, sent: bool| failed_attempt(server, outcome, sent);
         let request = self.client_for(server).and_then(|(http, url)| call.build(&http, &url));
         let Some(request) = request else {
-            return Err(again(
-                "cannot build a request: invalid address or connection string".to_owned(),
-                false,
-            ));
+            let outcome = "cannot build a request: invalid address or connection string";
+            return Err(again(outcome.to_owned(), false));
         };
         let within = call.answer_within.min(end.saturating_duration_since(Instant::now()));
         match tokio::time::timeout(within, request.send()).await {
@@ -376,17 +362,13 @@ impl ApiClient {
         let body = match body {
             Ok(Ok(body)) => body,
             Ok(Err(BodyError::TooLarge)) => {
-                return Err(CommandFailure::Strange {
-                    server: without_scheme(&server),
-                    reason: format!("it is larger than {ANSWER_BYTES_MAX} bytes"),
-                });
+                let reason = format!("it is larger than {ANSWER_BYTES_MAX} bytes");
+                return Err(invalid_response(&server, reason));
             }
-            Ok(Err(BodyError::Cut(outcome))) => return Ok(connection_lost(&server, outcome)),
+            Ok(Err(BodyError::Cut(outcome))) => return Ok(failed_attempt(&server, outcome, true)),
             Err(_) => {
-                return Ok(connection_lost(
-                    &server,
-                    "sent only a part of its response in time".to_owned(),
-                ));
+                let outcome = "sent only a part of its response in time".to_owned();
+                return Ok(failed_attempt(&server, outcome, true));
             }
         };
         let reply = ApiResponse { server, status: status.as_u16(), etag, age_ms, body };
@@ -397,18 +379,23 @@ impl ApiClient {
             Ok(problem) => {
                 Ok(retry::classify_problem(problem, call.repeat, &without_scheme(&reply.server)))
             }
-            Err(_) => Err(CommandFailure::Strange {
-                server: without_scheme(&reply.server),
-                reason: format!("HTTP status {status}, and the body is not a SCRAP error"),
-            }),
+            Err(_) => {
+                let reason = format!("HTTP status {status}, and the body is not a SCRAP error");
+                Err(invalid_response(&reply.server, reason))
+            }
         }
     }
 }
 
-fn connection_lost(server: &str, outcome: String) -> AttemptResult<ApiResponse> {
+/// Returns the result of an attempt without a usable response. `sent`: the server may have received the request.
+fn failed_attempt<T>(server: &str, outcome: String, sent: bool) -> AttemptResult<T> {
     let attempt =
-        NodeAttempt { server: without_scheme(server), outcome, connected: true, problem: None };
-    AttemptResult::Again { attempt, sent: true }
+        NodeAttempt { server: without_scheme(server), outcome, connected: sent, problem: None };
+    AttemptResult::Again { attempt, sent }
+}
+
+fn invalid_response(server: &str, reason: String) -> CommandFailure {
+    CommandFailure::Strange { server: without_scheme(server), reason }
 }
 
 /// The server that a response comes from. The URL does not contain it if the server is a socket.
@@ -417,13 +404,6 @@ struct Server(String);
 
 fn origin(response: &reqwest::Response) -> String {
     response.extensions().get::<Server>().map(|server| server.0.clone()).unwrap_or_default()
-}
-
-/// Applies the options that are the same for every server.
-fn apply_common_options(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
-    builder
-        .redirect(reqwest::redirect::Policy::none())
-        .user_agent(concat!("scrapctl/", env!("CARGO_PKG_VERSION")))
 }
 
 enum BodyError {

@@ -133,6 +133,14 @@ pub(crate) struct NodeAttempt {
     pub(crate) problem: Option<Box<Problem>>,
 }
 
+/// Returns a text with a lower-case first letter, to continue a sentence.
+pub(crate) fn lower_first_letter(text: &str) -> String {
+    let mut characters = text.chars();
+    characters
+        .next()
+        .map_or_else(String::new, |first| first.to_lowercase().chain(characters).collect())
+}
+
 fn count_faults(faults: &[(String, FieldError)]) -> String {
     match faults {
         [_] => "the manifest is invalid; nothing was changed".to_owned(),
@@ -166,6 +174,16 @@ impl CommandFailure {
     /// Creates a failure for a problem on this machine.
     pub(crate) fn local(message: impl Into<String>) -> Self {
         Self::Local { message: message.into(), hint: None }
+    }
+
+    /// Creates a failure for a wrong command line or setting, with a hint.
+    pub(crate) fn usage_with_hint(message: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::Usage { message: message.into(), hint: Some(hint.into()) }
+    }
+
+    /// Creates a failure for a file that cannot be read.
+    pub(crate) fn unreadable(path: impl Into<PathBuf>, source: io::Error) -> Self {
+        Self::File { what: "cannot read", path: path.into(), source }
     }
 
     /// Returns the exit status. [`Exit`] lists all values.

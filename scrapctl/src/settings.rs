@@ -200,11 +200,8 @@ fn servers(
         Some(_) => None,
         None => context(flags, environment, config)?,
     };
-    let (of_context, name) = match context {
-        Some((name, context)) => (Some(context), Some(name)),
-        None => (None, None),
-    };
-    let connection = match (&pass, of_context.and_then(|it| it.pass.as_ref())) {
+
+    let connection = match (&pass, context.and_then(|(_, it)| it.pass.as_ref())) {
         (Some(_), _) | (None, None) => pass,
         (None, Some(text)) => Some(read(text, "the context")?),
     };
@@ -215,7 +212,7 @@ fn servers(
         let parts: Vec<String> = server.split(',').map(str::to_owned).collect();
         return Ok((addresses(&parts)?, ServerOrigin::Environment, connection));
     }
-    if let (Some(context), Some(name)) = (of_context, name) {
+    if let Some((name, context)) = context {
         return Ok((addresses(&context.servers)?, ServerOrigin::Context(name.clone()), connection));
     }
     if let Some(pass) = &connection {
@@ -226,11 +223,10 @@ fn servers(
 }
 
 fn read(text: &str, source: &str) -> Result<ConnectionString, CommandFailure> {
-    text.parse().map_err(|error: InvalidConnectionString| CommandFailure::Usage {
-        message: format!("invalid connection string in {source}: {error}"),
-        hint: Some(
-            "run `scrapctl token create NAME` on a node of the cluster to get one".to_owned(),
-        ),
+    text.parse().map_err(|error: InvalidConnectionString| {
+        let message = format!("invalid connection string in {source}: {error}");
+        let hint = "run `scrapctl token create NAME` on a node of the cluster to get one";
+        CommandFailure::usage_with_hint(message, hint)
     })
 }
 
@@ -254,10 +250,7 @@ fn context<'a>(
         }
         (None, false) => format!("the contexts are: {}", names.join(", ")),
     };
-    Err(CommandFailure::Usage {
-        message: format!("there is no context `{name}`"),
-        hint: Some(hint),
-    })
+    Err(CommandFailure::usage_with_hint(format!("there is no context `{name}`"), hint))
 }
 
 /// Parses server addresses. Returns an error if there are none.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use scrap_schema::problem::{Code, Problem};
 
 use super::call::Repeat;
-use crate::failure::NodeAttempt;
+use crate::failure::{NodeAttempt, lower_first_letter};
 
 /// The result of one attempt.
 pub(crate) enum AttemptResult<T> {
@@ -29,15 +29,11 @@ pub(super) fn classify_problem<T>(
     repeat: Repeat,
     server: &str,
 ) -> AttemptResult<T> {
-    let again = match retry_class(problem.code) {
-        RetryClass::No => false,
-        RetryClass::NotDone => true,
-        RetryClass::MaybeDone => repeat == Repeat::Safe,
+    let sent = match retry_class(problem.code) {
+        RetryClass::NotDone => false,
+        RetryClass::MaybeDone if repeat == Repeat::Safe => true,
+        RetryClass::MaybeDone | RetryClass::No => return AttemptResult::Refused(Box::new(problem)),
     };
-    if !again {
-        return AttemptResult::Refused(Box::new(problem));
-    }
-    let sent = retry_class(problem.code) == RetryClass::MaybeDone;
     let outcome = problem.detail.clone();
     let problem = Some(Box::new(problem));
     let attempt = NodeAttempt { server: server.to_owned(), outcome, connected: true, problem };
@@ -155,11 +151,7 @@ pub(crate) fn describe(error: &reqwest::Error) -> String {
 
 /// Removes the error number from messages such as `Connection refused (os error 111)`.
 fn without_number(text: &str) -> String {
-    let text = text.split(" (os error").next().unwrap_or(text);
-    let mut characters = text.chars();
-    characters
-        .next()
-        .map_or_else(String::new, |first| first.to_lowercase().chain(characters).collect())
+    lower_first_letter(text.split(" (os error").next().unwrap_or(text))
 }
 
 /// Increasing pauses between rounds. They stay short for the time of an election, so that a new leader is used at once.

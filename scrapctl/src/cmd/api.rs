@@ -102,11 +102,9 @@ fn read_body(data: &str) -> Result<Vec<u8>, CommandFailure> {
         return Ok(bytes);
     }
     match data.strip_prefix('@') {
-        Some(path) => std::fs::read(path).map_err(|source| CommandFailure::File {
-            what: "cannot read",
-            path: path.into(),
-            source,
-        }),
+        Some(path) => {
+            std::fs::read(path).map_err(|source| CommandFailure::unreadable(path, source))
+        }
         None => Ok(data.as_bytes().to_vec()),
     }
 }

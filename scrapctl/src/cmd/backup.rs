@@ -245,11 +245,7 @@ async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<(), CommandFailure> {
         ctx.print.note("type the recovery key:");
     }
     let line = std::io::stdin().lines().next().transpose();
-    let line = line.map_err(|source| CommandFailure::File {
-        what: "cannot read",
-        path: "stdin".into(),
-        source,
-    })?;
+    let line = line.map_err(|source| CommandFailure::unreadable("stdin", source))?;
     let body = RecoveryKeyBody { key: line.unwrap_or_default() };
     ctx.client.send(&ApiCall::new(reqwest::Method::PUT, &["recovery-key"]).json(&body)).await?;
     // A cluster that has lost its key cannot return it.

@@ -108,9 +108,8 @@ pub(crate) async fn run(ctx: &Ctx, command: ContextCommand) -> Result<(), Comman
 fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context, CommandFailure> {
     let line = match args.servers.as_slice() {
         [only] if only == "-" => {
-            Some(std::io::read_to_string(std::io::stdin()).map_err(|source| {
-                CommandFailure::File { what: "cannot read", path: "stdin".into(), source }
-            })?)
+            let text = std::io::read_to_string(std::io::stdin());
+            Some(text.map_err(|source| CommandFailure::unreadable("stdin", source))?)
         }
         [only] if ConnectionString::has_prefix(only) => Some(only.clone()),
         _ => None,
@@ -121,20 +120,15 @@ fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context, Comman
         let pass = config.contexts.get(args.name.as_str()).and_then(|it| it.pass.clone());
         return Ok(Context { servers: addresses(&texts)?, pass });
     };
-    let pass: ConnectionString =
-        line.parse().map_err(|error: InvalidConnectionString| CommandFailure::Usage {
-            message: format!("invalid connection string: {error}"),
-            hint: Some(
-                "run `scrapctl token create NAME` on a node of the cluster to get one".to_owned(),
-            ),
-        })?;
+    let pass: ConnectionString = line.parse().map_err(|error: InvalidConnectionString| {
+        let hint = "run `scrapctl token create NAME` on a node of the cluster to get one";
+        CommandFailure::usage_with_hint(format!("invalid connection string: {error}"), hint)
+    })?;
     if pass.token.as_ref().is_some_and(|token| token.role == Role::Join) {
-        return Err(CommandFailure::Usage {
-            message: "this is an invitation for a new node, not for a user".to_owned(),
-            hint: Some(
-                "run `scrapd join` with it on the new machine. To get access as a user, run `scrapctl token create NAME` on a node".to_owned(),
-            ),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "this is an invitation for a new node, not for a user",
+            "run `scrapd join` with it on the new machine. To get access as a user, run `scrapctl token create NAME` on a node",
+        ));
     }
     Ok(Context { servers: addresses(&pass.servers)?, pass: Some(pass.expose_secret()) })
 }

@@ -31,8 +31,7 @@ pub(super) fn long(call: ApiCall) -> ApiCall {
 /// Adds the content of a local file or folder to an upload.
 fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall, CommandFailure> {
     let from = &args.file;
-    let unreadable =
-        |source| CommandFailure::File { what: "cannot read", path: from.clone(), source };
+    let unreadable = |source| CommandFailure::unreadable(from, source);
     // This also checks that the file can be read before any request is sent.
     let file = (from != Path::new("-")).then(|| std::fs::File::open(from));
     let file = file.transpose().map_err(unreadable)?;

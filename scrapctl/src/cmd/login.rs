@@ -22,14 +22,11 @@ const ANSWER: Duration = Duration::from_secs(60);
 fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>), CommandFailure> {
     let pass = ctx.settings.pass.clone();
     let (ServerOrigin::Context(name), Some(pass)) = (&ctx.settings.origin, pass) else {
-        return Err(CommandFailure::Usage {
-            message: "no context with a connection string is selected".to_owned(),
-            hint: Some(
-                "on a machine with access to the cluster, `scrapctl context share` prints the commands to \
-                 run here. On a node of the cluster, no login is needed"
-                    .to_owned(),
-            ),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "no context with a connection string is selected",
+            "on a machine with access to the cluster, `scrapctl context share` prints the commands to \
+                 run here. On a node of the cluster, no login is needed",
+        ));
     };
     match &pass.token {
         Some(token) if !is_login(&token.name) => Err(CommandFailure::Usage {

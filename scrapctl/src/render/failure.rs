@@ -5,7 +5,7 @@ use scrap_schema::strict::manifest_pointer;
 
 use super::operations::end;
 use super::text::{LocalClock, Theme, Tone, clean, hint};
-use crate::failure::{CommandFailure, LogEnd, NodeAttempt};
+use crate::failure::{CommandFailure, LogEnd, NodeAttempt, lower_first_letter};
 
 /// Returns the line `error: …`, indented details, and the hint. `verbose` adds the request id and the status code.
 pub(crate) fn text(
@@ -47,33 +47,12 @@ fn escape_lines(text: &str, clock: &LocalClock) -> String {
 }
 
 fn headline(failure: &CommandFailure) -> String {
-    match failure {
-        CommandFailure::Unreachable { tried, .. } => match first_problem(tried) {
-            Some(problem) => lower_first_letter(&problem.title),
-            None if tried.is_empty() => "no server is configured".to_owned(),
-            None => failure.to_string(),
-        },
-        CommandFailure::Usage { .. }
-        | CommandFailure::Missing { .. }
-        | CommandFailure::Manifests { .. }
-        | CommandFailure::Problem { .. }
-        | CommandFailure::Strange { .. }
-        | CommandFailure::Operations { .. }
-        | CommandFailure::Timeout { .. }
-        | CommandFailure::Interrupted { .. }
-        | CommandFailure::File { .. }
-        | CommandFailure::Local { .. }
-        | CommandFailure::Stdout(_)
-        | CommandFailure::Status(_) => failure.to_string(),
+    let CommandFailure::Unreachable { tried, .. } = failure else { return failure.to_string() };
+    match first_problem(tried) {
+        Some(problem) => lower_first_letter(&problem.title),
+        None if tried.is_empty() => "no server is configured".to_owned(),
+        None => failure.to_string(),
     }
-}
-
-/// Returns a text with a lower-case first letter, to continue a sentence.
-fn lower_first_letter(text: &str) -> String {
-    let mut characters = text.chars();
-    characters
-        .next()
-        .map_or_else(String::new, |first| first.to_lowercase().chain(characters).collect())
 }
 
 /// Returns the problem of the first node that reported one.

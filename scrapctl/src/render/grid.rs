@@ -182,10 +182,7 @@ impl Grid {
                 Some(near) => format!("did you mean `{near}`?"),
                 None => format!("the columns are: {}", keys.join(", ")),
             };
-            CommandFailure::Usage {
-                message: format!("there is no column `{name}`"),
-                hint: Some(hint),
-            }
+            CommandFailure::usage_with_hint(format!("there is no column `{name}`"), hint)
         })
     }
 

@@ -39,13 +39,7 @@ pub(crate) fn load(path: Option<&Path>) -> Result<ConfigFile, CommandFailure> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ConfigFile::default()),
-        Err(source) => {
-            return Err(CommandFailure::File {
-                what: "cannot read",
-                path: path.to_owned(),
-                source,
-            });
-        }
+        Err(source) => return Err(CommandFailure::unreadable(path, source)),
     };
     let text = decode_text(&bytes).map_err(|error| CommandFailure::Usage {
         message: format!("configuration `{}`, line {}: {error}", path.display(), error.line),
