@@ -15,16 +15,16 @@ use scrap_schema::problem::Exit;
 
 use self::choice::{choose, matching, newest, to_delete};
 use super::names::Noun;
-use super::{Ctx, grain, show, target};
+use super::{Ctx, grain, show, snapshots, target};
 use crate::cli::{
     BackupCommand, BackupJobArgs, BackupKeepArgs, BackupKeyArgs, BackupLsArgs, BackupRmArgs,
     BackupSimulateArgs,
 };
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
+use crate::render::backups as render;
 use crate::render::backups::ListedBackup;
 use crate::render::text::{clean, count};
-use crate::render::{backups as render, snapshots};
 
 /// Runs a `backup` command.
 pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<(), CommandFailure> {
@@ -48,38 +48,18 @@ async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
             args.choice.target.as_ref().is_none_or(|it| *it == series.status.target)
         });
         let nothing = "no grain has a backup; docs/backup.md describes how to set them up";
-        return show::list(
-            ctx,
-            &all,
-            |theme| render::series_grid(&all, &clock, theme),
-            &args.list,
-            nothing,
-        );
+        let grid = |theme| render::series_grid(&all, &clock, theme);
+        return show::list(ctx, &all, grid, &args.list, nothing);
     };
     let Some(path) = &args.path else {
         let all = matching(ctx, grain, &args.choice).await?;
-        return show::list(
-            ctx,
-            &all,
-            |theme| render::backup_grid(&all, &clock, theme),
-            &args.list,
-            "",
-        );
+        let grid = |theme| render::backup_grid(&all, &clock, theme);
+        return show::list(ctx, &all, grid, &args.list, "");
     };
     let id = choose(ctx, grain, &args.choice).await?.backup.id.to_string();
     let call = restore::read_call(&id, "files", path);
     let view: FolderView = ctx.client.send_for_json(&call).await?;
-    show::list(
-        ctx,
-        &view.files,
-        |theme| snapshots::files(&view.files, &clock, theme),
-        &args.list,
-        "the folder is empty",
-    )?;
-    if view.more {
-        ctx.print.note("the folder has more files than this list");
-    }
-    Ok(())
+    snapshots::print_folder(ctx, &view, &args.list)
 }
 
 /// Requests backups or restore tests, and waits until their targets have no more work.
@@ -217,13 +197,8 @@ async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFai
         ctx.print.note(&format!("policy {name} makes no backups; these are the default settings"));
     }
     let clock = ctx.clock();
-    show::list(
-        ctx,
-        &view.kept,
-        |_| render::simulation_grid(&view, &clock),
-        &args.list,
-        "no backup is due in this time",
-    )?;
+    let grid = |_| render::simulation_grid(&view, &clock);
+    show::list(ctx, &view.kept, grid, &args.list, "no backup is due in this time")?;
     let until = clock.format_time(view.until);
     ctx.print.note(&format!(
         "on {until}, {} of {} are kept for each grain",

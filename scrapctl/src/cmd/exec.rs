@@ -163,52 +163,26 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
 /// Prints the output of a program until it ends. Returns its exit status.
 pub(super) async fn print_output(
     ctx: &Ctx,
-    response: reqwest::Response,
+    mut response: reqwest::Response,
 ) -> Result<u8, CommandFailure> {
-    let mut answer = FrameStream::of(response);
-    loop {
-        match answer.next().await? {
-            ExecFrame::Stdout(bytes) => ctx.print.out_bytes(&bytes)?,
-            ExecFrame::Stderr(bytes) => ctx.print.err_bytes(&bytes),
-            ExecFrame::End(end) => return Ok(status(ctx, &end)),
-        }
-    }
-}
-
-/// The frames of a response.
-pub(super) struct FrameStream {
-    response: reqwest::Response,
-    frames: ExecFrameParser,
-    ready: std::collections::VecDeque<ExecFrame>,
-}
-
-impl FrameStream {
-    pub(super) fn of(response: reqwest::Response) -> Self {
-        Self { response, frames: ExecFrameParser::default(), ready: Default::default() }
-    }
-
-    /// Returns the next frame. The last one has the exit status of the program.
-    pub(super) async fn next(&mut self) -> Result<ExecFrame, CommandFailure> {
-        loop {
-            if let Some(frame) = self.ready.pop_front() {
-                return Ok(frame);
+    let mut parser = ExecFrameParser::default();
+    let invalid = |error| CommandFailure::local(format!("invalid response from the node: {error}"));
+    while let Some(chunk) = response.chunk().await.map_err(connection_lost)? {
+        for frame in parser.push(&chunk).map_err(invalid)? {
+            match frame {
+                ExecFrame::Stdout(bytes) => ctx.print.out_bytes(&bytes)?,
+                ExecFrame::Stderr(bytes) => ctx.print.err_bytes(&bytes),
+                ExecFrame::End(end) => return Ok(status(ctx, &end)),
             }
-            let chunk = self.response.chunk().await.map_err(|error| {
-                let outcome = crate::client::retry::describe(&error);
-                CommandFailure::local(format!("lost the connection to the program: {outcome}"))
-            })?;
-            let Some(chunk) = chunk else {
-                return Err(CommandFailure::local(
-                    "the connection was closed before the program ended",
-                ));
-            };
-            let frames = self.frames.push(&chunk);
-            let frames = frames.map_err(|error| {
-                CommandFailure::local(format!("invalid response from the node: {error}"))
-            })?;
-            self.ready.extend(frames);
         }
     }
+    Err(CommandFailure::local("the connection was closed before the program ended"))
+}
+
+/// Returns the failure for a response of a program that breaks off.
+pub(super) fn connection_lost(error: reqwest::Error) -> CommandFailure {
+    let outcome = crate::client::retry::describe(&error);
+    CommandFailure::local(format!("lost the connection to the program: {outcome}"))
 }
 
 fn status(ctx: &Ctx, end: &ExecEnd) -> u8 {

@@ -13,12 +13,12 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
-use super::exec::exec_call;
+use super::exec::{connection_lost, exec_call};
 use super::names::Noun;
 use super::{Ctx, operation};
 use crate::cli::{ForwardArgs, ForwardedPort};
 use crate::client::call::ApiCall;
-use crate::client::{retry, upload};
+use crate::client::upload;
 use crate::failure::CommandFailure;
 use crate::render::grains;
 
@@ -157,10 +157,7 @@ async fn write_output(
 ) -> Result<(), CommandFailure> {
     let mut response = ctx.client.open(call).await?;
     loop {
-        let piece = response.chunk().await.map_err(|error| {
-            let outcome = retry::describe(&error);
-            CommandFailure::local(format!("lost the connection to the program: {outcome}"))
-        })?;
+        let piece = response.chunk().await.map_err(connection_lost)?;
         // Without a piece, the program has closed the connection.
         let Some(bytes) = piece else { return Ok(()) };
         if client.write_all(&bytes).await.is_err() {

@@ -8,7 +8,7 @@ use scrap_schema::snapshot::Snapshot;
 
 use super::names::Noun;
 use super::{Ctx, show};
-use crate::cli::{SnapshotFilesArgs, SnapshotsArgs};
+use crate::cli::{ListArgs, SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::snapshots as render;
@@ -84,9 +84,18 @@ pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<(), Com
     let read = super::files::source_call(ctx, &args.folder, "files").await?;
     let read = ctx.client.send_for_json(&read).await;
     let view: FolderView = super::files::with_source_hint(ctx, read, &args.folder).await?;
+    print_folder(ctx, &view, &args.list)
+}
+
+/// Prints the files in a folder.
+pub(super) fn print_folder(
+    ctx: &Ctx,
+    view: &FolderView,
+    list: &ListArgs,
+) -> Result<(), CommandFailure> {
     let clock = ctx.clock();
     let grid = |theme| render::files(&view.files, &clock, theme);
-    show::list(ctx, &view.files, grid, &args.list, "the folder is empty")?;
+    show::list(ctx, &view.files, grid, list, "the folder is empty")?;
     if view.more {
         ctx.print.note("the folder has more files than this list");
     }

@@ -236,15 +236,9 @@ pub(super) fn of_grain(all: &[BackupStatus], clock: &LocalClock, theme: Theme) -
             theme.paint(tone, state)
         ));
         text.extend(status.warning.iter().map(|warning| format!("  {}\n", clean(warning))));
-        text.extend(
-            status.failure.iter().map(|it| failure_lines("backups fail", it, clock, theme)),
-        );
-        text.extend(
-            status
-                .test_failure
-                .iter()
-                .map(|it| failure_lines("restore tests fail", it, clock, theme)),
-        );
+        let lines = |what, failure| failure_lines(what, failure, clock, theme);
+        text.extend(status.failure.iter().map(|it| lines("backups fail", it)));
+        text.extend(status.test_failure.iter().map(|it| lines("restore tests fail", it)));
     }
     text
 }
