@@ -9,6 +9,8 @@
 mod backups;
 pub mod trust;
 
+use std::fmt::Display;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,16 +125,32 @@ async fn not_ready(
     }
 }
 
-fn grain_id(text: &str) -> Result<GrainId, Box<Response>> {
-    text.parse::<GrainId>()
-        .map_err(|error| Box::new(refusal(StatusCode::BAD_REQUEST, error.to_string())))
+/// A response that rejects a call, for handlers with several steps that can fail.
+struct Rejection(Box<Response>);
+
+type Answer = Result<Response, Rejection>;
+
+impl IntoResponse for Rejection {
+    fn into_response(self) -> Response {
+        *self.0
+    }
 }
 
-async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
+fn reject(status: StatusCode, why: impl Display) -> Rejection {
+    Rejection(Box::new(refusal(status, why.to_string())))
+}
+
+fn conflict(error: impl std::error::Error) -> Rejection {
+    reject(StatusCode::CONFLICT, chain(&error))
+}
+
+/// Parses an id in the path of a call.
+fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, Rejection> {
+    text.parse::<T>().map_err(|error| reject(StatusCode::BAD_REQUEST, error))
+}
+
+async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Answer {
+    let grain: GrainId = parse(&grain)?;
     wait_for_demotion(&local, grain).await;
     let copy: Result<Vec<Guid>, &str> =
         local.agent.with(|state| match state.facts.data.get(&grain) {
@@ -147,10 +165,7 @@ async fn copy(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) ->
                 ),
             },
         });
-    match copy {
-        Ok(snapshots) => Json(snapshots).into_response(),
-        Err(why) => refusal(StatusCode::CONFLICT, why.to_owned()),
-    }
+    Ok(Json(copy.map_err(|why| reject(StatusCode::CONFLICT, why))?).into_response())
 }
 
 /// Waits briefly until this node has converted its writable dataset to a copy. After a migration, the new owner queries
@@ -167,60 +182,36 @@ async fn wait_for_demotion(local: &LocalNode, grain: GrainId) {
     }
 }
 
-async fn snapshots_of(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
-    match grain_id(&grain) {
-        Ok(grain) => Json(snapshots::list(&local.agent, &local.host, grain).await).into_response(),
-        Err(response) => *response,
-    }
+async fn snapshots_of(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Answer {
+    let grain: GrainId = parse(&grain)?;
+    Ok(Json(snapshots::list(&local.agent, &local.host, grain).await).into_response())
 }
 
 async fn reserve_snapshot(
     State(local): State<Arc<LocalNode>>,
     Path((grain, guid)): Path<(String, String)>,
-) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
-    let guid = match guid.parse::<Guid>() {
-        Ok(guid) => guid,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
-    };
-    match snapshots::reserve(&local.agent, grain, guid).await {
-        Ok(exists) => Json(exists).into_response(),
-        Err(busy) => refusal(StatusCode::CONFLICT, busy.to_string()),
-    }
+) -> Answer {
+    let grain: GrainId = parse(&grain)?;
+    let guid: Guid = parse(&guid)?;
+    let exists = snapshots::reserve(&local.agent, grain, guid).await.map_err(conflict)?;
+    Ok(Json(exists).into_response())
 }
 
 /// Reports the child datasets on this node, and answers when the replicated state contains them.
-async fn child_datasets(State(local): State<Arc<LocalNode>>) -> Response {
-    match refresh_child_datasets(&local).await {
-        Ok(()) => Json(()).into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+async fn child_datasets(State(local): State<Arc<LocalNode>>) -> Answer {
+    refresh_child_datasets(&local).await.map_err(conflict)?;
+    Ok(Json(()).into_response())
 }
 
 /// Describes what snapshots of a grain on this node do not contain.
-async fn left_out(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
-    match local.host.datasets.left_out(grain).await {
-        Ok(left_out) => Json(left_out).into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+async fn left_out(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Answer {
+    let grain: GrainId = parse(&grain)?;
+    Ok(Json(local.host.datasets.left_out(grain).await.map_err(conflict)?).into_response())
 }
 
-async fn resume_token(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
-    match local.host.datasets.resume_token(grain).await {
-        Ok(token) => Json(token).into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+async fn resume_token(State(local): State<Arc<LocalNode>>, Path(grain): Path<String>) -> Answer {
+    let grain: GrainId = parse(&grain)?;
+    Ok(Json(local.host.datasets.resume_token(grain).await.map_err(conflict)?).into_response())
 }
 
 async fn pool_features(State(local): State<Arc<LocalNode>>) -> Json<PoolFeatures> {
@@ -233,23 +224,13 @@ async fn secrets_of(
     State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path((grain, applied)): Path<(String, u64)>,
-) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
+) -> Answer {
+    let grain: GrainId = parse(&grain)?;
     let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
-    if let Err(response) = authorize(&local, caller, applied, accepts, "secrets of a grain").await {
-        return *response;
-    }
-    match secrets::open(&local.certificates, grain) {
-        Ok(Some(opened)) => Json(opened).into_response(),
-        Ok(None) => refusal(
-            StatusCode::CONFLICT,
-            "this node does not have the CA key, which decrypts secrets".to_owned(),
-        ),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+    authorize(&local, caller, applied, accepts, "secrets of a grain").await.map_err(Rejection)?;
+    let opened = secrets::open(&local.certificates, grain).map_err(conflict)?;
+    let no_key = "this node does not have the CA key, which decrypts secrets";
+    Ok(Json(opened.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
 }
 
 /// Returns what this node has written to the log of a grain to the node that owns the grain.
@@ -258,25 +239,16 @@ async fn log_of(
     Extension(caller): Extension<Caller>,
     Path(grain): Path<String>,
     Query(LogQuery { applied, tail }): Query<LogQuery>,
-) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
+) -> Answer {
+    let grain: GrainId = parse(&grain)?;
     let accepts = |cluster: &Cluster, node| may_read_log(cluster, node, grain);
-    if let Err(response) = authorize(&local, caller, applied, accepts, "the log of a grain").await {
-        return *response;
-    }
-    match grain_log::find_range(&local.host, grain, tail).await {
-        Ok(range) => {
-            let lines = grain_log::stamped_lines(local.host.clone(), grain, range);
-            Body::from_stream(lines).into_response()
-        }
-        Err(error) if matches!(error.cause, RuntimeCause::NotRunning) => {
-            Body::empty().into_response()
-        }
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+    authorize(&local, caller, applied, accepts, "the log of a grain").await.map_err(Rejection)?;
+    let body = match grain_log::find_range(&local.host, grain, tail).await {
+        Ok(range) => Body::from_stream(grain_log::stamped_lines(local.host.clone(), grain, range)),
+        Err(error) if matches!(error.cause, RuntimeCause::NotRunning) => Body::empty(),
+        Err(error) => return Err(conflict(error)),
+    };
+    Ok(body.into_response())
 }
 
 /// Checks that the calling node may read a resource. Decides with a state that is at least as new as the log index
@@ -302,18 +274,13 @@ async fn template(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
-) -> Response {
-    let id = match id.parse::<TemplateId>() {
-        Ok(id) => id,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, error.to_string()),
-    };
+) -> Answer {
+    let id: TemplateId = parse(&id)?;
     let is_needed = query.as_deref() != Some(PREFETCH);
     let features = headers.get(HEADER_FEATURES);
     let features = features.and_then(|header| serde_json::from_slice(header.as_bytes()).ok());
-    match transfer::offer_template(local, id, is_needed, features).await {
-        Ok(body) => body.into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(error.as_ref())),
-    }
+    let body = transfer::offer_template(local, id, is_needed, features).await;
+    Ok(body.map_err(|error| reject(StatusCode::CONFLICT, chain(error.as_ref())))?.into_response())
 }
 
 async fn stream(
@@ -322,32 +289,25 @@ async fn stream(
     Path(grain): Path<String>,
     headers: HeaderMap,
     body: Body,
-) -> Response {
-    let grain = match grain_id(&grain) {
-        Ok(grain) => grain,
-        Err(response) => return *response,
-    };
+) -> Answer {
+    let grain: GrainId = parse(&grain)?;
     let offer = headers.get(HEADER_OFFER).and_then(|header| header.to_str().ok());
-    let offer: OfferBody = match serde_json::from_str(offer.unwrap_or_default()) {
-        Ok(offer) => offer,
-        Err(error) => {
-            return refusal(StatusCode::BAD_REQUEST, format!("invalid offer of a stream: {error}"));
-        }
-    };
+    let offer: OfferBody = serde_json::from_str(offer.unwrap_or_default()).map_err(|error| {
+        reject(StatusCode::BAD_REQUEST, format!("invalid offer of a stream: {error}"))
+    })?;
     if caller.node() != Some(offer.sender) {
-        return wrong_sender(&local, caller, "a stream");
+        return Err(Rejection(Box::new(wrong_sender(&local, caller, "a stream"))));
     }
     // A separate task, because the request is cancelled if the sender fails. The received data must be recorded even
     // then. Otherwise a failover would consider this copy older than it is.
     let work = tokio::spawn(async move {
         transfer::receive(&local, grain, &offer, body.into_data_stream(), IDLE).await
     });
-    match work.await {
-        Ok(Ok(received)) => Json(received).into_response(),
-        Ok(Err(error)) => {
+    match work.await.map_err(|error| reject(StatusCode::INTERNAL_SERVER_ERROR, error))? {
+        Ok(received) => Ok(Json(received).into_response()),
+        Err(error) => {
             tracing::debug!(%grain, error = chain(&error), "stream not received");
-            refusal(StatusCode::CONFLICT, chain(&error))
+            Err(conflict(error))
         }
-        Err(error) => refusal(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
