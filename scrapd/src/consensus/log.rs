@@ -218,10 +218,7 @@ fn decode<T: DeserializeOwned>(
     body: Option<&[u8]>,
 ) -> Result<Option<T>, StoreError> {
     let parsed = body.map(serde_json::from_slice).transpose();
-    parsed.map_err(|error| StoreError::Damaged {
-        path: path.to_owned(),
-        what: format!("{part}: {error}"),
-    })
+    parsed.map_err(|error| StoreError::damaged(path, format!("{part}: {error}")))
 }
 
 fn parse(path: &Path, row: &LogRow) -> Result<LogEntry, StoreError> {

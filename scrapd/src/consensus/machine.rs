@@ -128,10 +128,7 @@ struct Position {
 impl Position {
     fn parse(path: &Path, meta: Option<&StateMeta>) -> Result<Self, StoreError> {
         let Some(meta) = meta else { return Ok(Self::default()) };
-        let damaged = |error: serde_json::Error| StoreError::Damaged {
-            path: path.to_owned(),
-            what: format!("its log position: {error}"),
-        };
+        let damaged = |error| StoreError::damaged(path, format!("its log position: {error}"));
         Ok(Self {
             applied: serde_json::from_slice(&meta.applied).map_err(damaged)?,
             membership: serde_json::from_slice(&meta.membership).map_err(damaged)?,
@@ -146,12 +143,9 @@ impl StateMachine {
     /// Returns an error if it is damaged, or older than the first entry of the log.
     pub(crate) async fn open(dir: &Path, log: &LogFacts) -> Result<Self, StoreError> {
         let path = dir.join("state.db");
-        let cleaning = |source| StoreError::File {
-            path: dir.to_owned(),
-            what: "removing temporary files",
-            source,
-        };
-        snapshot::remove_temporary(dir).map_err(cleaning)?;
+
+        snapshot::remove_temporary(dir)
+            .map_err(StoreError::file(dir, "removing temporary files"))?;
         snapshot::remove_damaged(dir).await?;
         let (db, stored) = StateDb::open(&path).await?;
         let published = Arc::new(Published {
@@ -186,12 +180,8 @@ impl StateMachine {
     /// installed, but before that one was renamed. `state.db` contains the newer state, and the next snapshot is made
     /// from it.
     async fn drop_outdated(&self, begins: Option<LogId>) -> Result<(), StoreError> {
-        let fail = |path: &Path, what| {
-            let path = path.to_owned();
-            move |source| StoreError::File { path, what, source }
-        };
         let newest = snapshot::newest_snapshot(&self.dir);
-        let Some(path) = newest.map_err(fail(&self.dir, "listing snapshots"))? else {
+        let Some(path) = newest.map_err(StoreError::file(&self.dir, "listing snapshots"))? else {
             return Ok(());
         };
         let position = Position::parse(&path, snapshot::snapshot_meta(&path).await?.as_ref())?;
@@ -202,7 +192,7 @@ impl StateMachine {
             path = %path.display(),
             "removing a snapshot that ends before the log begins"
         );
-        std::fs::remove_file(&path).map_err(fail(&path, "removing it"))
+        std::fs::remove_file(&path).map_err(StoreError::file(&path, "removing it"))
     }
 
     /// Returns the parts of the state that other modules can read.

@@ -1,6 +1,6 @@
 //! The errors of the databases, with instructions for the operator.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
@@ -70,4 +70,20 @@ pub enum StoreError {
         #[source]
         source: serde_json::Error,
     },
+}
+
+impl StoreError {
+    /// Returns a function that converts the error of an operation of SQLite.
+    pub(super) fn sql(path: &Path, what: &'static str) -> impl Fn(sqlx::Error) -> Self {
+        move |source| Self::Sql { path: path.to_owned(), what, source }
+    }
+
+    /// Returns a function that converts the error of a file operation.
+    pub(crate) fn file(path: &Path, what: &'static str) -> impl Fn(std::io::Error) -> Self {
+        move |source| Self::File { path: path.to_owned(), what, source }
+    }
+
+    pub(crate) fn damaged(path: &Path, what: impl Into<String>) -> Self {
+        Self::Damaged { path: path.to_owned(), what: what.into() }
+    }
 }

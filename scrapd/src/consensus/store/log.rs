@@ -191,11 +191,8 @@ impl LogDb {
         .fetch(&self.readers);
         let mut found = Vec::new();
         let mut size = 0_usize;
-        while let Some(row) = rows.try_next().await.map_err(|source| StoreError::Sql {
-            path: self.path.to_path_buf(),
-            what: "reading entries",
-            source,
-        })? {
+        let failed = StoreError::sql(&self.path, "reading entries");
+        while let Some(row) = rows.try_next().await.map_err(&failed)? {
             let row = checked_row(&self.path, &row)?;
             size = size.saturating_add(row.body.len());
             found.push(row);
@@ -268,11 +265,7 @@ async fn read_log(
     let mut stored = StoredLog::default();
     let mut newest = std::collections::VecDeque::new();
     let mut last: Option<u64> = None;
-    while let Some(row) = rows.try_next().await.map_err(|source| StoreError::Sql {
-        path: path.to_owned(),
-        what: "reading the log",
-        source,
-    })? {
+    while let Some(row) = rows.try_next().await.map_err(StoreError::sql(path, "reading the log"))? {
         let row = checked_row(path, &row)?;
         if let Some(last) = last
             && last + 1 != row.index
@@ -301,11 +294,7 @@ async fn read_mark(
             .bind(mark.name())
             .fetch_optional(connection)
             .await
-            .map_err(|source| StoreError::Sql {
-                path: path.to_owned(),
-                what: "reading its metadata",
-                source,
-            })?;
+            .map_err(StoreError::sql(path, "reading its metadata"))?;
     let Some((sum, body)) = found else { return Ok(None) };
     if mark_checksum(mark.name(), &body) != sum.as_slice() {
         let what = format!("the checksum of metadata `{}` is wrong", mark.name());
@@ -329,9 +318,9 @@ async fn check_owner(
             theirs: String::from_utf8_lossy(&found).into_owned(),
             ours: String::from_utf8_lossy(&own).into_owned(),
         }),
-        None => set_mark(connection, LogMetadata::Owner, &own).await.map_err(|source| {
-            StoreError::Sql { path: path.to_owned(), what: "writing its owner", source }
-        }),
+        None => set_mark(connection, LogMetadata::Owner, &own)
+            .await
+            .map_err(StoreError::sql(path, "writing its owner")),
     }
 }
 

@@ -43,14 +43,10 @@ pub(super) fn options(path: &Path, synchronous: SqliteSynchronous) -> SqliteConn
 /// # Errors
 /// Returns an error if a file operation fails.
 pub(crate) fn create_private(path: &Path) -> Result<(), StoreError> {
-    let fail = |source| StoreError::File {
-        path: path.to_owned(),
-        what: "creating it or restricting its permissions",
-        source,
-    };
+    let fail = StoreError::file(path, "creating it or restricting its permissions");
     let private = || Permissions::from_mode(0o600);
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path);
-    file.and_then(|file| file.set_permissions(private())).map_err(fail)?;
+    file.and_then(|file| file.set_permissions(private())).map_err(&fail)?;
     // These files remain after a crash. SQLite continues to use them with their present mode.
     for more in ["-wal", "-shm"] {
         let mut sidecar = path.as_os_str().to_owned();
@@ -90,11 +86,8 @@ pub(super) async fn open_writer(
             "the newest data of the database may not be on disk yet"
         );
     }
-    migrations.run_direct(None, &mut connection, false).await.map_err(|error| StoreError::Sql {
-        path: path.to_owned(),
-        what: "migrating its tables",
-        source: error.into(),
-    })?;
+    let migrated = migrations.run_direct(None, &mut connection, false).await;
+    migrated.map_err(sqlx::Error::from).map_err(StoreError::sql(path, "migrating its tables"))?;
     Ok(connection)
 }
 

@@ -61,15 +61,14 @@ pub(crate) fn remove_temporary(dir: &Path) -> io::Result<()> {
 /// # Errors
 /// Returns an error if the folder cannot be read, or if the file cannot be removed.
 pub(crate) async fn remove_damaged(dir: &Path) -> Result<(), StoreError> {
-    let fail = |path: &Path, what, source| StoreError::File { path: path.to_owned(), what, source };
-    let newest = newest_snapshot(dir).map_err(|error| fail(dir, "listing snapshots", error))?;
+    let newest = newest_snapshot(dir).map_err(StoreError::file(dir, "listing snapshots"))?;
     let Some(path) = newest else { return Ok(()) };
     create_private(&path)?;
     match load_snapshot(&path).await {
         Ok(_) => Ok(()),
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "removing a damaged snapshot");
-            std::fs::remove_file(&path).map_err(|error| fail(&path, "removing it", error))
+            std::fs::remove_file(&path).map_err(StoreError::file(&path, "removing it"))
         }
     }
 }
@@ -96,10 +95,7 @@ pub(crate) fn temporary_path(dir: &Path, prefix: &str, number: u64) -> PathBuf {
 /// Returns an error if SQLite or the file system fails.
 pub(crate) async fn copy_state(state: &Path, to: &Path) -> Result<Option<StateMeta>, StoreError> {
     let fail = |what| move |source| StoreError::Sql { path: state.to_owned(), what, source };
-    let text = to.to_str().ok_or_else(|| StoreError::Damaged {
-        path: to.to_owned(),
-        what: "its path is not UTF-8".to_owned(),
-    })?;
+    let text = to.to_str().ok_or_else(|| StoreError::damaged(to, "its path is not UTF-8"))?;
     // SQLite accepts an existing file if it is empty.
     create_private(to)?;
     let options = options(state, sqlx::sqlite::SqliteSynchronous::Normal).read_only(true);
@@ -141,19 +137,13 @@ pub(crate) async fn load_snapshot(path: &Path) -> Result<StoredState, StoreError
 
 async fn open_snapshot(path: &Path) -> Result<SqliteConnection, StoreError> {
     let options = SqliteConnectOptions::new().filename(path).read_only(true).immutable(true);
-    SqliteConnection::connect_with(&options).await.map_err(|source| StoreError::Sql {
-        path: path.to_owned(),
-        what: "opening the snapshot",
-        source,
-    })
+    SqliteConnection::connect_with(&options)
+        .await
+        .map_err(StoreError::sql(path, "opening the snapshot"))
 }
 
 async fn close(path: &Path, connection: SqliteConnection) -> Result<(), StoreError> {
-    connection.close().await.map_err(|source| StoreError::Sql {
-        path: path.to_owned(),
-        what: "closing the snapshot",
-        source,
-    })
+    connection.close().await.map_err(StoreError::sql(path, "closing the snapshot"))
 }
 
 /// Gives a complete snapshot its name, and waits until the name is on disk. Then removes all snapshots except the
@@ -179,9 +169,8 @@ pub(crate) async fn name_snapshot(dir: &Path, from: &Path, to: &Path) -> Result<
 /// # Errors
 /// Returns an error if the file system fails.
 pub(crate) async fn sync_file(path: &Path) -> Result<(), StoreError> {
-    let fail =
-        |source| StoreError::File { path: path.to_owned(), what: "syncing it to disk", source };
-    tokio::fs::File::open(path).await.map_err(fail)?.sync_all().await.map_err(fail)
+    let fail = StoreError::file(path, "syncing it to disk");
+    tokio::fs::File::open(path).await.map_err(&fail)?.sync_all().await.map_err(&fail)
 }
 
 #[cfg(test)]

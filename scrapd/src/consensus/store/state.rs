@@ -87,11 +87,7 @@ impl StateDb {
         sqlx::query(sqlx::AssertSqlSafe(format!("PRAGMA busy_timeout = {milliseconds}")))
             .execute(&mut connection)
             .await
-            .map_err(|source| StoreError::Sql {
-                path: path.to_owned(),
-                what: "setting its busy timeout",
-                source,
-            })?;
+            .map_err(StoreError::sql(path, "setting its busy timeout"))?;
         let stored = load(path, &mut connection).await?;
         let (ops, queue) = mpsc::channel(QUEUE);
         tokio::spawn(write(connection, queue));
@@ -187,11 +183,7 @@ pub(super) async fn read_meta(
     let found: Vec<(String, Vec<u8>)> = sqlx::query_as("SELECT name, body FROM meta")
         .fetch_all(connection)
         .await
-        .map_err(|source| StoreError::Sql {
-            path: path.to_owned(),
-            what: "reading its log position",
-            source,
-        })?;
+        .map_err(StoreError::sql(path, "reading its log position"))?;
     let mut found: BTreeMap<String, Vec<u8>> = found.into_iter().collect();
     if found.is_empty() {
         return Ok(None);
