@@ -312,11 +312,9 @@ impl RaftLogStorage<Types> for RaftLog {
         let mut added = Vec::new();
         for entry in entries {
             let body = serde_json::to_vec(&entry)?;
+            let index = entry.log_id().index;
             added.push((entry, body.len()));
-            rows.push(LogRow {
-                index: added.last().map_or(0, |(entry, _)| entry.log_id().index),
-                body,
-            });
+            rows.push(LogRow { index, body });
         }
         let end = rows.last().map(|row| row.index + 1);
         let committed = self.with_tail_mut(|tail| {

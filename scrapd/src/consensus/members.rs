@@ -113,21 +113,15 @@ impl MembershipChange<'_> {
     async fn add_new(&self) -> Result<(), MembersError> {
         let metrics = self.leader_metrics()?;
         let old_voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        let wait_for: BTreeSet<u64> = self
-            .target
-            .voters
-            .iter()
-            .map(|node| node.0)
-            .filter(|voter| !old_voters.contains(voter))
-            .collect();
+        let voters: BTreeSet<u64> = self.target.voters.iter().map(|node| node.0).collect();
         for (node, address) in &self.target.learners {
             if metrics.membership_config.get_node(&node.0).is_none() {
                 let nodes = BTreeMap::from([(node.0, BasicNode::new(address))]);
                 self.change_membership(ChangeMembers::AddNodes(nodes)).await?;
             }
         }
-        for node in wait_for {
-            self.wait_for(node).await?;
+        for node in voters.difference(&old_voters) {
+            self.wait_for(*node).await?;
         }
         Ok(())
     }

@@ -282,9 +282,7 @@ impl RaftPeers {
         let limit = (self.timers.rpc / 2).min(self.timers.election_min / 3);
         self.call(&self.others, voter, url, &candidate, limit).await
     }
-}
 
-impl RaftPeers {
     async fn answer<A: DeserializeOwned>(
         &self,
         node: NodeId,

@@ -42,42 +42,26 @@ impl Consensus {
     /// # Errors
     /// Returns an error if there is no leader in time, or if the result is unknown.
     pub async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
-        self.inner.propose(&proposal).await
-    }
-
-    /// Proposes a change that this node has decided as the leader. Never forwards it, because the next leader may have
-    /// newer information.
-    ///
-    /// # Errors
-    /// Returns an error if this node does not lead any more, or if the result is unknown.
-    pub async fn decide(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
-        self.inner.decide(&proposal).await
-    }
-}
-
-impl ConsensusInner {
-    /// Proposes a change until there is a result, the result is unknown, or the time limit is reached.
-    pub(super) async fn propose(&self, proposal: &Proposal) -> Result<Committed, ProposeError> {
-        check_size(proposal)?;
+        check_size(&proposal)?;
         let began = Instant::now();
-        let deadline = began + self.settings.timers.propose;
+        let deadline = began + self.inner.settings.timers.propose;
         let mut search = LeaderSearch::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(ProposeError::NoLeader { waited: began.elapsed() });
             }
-            let mut updates = self.raft.metrics();
+            let mut updates = self.inner.raft.metrics();
             let metrics = updates.borrow_watched().clone();
             let attempt = match search.next_target(&metrics) {
                 _ if metrics.running_state.is_err() => ProposalAttempt::Closed,
-                Some(leader) if leader == self.settings.node.0 => {
-                    self.propose_here(proposal, left).await
+                Some(leader) if leader == self.inner.settings.node.0 => {
+                    self.inner.propose_here(&proposal, left).await
                 }
                 Some(leader) => {
                     let address = metrics.membership_config.get_node(&leader);
                     let address = address.map(|node| node.addr.as_str());
-                    self.forward(NodeId(leader), address, proposal, left).await
+                    self.inner.forward(NodeId(leader), address, &proposal, left).await
                 }
                 None => ProposalAttempt::NotNow { leader: None },
             };
@@ -96,11 +80,15 @@ impl ConsensusInner {
         }
     }
 
-    /// Proposes a change that this node has decided as the leader. Does not forward it if another node leads.
-    pub(super) async fn decide(&self, proposal: &Proposal) -> Result<Committed, ProposeError> {
-        check_size(proposal)?;
+    /// Proposes a change that this node has decided as the leader. Never forwards it, because the next leader may have
+    /// newer information.
+    ///
+    /// # Errors
+    /// Returns an error if this node does not lead any more, or if the result is unknown.
+    pub async fn decide(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
+        check_size(&proposal)?;
         let began = Instant::now();
-        match self.propose_here(proposal, self.settings.timers.propose).await {
+        match self.inner.propose_here(&proposal, self.inner.settings.timers.propose).await {
             ProposalAttempt::Done(committed) => Ok(committed),
             ProposalAttempt::NotNow { .. } => {
                 Err(ProposeError::NoLeader { waited: began.elapsed() })
@@ -109,7 +97,9 @@ impl ConsensusInner {
             ProposalAttempt::Closed => Err(ProposeError::Closed),
         }
     }
+}
 
+impl ConsensusInner {
     /// Tries once to propose a change on this node.
     pub(super) async fn propose_here(
         &self,

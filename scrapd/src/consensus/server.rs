@@ -42,29 +42,26 @@ impl Consensus {
     /// Returns the routes for other nodes: `/raft/append`, `/raft/vote`, `/raft/pre-vote`, `/raft/snapshot`,
     /// `/raft/transfer`, `/raft/propose` and others. They reject nodes of other clusters.
     pub fn routes(&self) -> axum::Router {
-        routes(self.clone())
+        let consensus = self.clone();
+        let cluster_guard = middleware::from_fn_with_state(consensus.clone(), require_cluster_node);
+        let guard = middleware::from_fn_with_state(consensus.clone(), guard);
+        let messages = Router::new()
+            .route(wire::APPEND, post(append))
+            .route(wire::VOTE, post(vote))
+            .route(wire::PRE_VOTE, post(pre_vote))
+            .route(wire::TRANSFER, post(transfer))
+            .route(wire::VOTES, post(votes))
+            .route(wire::PROPOSE, post(propose))
+            .route(wire::HELLO, post(|| async { Json(()) }))
+            .layer(DefaultBodyLimit::max(wire::BODY_LIMIT));
+        let streams = Router::new()
+            .route(wire::SNAPSHOT, post(receive_snapshot))
+            .layer(DefaultBodyLimit::disable());
+        let messages = messages.merge(streams).layer(guard);
+        // The caller has only an address, and does not know which node uses it.
+        let messages = messages.route(wire::ADDRESS, post(state_address));
+        messages.layer(cluster_guard).with_state(consensus)
     }
-}
-
-fn routes(consensus: Consensus) -> Router {
-    let cluster_guard = middleware::from_fn_with_state(consensus.clone(), require_cluster_node);
-    let guard = middleware::from_fn_with_state(consensus.clone(), guard);
-    let messages = Router::new()
-        .route(wire::APPEND, post(append))
-        .route(wire::VOTE, post(vote))
-        .route(wire::PRE_VOTE, post(pre_vote))
-        .route(wire::TRANSFER, post(transfer))
-        .route(wire::VOTES, post(votes))
-        .route(wire::PROPOSE, post(propose))
-        .route(wire::HELLO, post(|| async { Json(()) }))
-        .layer(DefaultBodyLimit::max(wire::BODY_LIMIT));
-    let streams = Router::new()
-        .route(wire::SNAPSHOT, post(receive_snapshot))
-        .layer(DefaultBodyLimit::disable());
-    let messages = messages.merge(streams).layer(guard);
-    // The caller has only an address, and does not know which node uses it.
-    let messages = messages.route(wire::ADDRESS, post(state_address));
-    messages.layer(cluster_guard).with_state(consensus)
 }
 
 /// Rejects every call that is not from a node of this cluster and generation, before its body is read. A removed node
@@ -129,16 +126,10 @@ pub fn feed(bytes: &[u8]) {
 }
 
 /// The consensus has stopped, or a snapshot cannot be accepted.
-struct RequestFailure(StatusCode, String);
-
-impl IntoResponse for RequestFailure {
-    fn into_response(self) -> Response {
-        (self.0, self.1).into_response()
-    }
-}
+type RequestFailure = (StatusCode, String);
 
 fn stopped_error(error: impl std::fmt::Display) -> RequestFailure {
-    RequestFailure(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+    (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 
 /// Checks that a candidate or leader acts for itself and is a voter. `openraft` itself accepts any node with the newest
@@ -158,7 +149,7 @@ async fn check_vote_sender(
         caller = consensus.describe_caller(caller), %vote, why,
         "rejected a node that claims leadership: check which programs run on it"
     );
-    Err(RequestFailure(StatusCode::FORBIDDEN, why.to_owned()))
+    Err((StatusCode::FORBIDDEN, why.to_owned()))
 }
 
 /// Answers nodes that were offline while the voters changed.
@@ -299,7 +290,7 @@ async fn receive(
         rest: BytesMut::new(),
         idle: consensus.inner.settings.timers.snapshot_idle,
     };
-    let length = u32::from_be_bytes(body.take_array::<4>().await?);
+    let length = body.take_bytes(4).await?.get_u32();
     if length > wire::HEAD_LIMIT {
         return Err(invalid_message(format!(
             "the header of the snapshot is too large: {length} bytes"
@@ -310,7 +301,7 @@ async fn receive(
     check_vote_sender(consensus, caller, &head.vote).await?;
     let file = |error: std::io::Error| {
         let text = format!("file `{}`: {error}", incoming.0.display());
-        RequestFailure(StatusCode::INSUFFICIENT_STORAGE, text)
+        (StatusCode::INSUFFICIENT_STORAGE, text)
     };
     create_private(&incoming.0).map_err(|error| file(std::io::Error::other(error)))?;
     let mut to = tokio::fs::File::create(&incoming.0).await.map_err(file)?;
@@ -330,14 +321,8 @@ async fn receive(
         .await
         .map_err(|error| invalid_message(crate::logging::chain(&error)))?;
     let applied = stored.meta.map(|meta| meta.applied);
-    let expected = head
-        .meta
-        .last_log_id
-        .as_ref()
-        .map(serde_json::to_vec)
-        .transpose()
-        .map_err(invalid_message)?;
-    if applied != expected {
+    let expected = head.meta.last_log_id.as_ref().map(serde_json::to_vec).transpose();
+    if applied != expected.map_err(invalid_message)? {
         return Err(invalid_message("the snapshot does not end with the expected log entry"));
     }
     let snapshot =
@@ -347,7 +332,7 @@ async fn receive(
 }
 
 fn invalid_message(error: impl std::fmt::Display) -> RequestFailure {
-    RequestFailure(StatusCode::BAD_REQUEST, error.to_string())
+    (StatusCode::BAD_REQUEST, error.to_string())
 }
 
 /// The body of a request in parts, with a limit for the pause between two of them.
@@ -365,7 +350,7 @@ impl BodyReader {
         }
         loop {
             let part = tokio::time::timeout(self.idle, self.body.next()).await.map_err(|_| {
-                RequestFailure(StatusCode::REQUEST_TIMEOUT, "the transfer has stalled".to_owned())
+                (StatusCode::REQUEST_TIMEOUT, "the transfer has stalled".to_owned())
             })?;
             let part = part
                 .ok_or_else(|| invalid_message("the snapshot is too short"))?
@@ -385,10 +370,5 @@ impl BodyReader {
         }
         self.rest = taken.split_off(count);
         Ok(taken.freeze())
-    }
-
-    async fn take_array<const N: usize>(&mut self) -> Result<[u8; N], RequestFailure> {
-        let taken = self.take_bytes(N).await?;
-        <[u8; N]>::try_from(taken.as_ref()).map_err(invalid_message)
     }
 }

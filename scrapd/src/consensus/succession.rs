@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use scrap_host::os::clock;
 use scrap_schema::id::NodeId;
-use scrap_schema::time::BootTime;
 
 use super::handle::ConsensusInner;
 
@@ -75,11 +74,7 @@ fn silent_leader(inner: &ConsensusInner) -> Option<(NodeId, Duration)> {
     if !votes || !inner.may_be_candidate.load(Ordering::Relaxed) {
         return None;
     }
-    let last_message = match inner.last_leader_message.load(Ordering::Relaxed) {
-        0 => return None,
-        last_message => BootTime(last_message),
-    };
-    Some((NodeId(leader), Duration::from_millis(clock::boot_time().since(last_message).ms())))
+    Some((NodeId(leader), inner.silence(&metrics)?))
 }
 
 /// Returns how many of the other voters become candidates before this one.
