@@ -224,9 +224,7 @@ async fn recover(args: Recover) -> anyhow::Result<()> {
         return lost_cluster::recover(args).await;
     }
     let config = load(&args.config)?;
-    let Recover { show, survivor: others, dry_run, confirm, new_authority, .. } = args;
-    let options = setup::RecoverOptions { show, others, dry_run, confirm, new_authority };
-    setup::recover(&config, &options).await
+    setup::recover(&config, &args).await
 }
 
 async fn daemon(args: Run) -> anyhow::Result<()> {

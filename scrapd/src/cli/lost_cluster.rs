@@ -36,12 +36,10 @@ pub(super) async fn recover(args: Recover) -> anyhow::Result<()> {
         );
         refusal("this machine is not a running node".to_owned(), hint)
     };
-    let config = args
-        .config
-        .config
-        .exists()
-        .then(|| Config::load(&args.config.config))
-        .ok_or_else(no_node)??;
+    if !args.config.config.exists() {
+        return Err(no_node());
+    }
+    let config = Config::load(&args.config.config)?;
     let cluster = NodeIdentity::find(&config.data_dir)?.ok_or_else(no_node)?.cluster;
     let http = scrap_wire::plain_client().unix_socket(config.socket_path()).build()?;
     http.get("http://localhost/livez").send().await.map_err(|_| no_node())?;

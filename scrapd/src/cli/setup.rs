@@ -28,7 +28,7 @@ use crate::trust::{Files, NodeKey};
 use new_node::{fresh_data_dir, new_node, remove_setup_mark};
 
 pub use join::{join, read_invitation};
-pub use recover::{RecoverOptions, recover};
+pub use recover::recover;
 pub use refusal::CommandRefusal;
 pub(crate) use refusal::refusal;
 

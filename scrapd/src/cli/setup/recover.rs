@@ -14,10 +14,11 @@ use scrap_decide::preview;
 use scrap_host::os::clock;
 use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};
-use scrap_schema::id::{Name, NodeId};
+use scrap_schema::id::NodeId;
 use scrap_schema::problem::Exit;
 
 use super::refusal::{CommandRefusal, refusal};
+use crate::cli::args::Recover;
 use crate::cli::stdout::print_line;
 use crate::config::Config;
 use crate::consensus::{self, Consensus, OfflineRaftState, RaftSettings, SurvivorReport};
@@ -28,27 +29,12 @@ use crate::trust::{AUTHORITY_KEY, Files, Trust};
 /// Limit for the election, in which this node is the only voter.
 const ELECTION: Duration = Duration::from_secs(60);
 
-/// The options of `scrapd recover`.
-#[derive(Debug, Clone, Default)]
-pub struct RecoverOptions {
-    /// Only print the state of this node.
-    pub show: bool,
-    /// Files with the output of `--show` from the other survivors.
-    pub others: Vec<PathBuf>,
-    /// Only print what would be done.
-    pub dry_run: bool,
-    /// The name of the cluster, as typed by the operator.
-    pub confirm: Option<Name>,
-    /// Continue without the CA key, because no survivor has it.
-    pub new_authority: bool,
-}
-
 /// Recovers the cluster from this node.
 ///
 /// # Errors
 /// Returns an error if another survivor has to be used, if the operator has not confirmed the recovery, or if the data
 /// folder cannot be read or written.
-pub async fn recover(config: &Config, options: &RecoverOptions) -> anyhow::Result<()> {
+pub async fn recover(config: &Config, options: &Recover) -> anyhow::Result<()> {
     let data_dir = DataDir::lock(&config.data_dir)?;
     let missing = || IdentityError::None { data_dir: config.data_dir.clone() };
     let identity = NodeIdentity::find(data_dir.path())?.ok_or_else(missing)?;
@@ -66,7 +52,7 @@ pub async fn recover(config: &Config, options: &RecoverOptions) -> anyhow::Resul
     }
     check_no_node_answers(&survivor)?;
     if begun.is_none() {
-        let others = read_survivors(&options.others)?;
+        let others = read_survivors(&options.survivor)?;
         check_newest_log(&survivor, &others)?;
         check_ca_key(&survivor, &others, options, data_dir.path())?;
     }
@@ -100,7 +86,7 @@ pub async fn recover(config: &Config, options: &RecoverOptions) -> anyhow::Resul
 fn check_ca_key(
     survivor: &OfflineRaftState,
     others: &[SurvivorReport],
-    options: &RecoverOptions,
+    options: &Recover,
     folder: &Path,
 ) -> anyhow::Result<()> {
     if survivor.authority || options.new_authority {
@@ -272,10 +258,7 @@ fn describe_changes(before: &Cluster, after: &Cluster, me: NodeId) -> Vec<String
 }
 
 /// Checks that the operator has typed the name of the cluster.
-fn confirm_cluster_name(
-    survivor: &OfflineRaftState,
-    options: &RecoverOptions,
-) -> anyhow::Result<()> {
+fn confirm_cluster_name(survivor: &OfflineRaftState, options: &Recover) -> anyhow::Result<()> {
     let identity =
         survivor.state.identity.as_ref().context("the state of this node contains no cluster")?;
     let typed = match &options.confirm {
