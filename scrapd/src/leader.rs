@@ -122,10 +122,8 @@ pub async fn run(
         // Read before this leader commits anything: nodes that register after this index register under this leader.
         let began = consensus.read(|cluster| cluster.index);
         if consensus.confirm_leadership().await.is_err() {
-            tokio::select! {
-                () = tokio::time::sleep(RETRY) => continue,
-                () = shutdown.cancelled() => return,
-            }
+            shutdown.run_until_cancelled(tokio::time::sleep(RETRY)).await;
+            continue;
         }
         let term = consensus.leadership().borrow().term;
         let name = consensus.read(|cluster| cluster.node_name(me));
@@ -303,14 +301,13 @@ async fn maintain_members(
         changes.mark_unchanged();
         let (present, caught_up) = (consensus.members(), consensus.up_to_date_members());
         let now = clock::now();
-        let (voters, all) = consensus.read(|cluster| {
+        let (voters, learners) = consensus.read(|cluster| {
             let voters = memory.with(|observed, _| {
                 voters::choose(cluster, &present.voters, me, &caught_up, observed, now)
             });
             let peers = cluster.present_nodes().map(|node| (node.id, node.addresses.peer.clone()));
             (voters, peers.collect::<BTreeMap<NodeId, String>>())
         });
-        let learners: BTreeMap<NodeId, String> = all;
         let learn = learners.keys().filter(|node| !voters.contains(node));
         let has_learners = present.learners.iter().eq(learn);
         let stays = voters.contains(&me);

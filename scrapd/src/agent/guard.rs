@@ -83,10 +83,7 @@ pub(super) async fn supervise_guard(local: Arc<LocalNode>, shutdown: Cancellatio
             kills = total_kills;
             local.agent.wake();
         }
-        tokio::select! {
-            () = clock::sleep_aligned(guard.check_interval()) => (),
-            () = shutdown.cancelled() => (),
-        }
+        shutdown.run_until_cancelled(clock::sleep_aligned(guard.check_interval())).await;
     }
 }
 

@@ -164,10 +164,7 @@ async fn ensure_registered(renewer: &Renewer, shutdown: &CancellationToken) -> O
             }
             Err(NotRegistered::NotNow) => (),
         }
-        tokio::select! {
-            () = tokio::time::sleep(RETRY) => (),
-            () = shutdown.cancelled() => return None,
-        }
+        shutdown.run_until_cancelled(tokio::time::sleep(RETRY)).await?;
     }
 }
 

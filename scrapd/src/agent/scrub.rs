@@ -22,11 +22,8 @@ pub(super) async fn scrub_regularly(
     every: Span,
     shutdown: CancellationToken,
 ) {
-    loop {
-        tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL) => scrub_if_due(&local, every).await,
-            () = shutdown.cancelled() => return,
-        }
+    while shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
+        scrub_if_due(&local, every).await;
     }
 }
 

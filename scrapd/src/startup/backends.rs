@@ -34,7 +34,7 @@ use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
 use tokio::net::{TcpListener, UnixListener};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, error, info, warn};
 
 use crate::api::access::audit_buffer::AuditBuffer;
@@ -45,7 +45,7 @@ use crate::local::Host;
 use crate::local::agent_state::handle::Handle;
 use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
-use crate::trust::ClusterTlsAcceptor;
+
 use crate::{agent, peer_api};
 
 /// Pause between two attempts.
@@ -96,41 +96,31 @@ impl Listeners {
         let _there = self.front.enter();
         let local = self.local.try_clone().and_then(UnixListener::from_std);
         let local = local.context("the socket for users of this machine cannot be shared")?;
-        Ok([
-            ApiListener::Tls(
-                clone_listener(&self.api)?,
-                self.acceptor(consensus)?,
-                self.connection_limits,
-            ),
-            ApiListener::Local(local, self.connection_limits),
-        ])
+        let tls = self.tls(&self.api, consensus, self.connection_limits)?;
+        Ok([tls, ApiListener::Local(local, self.connection_limits)])
     }
 
-    fn acceptor(&self, consensus: &Consensus) -> anyhow::Result<ClusterTlsAcceptor> {
+    /// Returns a TLS listener with another handle of a listening socket.
+    fn tls(
+        &self,
+        socket: &StdListener,
+        consensus: &Consensus,
+        limits: ApiLimits,
+    ) -> anyhow::Result<ApiListener> {
+        let clone = socket.try_clone().context("a listening socket cannot be shared")?;
+        let socket = TcpListener::from_std(clone).context("a listening socket cannot be used")?;
         let notes = self.audit_buffer.clone();
-        Ok(consensus.acceptor()?.on_distrust(move |from, why| {
-            notes.record_rate_limited(
-                &format!("unauthenticated client at {}", api::client_prefix(from)),
-                "connect",
-                why,
-            );
-        }))
+        let acceptor = consensus.acceptor()?.on_distrust(move |from, why| {
+            let client = format!("unauthenticated client at {}", api::client_prefix(from));
+            notes.record_rate_limited(&client, "connect", why);
+        });
+        Ok(ApiListener::Tls(socket, acceptor, limits))
     }
 
     /// Returns the listener for other nodes.
     pub(crate) fn peer(&self, consensus: &Consensus) -> anyhow::Result<ApiListener> {
-        Ok(ApiListener::Tls(
-            clone_listener(&self.peer)?,
-            self.acceptor(consensus)?,
-            ApiLimits::default(),
-        ))
+        self.tls(&self.peer, consensus, ApiLimits::default())
     }
-}
-
-/// Returns another handle of the same listening socket.
-fn clone_listener(listener: &StdListener) -> anyhow::Result<TcpListener> {
-    let clone = listener.try_clone().context("a listening socket cannot be shared")?;
-    TcpListener::from_std(clone).context("a listening socket cannot be used")
 }
 
 /// Opens the backends, and retries until it succeeds. Cancels `failed` after a failed attempt. Returns `None` if
@@ -167,7 +157,7 @@ async fn open_with_retries(
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
     let consensus = &certificates.consensus;
-    let mut waiting: Option<NotReadyListeners> = None;
+    let mut waiting: Option<DropGuard> = None;
     let mut last = String::new();
     loop {
         let opened = async {
@@ -181,7 +171,7 @@ async fn open_with_retries(
                 warn!(
                     "{why}; if this takes minutes, a disk may hang (for ZFS, check `zpool status`)"
                 );
-                waiting = Some(NotReadyListeners::begin(listeners, certificates, core, why)?);
+                waiting = Some(serve_not_ready(listeners, certificates, core, why)?);
             }
             anyhow::Ok(opening.await)
         };
@@ -207,7 +197,7 @@ async fn open_with_retries(
                 "cannot open the storage and the runtime of this node; retrying every {} s",
                 RETRY.as_secs()
             );
-            waiting = Some(NotReadyListeners::begin(listeners, certificates, core, &why)?);
+            waiting = Some(serve_not_ready(listeners, certificates, core, &why)?);
             last = why;
         }
         tokio::select! {
@@ -221,36 +211,24 @@ async fn open_with_retries(
     }
 }
 
-/// The listeners of a node whose backends are not open yet. They answer with the reason, and close when this is
-/// dropped.
-struct NotReadyListeners {
-    stop: CancellationToken,
-}
-
-impl NotReadyListeners {
-    fn begin(
-        listeners: &Listeners,
-        certificates: &CertificateManager,
-        core: &tokio::runtime::Handle,
-        why: &str,
-    ) -> anyhow::Result<Self> {
-        let stop = CancellationToken::new();
-        let routes =
-            peer_api::trust::routes(certificates.clone()).merge(certificates.consensus.routes());
-        core.spawn(api::serve(listeners.peer(&certificates.consensus)?, routes, stop.clone()));
-        core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
-        for api_listener in listeners.api(&certificates.consensus)? {
-            let routes = api::not_ready(&certificates.consensus, why);
-            listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
-        }
-        Ok(Self { stop })
+/// Starts the listeners of a node whose backends are not open yet. They answer with the reason, and close when the
+/// result is dropped.
+fn serve_not_ready(
+    listeners: &Listeners,
+    certificates: &CertificateManager,
+    core: &tokio::runtime::Handle,
+    why: &str,
+) -> anyhow::Result<DropGuard> {
+    let stop = CancellationToken::new();
+    let routes =
+        peer_api::trust::routes(certificates.clone()).merge(certificates.consensus.routes());
+    core.spawn(api::serve(listeners.peer(&certificates.consensus)?, routes, stop.clone()));
+    core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
+    for api_listener in listeners.api(&certificates.consensus)? {
+        let routes = api::not_ready(&certificates.consensus, why);
+        listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
     }
-}
-
-impl Drop for NotReadyListeners {
-    fn drop(&mut self) {
-        self.stop.cancel();
-    }
+    Ok(stop.drop_guard())
 }
 
 /// Reports to the leader why this node is not ready, until `stop` is cancelled.
@@ -266,10 +244,7 @@ async fn report_reason(certificates: CertificateManager, why: String, stop: Canc
             }
             tokio::time::sleep(REPORT_INTERVAL).await;
         };
-        tokio::select! {
-            () = report => (),
-            () = stop.cancelled() => return,
-        }
+        stop.run_until_cancelled(report).await;
     }
 }
 
