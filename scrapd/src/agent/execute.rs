@@ -26,9 +26,7 @@ use crate::grains::{templates, transfer};
 use crate::local::agent_state::update::{
     ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update,
 };
-use crate::local::datasets::{
-    hold_snapshot, orphan_facts, preserve_as_orphan, read_dataset, set_role,
-};
+use crate::local::datasets::{hold_snapshot, orphan_facts, read_dataset, set_role};
 use crate::local::grain_network::check_address_early;
 use crate::local::{Host, LocalNode};
 
@@ -76,11 +74,8 @@ pub async fn snapshots(
     }
     let mut results = Vec::with_capacity(requests.len());
     for (request, (grain, taken)) in requests.into_iter().zip(taken) {
-        let result = match taken {
-            Ok(taken) => Ok(snapshot_updates(grain, taken, probed)),
-            Err(error) => Err(error.into()),
-        };
-        results.push((request, result));
+        let result = taken.map(|taken| snapshot_updates(grain, taken, probed));
+        results.push((request, result.map_err(Into::into)));
     }
     results
 }
@@ -192,7 +187,7 @@ async fn orphan_head(
     base: Option<Guid>,
     name: &SnapshotName,
 ) -> ActionResult {
-    let orphan = preserve_as_orphan(host, grain, base, name).await?;
+    let orphan = host.datasets.orphan_head(grain, base, name, clock::wall()).await?;
     let mut updates = read_dataset(host, grain).await?;
     if let (DatasetId::Orphan(grain, epoch), Some(facts)) =
         (orphan.id, orphan_facts(host, &orphan).await?)

@@ -7,12 +7,11 @@ pub(crate) mod rescan;
 
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::{OrphanFacts, hold_tag};
-use scrap_host::os::clock;
 use scrap_host::os::ids::IdRange;
 use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::RuntimeKind;
-use scrap_schema::snapshot::{Guid, SnapshotName};
+use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
 
 use super::Host;
@@ -95,19 +94,6 @@ pub(crate) async fn set_role(
 ) -> ActionResult {
     let dataset = host.datasets.set_role(grain, role, epoch).await?;
     Ok(vec![Update::Data(grain, Some(dataset))])
-}
-
-/// Preserves the head or copy of a grain as an orphan. Returns the orphan.
-///
-/// # Errors
-/// Returns the error of the backend.
-pub(crate) async fn preserve_as_orphan(
-    host: &Host,
-    grain: GrainId,
-    base: Option<Guid>,
-    name: &SnapshotName,
-) -> Result<Dataset, BoxError> {
-    Ok(host.datasets.orphan_head(grain, base, name, clock::wall()).await?)
 }
 
 /// Holds the newest snapshot that this node and another one have in common.

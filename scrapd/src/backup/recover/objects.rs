@@ -167,10 +167,8 @@ impl Recovery<'_> {
                 // Otherwise the newest backup has the data that the operator has rejected. A grain without a target
                 // that it can write needs none, so a refusal is ignored.
                 let (grains, target, test, keep) = (vec![grain], None, false, None);
-                drop(
-                    self.commit(BackupCommand::Request { grains, target, test, keep }.into())
-                        .await?,
-                );
+                let request = BackupCommand::Request { grains, target, test, keep };
+                drop(self.commit(request.into()).await?);
             }
         }
         Ok(())

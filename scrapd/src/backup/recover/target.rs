@@ -187,11 +187,8 @@ impl Recovery<'_> {
             };
             let (sealed, key) =
                 (access.cipher.seal(name, &value).map_err(local_error)?, access.cipher.id.clone());
-            self.create(
-                format!("secret {name}"),
-                Command::PutSecret { name: name.clone(), sealed, key },
-            )
-            .await?;
+            let command = Command::PutSecret { name: name.clone(), sealed, key };
+            self.create(format!("secret {name}"), command).await?;
         }
         Ok(())
     }
@@ -218,31 +215,15 @@ impl Recovery<'_> {
         if self.preview.is_some() {
             let (guid, size, os, node) =
                 (stored.id, Bytes(0), std::env::consts::OS.to_owned(), local.me);
-            return self
-                .create(
-                    object,
-                    Command::AddTemplate {
-                        template,
-                        name,
-                        guid,
-                        size,
-                        arch,
-                        os,
-                        description,
-                        node,
-                    },
-                )
-                .await;
+            let command =
+                Command::AddTemplate { template, name, guid, size, arch, os, description, node };
+            return self.create(object, command).await;
         }
         let _lock = local.agent.reserve(ActionLock::Template(template));
         let fill = async {
             let folder = local.host.datasets.begin_template(template).await.map_err(local_error)?;
-            access
-                .open
-                .target
-                .restore(&stored.location, &folder, None, &Progress::default())
-                .await
-                .map_err(local_error)
+            let (target, progress) = (&access.open.target, Progress::default());
+            target.restore(&stored.location, &folder, None, &progress).await.map_err(local_error)
         };
         let failed = |error: BackupError| ImportError::Failed { source: error.into() };
         let import = Import { name, description, arch: Some(arch), by: self.by.to_owned() };

@@ -9,6 +9,7 @@ use scrap_decide::plan_node::{ActionLock, OrphanAction};
 use scrap_decide::replicate::{
     Admitted, NotAdmitted, StreamPriority, admit, still_wanted, stream_priority,
 };
+use scrap_host::os::clock;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetRole, Datasets, Incoming,
@@ -22,7 +23,7 @@ use crate::local::LocalNode;
 use crate::local::agent_state::expected_copy::ExpectedCopy;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::rescan::{ChangedBy, rescan_dataset};
-use crate::local::datasets::{hold_snapshot, preserve_as_orphan, read_dataset, set_role};
+use crate::local::datasets::{hold_snapshot, read_dataset, set_role};
 use crate::local::stream_limiter::{self, StreamPermit};
 use crate::logging::BoxError;
 use crate::peer::messages::{OfferBody, PoolFeatures, StreamReceipt};
@@ -204,7 +205,8 @@ async fn orphan_old_data(
             let updates = set_role(host, grain, DatasetRole::Standby, epoch).await?;
             local.agent.update(updates);
         }
-        preserve_as_orphan(host, grain, plan.base, &plan.name).await
+        let orphan = host.datasets.orphan_head(grain, plan.base, &plan.name, clock::wall());
+        orphan.await.map_err(BoxError::from)
     };
     let done = done.await;
     // Also after an error, because a part of the work may be done.
