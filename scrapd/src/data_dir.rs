@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use scrap_host::os::tmpfs::ignore_not_found;
 use thiserror::Error;
 
 /// Name of the file that is locked while a daemon or a setup command uses the folder.
@@ -138,10 +139,7 @@ pub fn write_whole(folder: &Path, name: &str, text: &str) -> Result<(), DataDirE
     let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
     let write = || -> io::Result<()> {
         // A temporary file from before a power failure may be readable for other users.
-        match std::fs::remove_file(&new) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => (),
-        }
+        ignore_not_found(std::fs::remove_file(&new))?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;

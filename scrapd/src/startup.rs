@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use scrap_host::os::priority::{self, Priority};
+use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_host::os::{clock, machine};
 use scrap_schema::node::{NodeFacts, NodeRole};
 use tokio::net::TcpListener;
@@ -285,12 +286,7 @@ fn bind_local_socket(config: &Config) -> anyhow::Result<std::os::unix::net::Unix
     let failed = || format!("cannot listen for users of this machine on `{}`", path.display());
     std::fs::create_dir_all(&config.run_dir).with_context(failed)?;
     // The daemon has locked the data folder, so no other daemon uses a socket that was left there.
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(error).with_context(failed);
-        }
-        Ok(()) | Err(_) => (),
-    }
+    ignore_not_found(std::fs::remove_file(&path)).with_context(failed)?;
     let listener = std::os::unix::net::UnixListener::bind(&path).with_context(failed)?;
     let for_all_users = std::fs::Permissions::from_mode(0o666);
     std::fs::set_permissions(&path, for_all_users).with_context(failed)?;

@@ -19,6 +19,7 @@ use futures_util::StreamExt;
 use scrap_decide::cluster::Cluster;
 use scrap_decide::proposal_policy::authorize_proposal;
 use scrap_host::os::clock;
+use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::command::Proposal;
 use scrap_schema::id::NodeId;
 use tokio::io::AsyncWriteExt;
@@ -269,12 +270,8 @@ struct IncomingSnapshot(PathBuf);
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        match std::fs::remove_file(&self.0) {
-            Ok(()) => (),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
-            Err(error) => {
-                tracing::warn!(path = %self.0.display(), %error, "cannot remove a temporary file")
-            }
+        if let Err(error) = ignore_not_found(std::fs::remove_file(&self.0)) {
+            tracing::warn!(path = %self.0.display(), %error, "cannot remove a temporary file");
         }
     }
 }

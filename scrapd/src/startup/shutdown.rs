@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use scrap_decide::cluster::Cluster;
+use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_host::os::{clock, shutdown};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::node::NodeRole;
@@ -133,12 +134,8 @@ async fn stops_grains_on_exit(config: &Config) -> bool {
 /// Removes the mark that an earlier shutdown of this machine has left.
 pub(crate) fn remove_shutdown_mark(config: &Config) -> anyhow::Result<()> {
     let mark = config.run_dir.join(shutdown::MARK);
-    match std::fs::remove_file(&mark) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove `{}`", mark.display()))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    let removed = ignore_not_found(std::fs::remove_file(&mark));
+    removed.with_context(|| format!("cannot remove `{}`", mark.display()))
 }
 
 /// Closes the API listeners. Interrupts connections that are still open after [`SHUTDOWN_LIMIT`].

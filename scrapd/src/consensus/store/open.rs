@@ -5,6 +5,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
+use scrap_host::os::tmpfs::ignore_not_found;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{Connection, SqliteConnection};
@@ -51,10 +52,7 @@ pub(crate) fn create_private(path: &Path) -> Result<(), StoreError> {
     for more in ["-wal", "-shm"] {
         let mut sidecar = path.as_os_str().to_owned();
         sidecar.push(more);
-        match std::fs::set_permissions(&sidecar, private()) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(fail(error)),
-            Ok(()) | Err(_) => (),
-        }
+        ignore_not_found(std::fs::set_permissions(&sidecar, private())).map_err(&fail)?;
     }
     Ok(())
 }
