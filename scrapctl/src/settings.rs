@@ -200,7 +200,6 @@ fn servers(
         Some(_) => None,
         None => context(flags, environment, config)?,
     };
-
     let connection = match (&pass, context.and_then(|(_, it)| it.pass.as_ref())) {
         (Some(_), _) | (None, None) => pass,
         (None, Some(text)) => Some(read(text, "the context")?),

@@ -25,7 +25,7 @@ fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>), Comman
         return Err(CommandFailure::usage_with_hint(
             "no context with a connection string is selected",
             "on a machine with access to the cluster, `scrapctl context share` prints the commands to \
-                 run here. On a node of the cluster, no login is needed",
+             run here. On a node of the cluster, no login is needed",
         ));
     };
     match &pass.token {

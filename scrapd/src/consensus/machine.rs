@@ -143,7 +143,6 @@ impl StateMachine {
     /// Returns an error if it is damaged, or older than the first entry of the log.
     pub(crate) async fn open(dir: &Path, log: &LogFacts) -> Result<Self, StoreError> {
         let path = dir.join("state.db");
-
         snapshot::remove_temporary(dir)
             .map_err(StoreError::file(dir, "removing temporary files"))?;
         snapshot::remove_damaged(dir).await?;

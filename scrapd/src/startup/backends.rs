@@ -45,7 +45,6 @@ use crate::local::Host;
 use crate::local::agent_state::handle::Handle;
 use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
-
 use crate::{agent, peer_api};
 
 /// Pause between two attempts.
