@@ -230,6 +230,15 @@ pub struct MetadataView {
     pub generation: Option<u64>,
 }
 
+impl MetadataView {
+    /// Returns the metadata of an object that has only a name.
+    #[must_use]
+    pub fn plain(name: &Name, modify_index: u64) -> Self {
+        let (name, labels, annotations) = (name.clone(), Labels::new(), Labels::new());
+        Self { name, id: None, labels, annotations, created: None, modify_index, generation: None }
+    }
+}
+
 /// A node, as the API returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]

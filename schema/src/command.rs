@@ -13,6 +13,7 @@ use crate::access::Grant;
 use crate::audit::Note;
 use crate::fence::ConfirmedBy;
 use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
+use crate::kind::ObjectSpec;
 use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole, PowerSupply};
 use crate::operation::{OperationBlocker, Phase, Summary, Work};
 use crate::snapshot::{Guid, Snapshot};
@@ -449,6 +450,11 @@ pub enum Command {
     PutNetwork { name: Name, if_index: Option<u64>, network: NetworkSpec },
     /// Removes a network that no grain uses.
     DeleteNetwork { name: Name, if_index: Option<u64> },
+    // --- objects of the kinds that have no commands of their own
+    /// Creates or changes an object.
+    PutObject { name: Name, if_index: Option<u64>, object: ObjectSpec },
+    /// Removes an object. `kind` is the name of its kind in manifests.
+    DeleteObject { kind: String, name: Name, if_index: Option<u64> },
     // --- templates
     /// Adds a template that a node has imported and sealed.
     AddTemplate {

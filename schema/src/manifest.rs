@@ -13,7 +13,9 @@ use std::collections::{BTreeMap, btree_map};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::for_each_kind;
 use crate::id::Name;
+use crate::kind::{Grains, Kind, Networks, Nodes, ObjectSpec, Policies, Targets};
 use crate::problem::FieldError;
 use crate::spec::{
     GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, TargetSpec, bad_key, validate_labels,
@@ -36,7 +38,6 @@ pub use write::ManifestForm;
 /// The only version of the format.
 pub const API_VERSION: &str = "scrap/v1";
 
-const KINDS: [&str; 5] = ["Grain", "Policy", "Node", "Network", "BackupTarget"];
 /// A kind of the API that cannot be written as a manifest, because its data has to be imported.
 const IMPORTED_KIND: &str = "Template";
 const KEYS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
@@ -70,6 +71,8 @@ pub enum ManifestKind {
     Network(NetworkSpec),
     /// Storage for backups.
     Target(TargetSpec),
+    /// Any other kind.
+    Object(ObjectSpec),
 }
 
 /// Name, labels and annotations of an object.
@@ -90,13 +93,14 @@ pub struct Metadata {
 impl ManifestKind {
     /// Returns the kind as it is written in manifests.
     #[must_use]
-    pub fn name(&self) -> &'static str {
+    pub fn name(&self) -> &str {
         match self {
-            Self::Grain(_) => "Grain",
-            Self::Policy(_) => "Policy",
-            Self::Node(_) => "Node",
-            Self::Network(_) => "Network",
-            Self::Target(_) => "BackupTarget",
+            Self::Grain(_) => Grains::NAME,
+            Self::Policy(_) => Policies::NAME,
+            Self::Node(_) => Nodes::NAME,
+            Self::Network(_) => Networks::NAME,
+            Self::Target(_) => Targets::NAME,
+            Self::Object(object) => &object.kind,
         }
     }
 }
@@ -115,6 +119,7 @@ impl Serialize for Manifest {
             ManifestKind::Node(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Network(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Target(spec) => document.serialize_field("spec", spec)?,
+            ManifestKind::Object(object) => document.serialize_field("spec", &object.spec)?,
         }
         document.end()
     }
@@ -124,7 +129,7 @@ impl Serialize for Manifest {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write {kind} `{name}` as YAML")]
 pub struct Unwritable {
-    kind: &'static str,
+    kind: String,
     name: Name,
     #[source]
     source: serde_saphyr::SerializeError,
@@ -138,7 +143,7 @@ impl Manifest {
     /// No case is known, but the YAML library can return errors.
     pub fn to_yaml(&self) -> Result<String, Unwritable> {
         serde_saphyr::to_string(&ManifestForm(self)).map_err(|source| Unwritable {
-            kind: self.kind.name(),
+            kind: self.kind.name().to_owned(),
             name: self.metadata.name.clone(),
             source,
         })
@@ -217,7 +222,7 @@ fn parse_all(source_name: &str, stream: DocumentStream) -> Result<Vec<Manifest>,
             errors.add(number, fault);
         }
         let Some(manifest) = manifest else { continue };
-        match names.entry((manifest.kind.name(), manifest.metadata.name.clone())) {
+        match names.entry((manifest.kind.name().to_owned(), manifest.metadata.name.clone())) {
             btree_map::Entry::Vacant(entry) => _ = entry.insert(manifest.line),
             btree_map::Entry::Occupied(first) => {
                 let (kind, name) = first.key();
@@ -237,19 +242,11 @@ fn parse_all(source_name: &str, stream: DocumentStream) -> Result<Vec<Manifest>,
 fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
     let mut faults = header(tree);
     let metadata = parse_part::<Metadata>(tree, "metadata", &mut faults);
-    let kind = match tree.entry("kind").map(|entry| &entry.value.value) {
-        Some(SourceValue::Text(kind)) => match kind.as_str() {
-            "Grain" => parse_part(tree, "spec", &mut faults)
-                .map(|spec| ManifestKind::Grain(with_stop_timeout(tree, spec))),
-            "Policy" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Policy),
-            "Node" if tree.entry("spec").is_none() => Some(ManifestKind::Node(NodeSpec::default())),
-            "Node" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Node),
-            "Network" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Network),
-            "BackupTarget" => parse_part(tree, "spec", &mut faults).map(ManifestKind::Target),
-            _ => None,
-        },
-        _ => None,
-    };
+    let specs = for_each_kind!(|K| parse_spec::<K>(tree, &mut faults));
+    let kind = specs.into_iter().flatten().next().map(|kind| match kind {
+        ManifestKind::Grain(spec) => ManifestKind::Grain(with_stop_timeout(tree, spec)),
+        other => other,
+    });
     faults.truncate(FAULTS_MAX);
     for fault in faults.iter_mut().filter(|fault| fault.line.is_none()) {
         tree.locate(fault);
@@ -259,6 +256,18 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
         (_, _) => None,
     };
     (manifest, faults)
+}
+
+/// Parses the spec of a document if it has this kind.
+fn parse_spec<K: Kind>(tree: &SourceTree, faults: &mut Vec<FieldError>) -> Option<ManifestKind> {
+    if !matches!(&tree.entry("kind")?.value.value, SourceValue::Text(kind) if kind == K::NAME) {
+        return None;
+    }
+    let spec = match K::SPEC_IS_OPTIONAL && tree.entry("spec").is_none() {
+        true => serde_json::from_str("{}").ok(),
+        false => parse_part(tree, "spec", faults),
+    };
+    spec.map(K::wrap)
 }
 
 /// Adds the default of the stop timeout if the manifest contains none. It depends on the template. Stored specs always
@@ -298,7 +307,7 @@ fn header(tree: &SourceTree) -> Vec<FieldError> {
         faults.push(FieldError { line, column, ..fault });
     }
     faults.extend(check_word(tree, "apiVersion", &[API_VERSION]));
-    faults.extend(check_word(tree, "kind", &KINDS));
+    faults.extend(check_word(tree, "kind", &for_each_kind!(|K| K::NAME)));
     faults
 }
 

@@ -106,6 +106,8 @@ kinds! {
     ChildDatasetsFound "child-datasets-found"
     PutNetwork "put-network"
     DeleteNetwork "delete-network"
+    PutObject "put-object"
+    DeleteObject "delete-object"
     AddTemplate "add-template"
     TemplateReplicaAdded "template-held"
     TemplateReplicaRemoved "template-lost"

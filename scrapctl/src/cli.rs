@@ -14,6 +14,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use scrap_schema::kind;
 use scrap_schema::unit::Span;
 
 pub(crate) use access::*;
@@ -259,13 +260,13 @@ pub(crate) enum ScrapctlCommand {
     Node(NodeCommand),
     /// Manage policies for copies, failover and backups
     #[command(subcommand)]
-    Policy(PolicyCommand),
+    Policy(ObjectCommand<kind::Policies>),
     /// Manage templates, the base images of grains
     #[command(subcommand)]
     Template(TemplateCommand),
     /// Manage networks, the address ranges of grains
     #[command(subcommand)]
-    Network(NetworkCommand),
+    Network(ObjectCommand<kind::Networks>),
     /// Manage secrets, such as passwords and keys for grains
     #[command(subcommand)]
     Secret(SecretCommand),
@@ -302,6 +303,30 @@ pub(crate) enum ScrapctlCommand {
     /// Write manual pages to a directory
     #[command(hide = true)]
     Man(ManArgs),
+}
+
+/// Returns whether a command shows the current state and changes nothing.
+pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
+    matches!(
+        command,
+        ScrapctlCommand::Status
+            | ScrapctlCommand::Ls(_)
+            | ScrapctlCommand::Info(_)
+            | ScrapctlCommand::Get(_)
+            | ScrapctlCommand::Services(_)
+            | ScrapctlCommand::Place(_)
+            | ScrapctlCommand::Snapshots(_)
+            | ScrapctlCommand::Top(_)
+            | ScrapctlCommand::Cluster(ClusterArgs { command: None })
+            | ScrapctlCommand::Node(NodeCommand::Ls(_) | NodeCommand::Info(_))
+            | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
+            | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
+            | ScrapctlCommand::Network(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
+            | ScrapctlCommand::Secret(SecretCommand::Ls(_))
+            | ScrapctlCommand::Token(TokenCommand::Ls(_))
+            | ScrapctlCommand::Op(OpCommand::Ls(_))
+            | ScrapctlCommand::Orphan(OrphanCommand::Ls(_) | OrphanCommand::Info(_))
+    )
 }
 
 /// Arguments of `completion`.

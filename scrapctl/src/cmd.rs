@@ -14,17 +14,16 @@ pub(crate) mod forward;
 pub(crate) mod grain;
 pub(crate) mod grain_content;
 pub(crate) mod inventory;
+pub(crate) mod kinds;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod names;
-pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod object;
 pub(crate) mod operation;
 pub(crate) mod orphan;
-pub(crate) mod policy;
 mod power;
 pub(crate) mod removal;
 pub(crate) mod rename;
@@ -200,9 +199,9 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Target(command) => target::run(ctx, command).await,
         ScrapctlCommand::Cluster(args) => cluster::run(ctx, args.command).await,
         ScrapctlCommand::Node(command) => node::run(ctx, command).await,
-        ScrapctlCommand::Policy(command) => policy::run(ctx, command).await,
+        ScrapctlCommand::Policy(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Template(command) => template::run(ctx, command).await,
-        ScrapctlCommand::Network(command) => network::run(ctx, command).await,
+        ScrapctlCommand::Network(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Secret(command) => secret::run(ctx, command).await,
         ScrapctlCommand::Token(command) => token::run(ctx, command).await,
         ScrapctlCommand::Op(command) => operation::run(ctx, command).await,

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use clap_complete::CompletionCandidate;
-use scrap_schema::api::{
-    GrainView, NetworkView, NodeView, OperationView, PolicyView, SecretView, SnapshotView,
-    SnapshotsView, TargetView, TemplateView, TokenView,
-};
+use clap_complete::{ArgValueCandidates, CompletionCandidate};
+use scrap_schema::api::{GrainView, NodeView, OperationView, SnapshotView, SnapshotsView};
+use scrap_schema::kind::{KINDS, Noun};
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -15,6 +13,7 @@ use tokio::time::Instant;
 use crate::cli::GlobalArgs;
 use crate::client::ApiClient;
 use crate::client::call::ApiCall;
+use crate::cmd::names::{self, Named};
 use crate::cmd::wait::condition_names;
 use crate::render::text::LocalClock;
 use crate::settings::{ProcessEnvironment, config, resolve, server_cache};
@@ -22,50 +21,20 @@ use crate::settings::{ProcessEnvironment, config, resolve, server_cache};
 /// Time limit for a completion. The user is waiting at the prompt.
 const WITHIN: Duration = Duration::from_millis(700);
 
-/// Returns the names of all grains.
-pub(crate) fn grains() -> Vec<CompletionCandidate> {
-    candidates(list::<GrainView>("grains").into_iter().map(|grain| grain.metadata.name.to_string()))
+/// Returns the names of all objects of a collection.
+fn names_of(noun: Noun) -> Vec<CompletionCandidate> {
+    candidates(list::<Named>(noun.plural).into_iter().map(String::from))
 }
 
-/// Returns the names of all nodes.
-pub(crate) fn nodes() -> Vec<CompletionCandidate> {
-    candidates(list::<NodeView>("nodes").into_iter().map(|node| node.metadata.name.to_string()))
-}
-
-/// Returns the names of all policies.
-pub(crate) fn policies() -> Vec<CompletionCandidate> {
-    candidates(list::<PolicyView>("policies").into_iter().map(|it| it.metadata.name.to_string()))
-}
-
-/// Returns the names of all secrets.
-pub(crate) fn secrets() -> Vec<CompletionCandidate> {
-    candidates(list::<SecretView>("secrets").into_iter().map(|it| it.name.to_string()))
-}
-
-/// Returns the names of all tokens.
-pub(crate) fn tokens() -> Vec<CompletionCandidate> {
-    candidates(list::<TokenView>("tokens").into_iter().map(|it| it.name.to_string()))
-}
-
-/// Returns the names of all networks.
-pub(crate) fn networks() -> Vec<CompletionCandidate> {
-    candidates(list::<NetworkView>("networks").into_iter().map(|it| it.metadata.name.to_string()))
-}
-
-/// Returns the names of all backup targets.
-pub(crate) fn backup_targets() -> Vec<CompletionCandidate> {
-    candidates(list::<TargetView>("targets").into_iter().map(|it| it.metadata.name.to_string()))
-}
-
-/// Returns the names of all templates.
-pub(crate) fn templates() -> Vec<CompletionCandidate> {
-    candidates(list::<TemplateView>("templates").into_iter().map(|it| it.metadata.name.to_string()))
+/// Returns the completion of an argument with these names.
+pub(crate) fn name(noun: Noun) -> ArgValueCandidates {
+    ArgValueCandidates::new(move || names_of(noun))
 }
 
 /// Returns what a grain can be created from: `process` and the templates.
 pub(crate) fn kinds() -> Vec<CompletionCandidate> {
     let process = candidates(["process".to_owned()].into_iter());
-    [process, templates()].into_iter().flatten().collect()
+    [process, names_of(names::TEMPLATE)].into_iter().flatten().collect()
 }
 
 /// Returns the ids of operations, each with its kind, target and state as help.
@@ -79,7 +48,7 @@ pub(crate) fn operations() -> Vec<CompletionCandidate> {
 
 /// Returns the names of all objects that have a manifest.
 pub(crate) fn objects() -> Vec<CompletionCandidate> {
-    [grains(), nodes(), policies(), networks(), backup_targets()].into_iter().flatten().collect()
+    KINDS.iter().flat_map(|kind| names_of(kind.noun)).collect()
 }
 
 /// Returns the targets of `wait`.
@@ -117,7 +86,7 @@ pub(crate) fn grains_or_snapshots() -> Vec<CompletionCandidate> {
     let word = cursor.map_or(words.last(), |index: usize| words.get(index));
     match word.and_then(|word| word.split_once('@')) {
         Some((grain, _)) => snapshots_of(grain, &format!("{grain}@")),
-        None => grains(),
+        None => names_of(names::GRAIN),
     }
 }
 

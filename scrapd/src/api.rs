@@ -22,6 +22,7 @@ mod error;
 mod events;
 mod grains;
 mod input;
+mod kinds;
 mod manifests;
 pub(crate) mod metrics;
 mod names;
@@ -51,6 +52,7 @@ pub use crate::config::ApiLimits;
 use crate::consensus::Consensus;
 use access::authorization::RequiredRole;
 use scrap_schema::access::Role;
+use scrap_schema::kind;
 use state::Api;
 
 pub use daemon::Daemon;
@@ -114,6 +116,12 @@ impl GuardedRouter {
         let methods =
             methods.route_layer(from_fn_with_state(needed, access::authorization::check_role));
         Self { router: self.router.routes((schemas, paths, methods)), led: self.led }
+    }
+
+    /// Adds the endpoints of a kind, with the roles that read and change its objects.
+    fn add_kind<K: kinds::Resource>(self, reader: RequiredRole, writer: RequiredRole) -> Self {
+        let [list, get, change] = kinds::routes::<K>();
+        self.add(reader, list).add(reader, get).add(writer, change)
     }
 }
 
@@ -206,12 +214,8 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(access::audit::audit))
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
-        .add(VIEWER, routes!(policies::list))
-        .add(VIEWER, routes!(policies::get))
-        .add(ADMIN, routes!(policies::put, policies::delete))
-        .add(VIEWER, routes!(networks::list))
-        .add(VIEWER, routes!(networks::get))
-        .add(ADMIN, routes!(networks::put, networks::delete))
+        .add_kind::<kind::Policies>(VIEWER, ADMIN)
+        .add_kind::<kind::Networks>(VIEWER, ADMIN)
         .add(VIEWER, routes!(templates::list))
         .add(VIEWER, routes!(templates::get))
         .add(ADMIN, routes!(templates::delete))
@@ -228,9 +232,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
 fn backup_routes() -> OpenApiRouter<Api> {
     let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
     router
-        .add(VIEWER, routes!(backups::targets::list))
-        .add(VIEWER, routes!(backups::targets::get))
-        .add(ADMIN, routes!(backups::targets::put, backups::targets::delete))
+        .add_kind::<kind::Targets>(VIEWER, ADMIN)
         .add(ADMIN, routes!(backups::targets::unlock))
         .add(ADMIN, routes!(backups::targets::init))
         .add(OPERATOR, routes!(backups::targets::verify))

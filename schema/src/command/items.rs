@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::{GrainId, Name, OperationId};
+use crate::kind::ObjectSpec;
 use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, TargetSpec};
 
 /// Definition of a grain, as in its manifest.
@@ -63,18 +64,26 @@ pub enum ApplyItem {
         /// The new target.
         spec: TargetSpec,
     },
+    /// Creates or changes an object of another kind.
+    Object {
+        /// Name of the object.
+        name: Name,
+        /// Its kind and its new spec.
+        object: ObjectSpec,
+    },
 }
 
 impl ApplyItem {
     /// Returns the kind and the name of the object, as a manifest contains them.
     #[must_use]
-    pub fn kind_and_name(&self) -> (&'static str, &Name) {
+    pub fn kind_and_name(&self) -> (&str, &Name) {
         match self {
             Self::Grain { definition, .. } => ("Grain", &definition.name),
             Self::Policy { name, .. } => ("Policy", name),
             Self::Node { name, .. } => ("Node", name),
             Self::Network { name, .. } => ("Network", name),
             Self::Target { name, .. } => ("BackupTarget", name),
+            Self::Object { name, object } => (&object.kind, name),
         }
     }
 }

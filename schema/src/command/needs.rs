@@ -33,6 +33,8 @@ impl Needs for Command {
                 work.needs().max(definition.needs())
             }
             Self::PutNetwork { name, if_index, network } => network.needs(),
+            Self::PutObject { name, if_index, object } => object.needs(),
+            Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
             Self::RegisterNode { node, boot, addresses, facts, seal, again, seen } => None,
@@ -139,6 +141,7 @@ impl Needs for ApplyItem {
             Self::Policy { name, policy } => policy.needs(),
             Self::Node { name, labels, spec } => spec.needs(),
             Self::Target { name, spec } => spec.needs(),
+            Self::Object { name, object } => object.needs(),
             Self::Network { name, network } => network.needs(),
         }
     }

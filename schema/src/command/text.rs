@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::Command;
+use crate::kind::words_of;
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -174,6 +175,12 @@ impl fmt::Display for Command {
             }
             Self::PutNetwork { name, .. } => write!(f, "put network {name}"),
             Self::DeleteNetwork { name, .. } => write!(f, "delete network {name}"),
+            Self::PutObject { name, object, .. } => {
+                write!(f, "put {} {name}", words_of(&object.kind).0)
+            }
+            Self::DeleteObject { kind, name, .. } => {
+                write!(f, "delete {} {name}", words_of(kind).0)
+            }
             Self::AddTemplate { name, node, .. } => {
                 write!(f, "add template {name}, imported on node {node}")
             }

@@ -11,9 +11,9 @@ use utoipa::ToSchema;
 use utoipa::openapi::{RefOr, Schema};
 
 use super::{API_VERSION, Metadata};
-use crate::spec::{
-    Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy, TargetSpec,
-};
+use crate::for_each_kind;
+use crate::kind::{KINDS, Kind, KindInfo};
+use crate::spec::{Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy};
 use crate::strict::{KEY_NAMES, KeyName};
 
 mod explain;
@@ -22,35 +22,6 @@ pub use explain::{Explanation, Field, NoSuchPath, explain};
 
 /// URL at which the schema is published, for `# yaml-language-server: $schema=`.
 pub const SCHEMA_ID: &str = "https://docs.scrap.example/schemas/manifest.schema.json";
-
-/// The kinds, each with the type of its spec and a description.
-const KINDS: [(&str, &str, &str); 5] = [
-    (
-        "Grain",
-        "GrainSpec",
-        "A service of a user: a program or a container with its data. It runs on one node at a time.",
-    ),
-    (
-        "Policy",
-        "Policy",
-        "Rules for a class of grains: its copies, its failover, its snapshots and its backups.",
-    ),
-    (
-        "Node",
-        "NodeSpec",
-        "Settings of a node. Facts about the machine are measured and cannot be set.",
-    ),
-    (
-        "Network",
-        "NetworkSpec",
-        "Address pools for grains. A grain keeps its addresses on every node.",
-    ),
-    (
-        "BackupTarget",
-        "TargetSpec",
-        "Storage for backups outside of the cluster. Policies name the targets of their grains.",
-    ),
-];
 
 /// Returns the JSON Schema (2020-12) of one manifest document.
 #[must_use]
@@ -62,11 +33,10 @@ pub fn json_schema() -> Value {
     }
     add_defaults(&mut definitions);
     add_key_names(&mut definitions);
-    for (kind, spec, description) in KINDS {
-        let required: &[&str] = match kind {
-            "Node" => &["apiVersion", "kind", "metadata"],
-            _ => &["apiVersion", "kind", "metadata", "spec"],
-        };
+    let specs = for_each_kind!(|K| (<K as Kind>::Spec::name(), K::SPEC_IS_OPTIONAL));
+    for (KindInfo { name: kind, description, .. }, (spec, is_optional)) in KINDS.iter().zip(specs) {
+        let required = ["apiVersion", "kind", "metadata"].into_iter();
+        let required: Vec<_> = required.chain((!is_optional).then_some("spec")).collect();
         let document = json!({
             "type": "object",
             "description": description,
@@ -86,24 +56,22 @@ pub fn json_schema() -> Value {
         "$id": SCHEMA_ID,
         "title": "SCRAP manifest",
         "description": "One document of a manifest file for `scrapctl apply -f FILE`.",
-        "oneOf": KINDS.map(|(kind, _, _)| json!({"$ref": format!("#/$defs/{kind}Manifest")})),
+        "oneOf": for_each_kind!(|K| json!({"$ref": format!("#/$defs/{}Manifest", K::NAME)})),
         "$defs": definitions,
     })
 }
 
+/// Adds the schema of a type, and those of the types in it.
+pub fn add_schema<T: ToSchema>(all: &mut Vec<(String, RefOr<Schema>)>) {
+    all.push((T::name().into_owned(), T::schema()));
+    T::schemas(all);
+}
+
 /// Returns the schemas of all types in a manifest, by name.
 fn schemas() -> BTreeMap<String, Value> {
-    fn add<T: ToSchema>(all: &mut Vec<(String, RefOr<Schema>)>) {
-        all.push((T::name().into_owned(), T::schema()));
-        T::schemas(all);
-    }
     let mut all = Vec::new();
-    add::<Metadata>(&mut all);
-    add::<GrainSpec>(&mut all);
-    add::<Policy>(&mut all);
-    add::<NodeSpec>(&mut all);
-    add::<NetworkSpec>(&mut all);
-    add::<TargetSpec>(&mut all);
+    add_schema::<Metadata>(&mut all);
+    for_each_kind!(|K| add_schema::<<K as Kind>::Spec>(&mut all));
     let json = |schema: &RefOr<Schema>| serde_json::to_value(schema).unwrap_or_default();
     all.iter().map(|(name, schema)| (name.clone(), json(schema))).collect()
 }

@@ -4,6 +4,7 @@ use scrap_schema::access::{Grant, Invited, Role};
 use scrap_schema::audit::Note;
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition};
 use scrap_schema::id::{NodeId, TemplateId};
+use scrap_schema::kind::ObjectSpec;
 use scrap_schema::node::{NodeFacts, NodeRole};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
@@ -112,6 +113,8 @@ pub(crate) fn of_systems() -> Vec<Command> {
         Command::Apply { items, prune: None, keep_until: AT, unchanged_after: None },
         Command::PutNetwork { name: network_name.clone(), if_index: Some(1), network },
         Command::DeleteNetwork { name: network_name, if_index: None },
+        Command::PutObject { name: name("first"), if_index: None, object: note() },
+        Command::DeleteObject { kind: "Note".to_owned(), name: name("first"), if_index: Some(1) },
         Command::AddTemplate {
             template,
             name: name("debian-13"),
@@ -144,4 +147,8 @@ pub(crate) fn of_systems() -> Vec<Command> {
         },
         Command::EpochRejected { grain: GRAIN, epoch: EPOCH, verified: true },
     ]
+}
+
+fn note() -> ObjectSpec {
+    ObjectSpec { kind: "Note".to_owned(), spec: serde_json::json!({"text": "a"}) }
 }

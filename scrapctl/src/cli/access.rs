@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use clap_complete::ArgValueCandidates;
 use scrap_schema::access::Role;
 use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 
 use super::ListArgs;
+use crate::cmd::names;
 use crate::complete;
 
 /// The `secret` commands.
@@ -41,7 +41,7 @@ pub(crate) struct SecretSetArgs {
 #[derive(Debug, Args)]
 pub(crate) struct SecretArgs {
     /// Name of the secret
-    #[arg(add = ArgValueCandidates::new(complete::secrets))]
+    #[arg(add = complete::name(names::SECRET))]
     pub(crate) secret: Name,
 }
 
@@ -81,6 +81,6 @@ pub(crate) struct TokenCreateArgs {
 #[derive(Debug, Args)]
 pub(crate) struct TokenArgs {
     /// Name of the token
-    #[arg(add = ArgValueCandidates::new(complete::tokens))]
+    #[arg(add = complete::name(names::TOKEN))]
     pub(crate) token: Name,
 }

@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use clap_complete::ArgValueCandidates;
 use scrap_schema::backup::Keep;
 use scrap_schema::id::Name;
+use scrap_schema::kind::Targets;
 use scrap_schema::unit::Span;
 
 use super::{ListArgs, WaitArgs};
+use crate::cmd::kinds::Managed;
+use crate::cmd::names;
 use crate::complete;
 
 /// The `target` commands.
@@ -17,8 +19,7 @@ pub(crate) enum TargetCommand {
     /// List backup targets; `scrapctl apply` creates them
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Show a backup target
-    #[command(visible_alias = "show")]
+    #[command(visible_alias = "show", about = Targets::INFO_HELP)]
     Info(TargetArgs),
     /// Wait until a target has no more work; for removable disks, until one is plugged in and can be unplugged
     Wait(TargetArgs),
@@ -28,8 +29,7 @@ pub(crate) enum TargetCommand {
     Init(TargetArgs),
     /// Remove all locks of a restic repository; make sure first that no program uses it
     Unlock(TargetArgs),
-    /// Remove a backup target that no policy uses; the backups on it stay
-    #[command(visible_alias = "delete")]
+    #[command(visible_alias = "delete", about = Targets::RM_HELP)]
     Rm(TargetArgs),
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum TargetCommand {
 #[derive(Debug, Args)]
 pub(crate) struct TargetArgs {
     /// Name of the target
-    #[arg(add = ArgValueCandidates::new(complete::backup_targets))]
+    #[arg(add = complete::name(names::TARGET))]
     pub(crate) target: Name,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct BackupChoice {
     #[arg(long, conflicts_with = "at", requires = "grain")]
     pub(crate) id: Option<String>,
     /// Use only the backups on this target
-    #[arg(long, add = ArgValueCandidates::new(complete::backup_targets))]
+    #[arg(long, add = complete::name(names::TARGET))]
     pub(crate) target: Option<Name>,
     /// Use only the backups of removed grains with this name
     #[arg(long, requires = "grain")]
@@ -91,7 +91,7 @@ pub(crate) struct BackupChoice {
 #[derive(Debug, Args)]
 pub(crate) struct BackupLsArgs {
     /// Name of the grain, which may have been removed
-    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Option<Name>,
     /// Folder to list in its newest backup
     pub(crate) path: Option<String>,
@@ -115,7 +115,7 @@ pub(crate) struct BackupNowArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BackupKeepArgs {
     /// Name of the grain
-    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Name,
     #[command(flatten)]
     pub(crate) choice: BackupChoice,
@@ -128,10 +128,10 @@ pub(crate) struct BackupKeepArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BackupJobArgs {
     /// Names of the grains; by default all whose policies make backups
-    #[arg(value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
+    #[arg(value_name = "GRAIN", add = complete::name(names::GRAIN))]
     pub(crate) grains: Vec<Name>,
     /// Only on this target
-    #[arg(long, add = ArgValueCandidates::new(complete::backup_targets))]
+    #[arg(long, add = complete::name(names::TARGET))]
     pub(crate) target: Option<Name>,
     /// Do not wait for the results
     #[arg(long)]
@@ -142,7 +142,7 @@ pub(crate) struct BackupJobArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BackupRestoreArgs {
     /// Name of the grain; a removed one is created again
-    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Name,
     /// Files or folders to put back into the running grain; by default all its data are replaced
     #[arg(value_name = "PATH")]
@@ -172,7 +172,7 @@ pub(crate) struct BackupRestoreArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BackupRmArgs {
     /// Name of the grain; by default all backups that this cluster has made of it are deleted
-    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Name,
     #[command(flatten)]
     pub(crate) choice: BackupChoice,
@@ -185,7 +185,7 @@ pub(crate) struct BackupRmArgs {
 #[derive(Debug, Args)]
 pub(crate) struct BackupSimulateArgs {
     /// Name of the policy
-    #[arg(default_value = "standard", add = ArgValueCandidates::new(complete::policies))]
+    #[arg(default_value = "standard", add = complete::name(names::POLICY))]
     pub(crate) policy: Name,
     /// The simulated time
     #[arg(long = "for", value_name = "TIME", default_value = "365d")]

@@ -1,19 +1,19 @@
 //! Arguments of the commands that work on nodes, on policies and on the whole cluster.
 
 use clap::{Args, Subcommand, ValueEnum};
-use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 use scrap_schema::node::{MacAddress, NodeRole};
 use scrap_schema::unit::Span;
 
 use super::{ListArgs, WaitArgs};
+use crate::cmd::names;
 use crate::complete;
 
 /// A node.
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     /// Name of the node
-    #[arg(add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(add = complete::name(names::NODE))]
     pub(crate) node: Name,
 }
 
@@ -62,7 +62,7 @@ pub(crate) enum NodeCommand {
 #[derive(Debug, Args)]
 pub(crate) struct NodeLogsArgs {
     /// Name of the node; by default the one that answers, which is this machine if it is a node
-    #[arg(add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
     /// Keep printing new lines
     #[arg(short, long)]
@@ -112,7 +112,7 @@ pub(crate) struct PowerArgs {
     /// What the UPS reports
     pub(crate) event: PowerEvent,
     /// Name of the node; by default this machine
-    #[arg(add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
     /// How long the battery lasts from now, such as `1200s`. Without it, grains stop after 30 seconds if no node has
     /// mains power
@@ -182,7 +182,7 @@ pub(crate) enum ClusterCommand {
 #[derive(Debug, Args)]
 pub(crate) struct DisarmArgs {
     /// Only for the grains on this node
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(long, value_name = "NODE", add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
     /// Enable them again automatically after this time, such as `2h`
     #[arg(long = "for", value_name = "TIME")]
@@ -195,7 +195,7 @@ pub(crate) struct DisarmArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ArmArgs {
     /// Only for this node
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(long, value_name = "NODE", add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
@@ -222,26 +222,4 @@ pub(crate) struct NodeAddArgs {
 fn node_role(text: &str) -> Result<NodeRole, String> {
     serde_json::from_value(serde_json::Value::from(text))
         .map_err(|_| "the roles are data, storage and witness".to_owned())
-}
-
-/// A policy.
-#[derive(Debug, Args)]
-pub(crate) struct PolicyArgs {
-    /// Name of the policy
-    #[arg(add = ArgValueCandidates::new(complete::policies))]
-    pub(crate) policy: Name,
-}
-
-/// The `policy` commands.
-#[derive(Debug, Subcommand)]
-pub(crate) enum PolicyCommand {
-    /// List policies
-    #[command(alias = "list")]
-    Ls(ListArgs),
-    /// Show a policy
-    #[command(visible_alias = "show")]
-    Info(PolicyArgs),
-    /// Remove a policy that no grain uses
-    #[command(alias = "delete")]
-    Rm(PolicyArgs),
 }

@@ -10,6 +10,7 @@ use scrap_schema::spec::{Ports, Template};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::{ListArgs, WaitArgs};
+use crate::cmd::names;
 use crate::complete;
 
 /// Arguments of `ls`.
@@ -29,7 +30,7 @@ pub(crate) struct LsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct GrainArgs {
     /// Name or id of the grain
-    #[arg(add = ArgValueCandidates::new(complete::grains))]
+    #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Name,
 }
 
@@ -37,7 +38,7 @@ pub(crate) struct GrainArgs {
 #[derive(Debug, Args)]
 pub(crate) struct GrainsArgs {
     /// Names or ids of the grains
-    #[arg(required = true, value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
+    #[arg(required = true, value_name = "GRAIN", add = complete::name(names::GRAIN))]
     pub(crate) grains: Vec<Name>,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct LaunchArgs {
     #[arg(long, value_name = "NUMBER")]
     pub(crate) ids: Option<u32>,
     /// Network to take an address from
-    #[arg(long, value_name = "NETWORK", add = ArgValueCandidates::new(complete::networks))]
+    #[arg(long, value_name = "NETWORK", add = complete::name(names::NETWORK))]
     pub(crate) network: Option<Name>,
     /// IPv4 or IPv6 address; by default the lowest free one; may be repeated
     #[arg(long, value_name = "ADDRESS", requires = "network")]
@@ -97,7 +98,7 @@ pub(crate) struct LaunchArgs {
     #[arg(long, value_name = "PORT", value_parser = parse_exposed, requires = "network")]
     pub(crate) expose: Vec<PublishedPort>,
     /// Policy for copies and failover
-    #[arg(long, alias = "protect", value_name = "POLICY", add = ArgValueCandidates::new(complete::policies))]
+    #[arg(long, alias = "protect", value_name = "POLICY", add = complete::name(names::POLICY))]
     pub(crate) policy: Option<Name>,
     /// Health check: port that must accept connections
     #[arg(long, value_name = "PORT")]
@@ -261,7 +262,7 @@ pub(crate) struct ExecArgs {
 pub(crate) struct PlaceArgs {
     /// An existing grain
     #[arg(required_unless_present = "file", conflicts_with = "file",
-          add = ArgValueCandidates::new(complete::grains))]
+          add = complete::name(names::GRAIN))]
     pub(crate) grain: Option<Name>,
     /// Manifest of a grain, which does not have to exist; `-` is stdin
     #[arg(short, long)]
@@ -279,7 +280,7 @@ pub(crate) struct MigrateArgs {
     #[command(flatten)]
     pub(crate) grain: GrainArgs,
     /// Target node; by default the best one
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(long, value_name = "NODE", add = complete::name(names::NODE))]
     pub(crate) to: Option<Name>,
     /// Move the grain although you have created datasets below it with `zfs`; they stay on the old node
     #[arg(long)]
@@ -297,7 +298,7 @@ pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub(crate) grain: GrainArgs,
     /// Target node; by default the one with the newest copy
-    #[arg(long, value_name = "NODE", add = ArgValueCandidates::new(complete::nodes))]
+    #[arg(long, value_name = "NODE", add = complete::name(names::NODE))]
     pub(crate) to: Option<Name>,
     /// Accept the loss of this much time, such as `5m`, instead of the limit of the policy
     #[arg(long, value_name = "TIME")]

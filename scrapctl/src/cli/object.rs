@@ -1,33 +1,53 @@
 //! Arguments of the commands that work on manifests of any kind.
 
+use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand};
 use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
+use scrap_schema::kind::{KINDS, KindInfo, Noun};
 
 use super::{ListArgs, WaitArgs};
 use crate::cli::grain::parse_pair;
+use crate::cmd::kinds::Managed;
 use crate::complete;
 
-/// Kinds of objects that have manifests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ObjectKind {
-    /// A service that the cluster runs.
-    #[value(alias = "grains", alias = "Grain")]
-    Grain,
-    /// A machine of the cluster.
-    #[value(alias = "nodes", alias = "Node")]
-    Node,
-    /// Settings for copies and failover of grains.
-    #[value(alias = "policies", alias = "Policy")]
-    Policy,
-    /// An address range for grains.
-    #[value(alias = "networks", alias = "Network")]
-    Network,
-    /// Storage for backups.
-    #[value(alias = "targets", alias = "backuptarget", alias = "BackupTarget")]
-    Target,
+/// Parses the name of a kind, in all its spellings.
+fn kind_parser() -> impl TypedValueParser<Value = Noun> {
+    let value = |KindInfo { name, noun, description, .. }: &KindInfo| {
+        let aliases = [noun.plural.to_owned(), (*name).to_owned(), name.to_lowercase()];
+        PossibleValue::new(noun.word).aliases(aliases).help(*description)
+    };
+    PossibleValuesParser::new(KINDS.iter().map(value)).try_map(move |text| {
+        let kind = KINDS.iter().find(|kind| value(kind).matches(&text, false));
+        kind.map(|kind| kind.noun).ok_or("there is no such kind")
+    })
+}
+
+fn kind_help() -> String {
+    KINDS.iter().map(|kind| kind.noun.word).collect::<Vec<_>>().join(", ")
+}
+
+/// The commands for the objects of one kind.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ObjectCommand<K: Managed> {
+    #[command(alias = "list", about = format!("List {}", K::NOUN.plural))]
+    Ls(ListArgs),
+    #[command(visible_alias = "show", about = K::INFO_HELP)]
+    Info(ObjectArgs<K>),
+    #[command(alias = "delete", about = K::RM_HELP)]
+    Rm(ObjectArgs<K>),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ObjectArgs<K: Managed> {
+    #[arg(value_name = K::NOUN.word.to_uppercase(), add = complete::name(K::NOUN))]
+    #[arg(help = format!("Name of the {}", K::NOUN.word))]
+    pub(crate) name: Name,
+    #[arg(skip)]
+    kind: PhantomData<K>,
 }
 
 /// The files to read manifests from.
@@ -69,9 +89,8 @@ pub(crate) struct DiffArgs {
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// grain, node, policy, network or target
-    #[arg(value_enum, hide_possible_values = true)]
-    pub(crate) kind: ObjectKind,
+    #[arg(value_parser = kind_parser(), help = kind_help(), hide_possible_values = true)]
+    pub(crate) kind: Noun,
     /// Name of the object; all objects by default
     #[arg(add = ArgValueCandidates::new(complete::objects))]
     pub(crate) name: Option<Name>,
@@ -85,9 +104,8 @@ pub(crate) struct GetArgs {
 /// Arguments of `edit`.
 #[derive(Debug, Args)]
 pub(crate) struct EditArgs {
-    /// grain, node, policy, network or target
-    #[arg(value_enum, hide_possible_values = true)]
-    pub(crate) kind: ObjectKind,
+    #[arg(value_parser = kind_parser(), help = kind_help(), hide_possible_values = true)]
+    pub(crate) kind: Noun,
     /// Name of the object
     #[arg(add = ArgValueCandidates::new(complete::objects))]
     pub(crate) name: Name,

@@ -7,6 +7,7 @@ use scrap_schema::id::{Name, OperationId};
 use scrap_schema::unit::Span;
 
 use super::{ListArgs, WaitArgs};
+use crate::cmd::names;
 use crate::complete;
 
 /// An operation.
@@ -78,7 +79,7 @@ pub(crate) struct EventsArgs {
     #[arg(long, value_parser = parse_topic, value_name = "TOPIC")]
     pub(crate) topic: Option<Topic>,
     /// Only events of this grain
-    #[arg(long, value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
+    #[arg(long, value_name = "GRAIN", add = complete::name(names::GRAIN))]
     pub(crate) grain: Option<Name>,
     /// Maximum number of events
     #[arg(long, value_name = "N", conflicts_with = "follow")]

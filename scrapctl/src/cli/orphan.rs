@@ -1,10 +1,10 @@
 //! Arguments of the commands that work on orphans.
 
 use clap::{Args, Subcommand};
-use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 
 use super::{ListArgs, WaitArgs};
+use crate::cmd::names;
 use crate::complete;
 
 /// The `orphan` commands.
@@ -65,7 +65,7 @@ pub(crate) struct OrphanForkArgs {
     /// Name of the new grain
     pub(crate) new: Name,
     /// Grain whose manifest the new grain gets; by default the grain of the orphan
-    #[arg(long, value_name = "GRAIN", add = ArgValueCandidates::new(complete::grains))]
+    #[arg(long, value_name = "GRAIN", add = complete::name(names::GRAIN))]
     pub(crate) like: Option<Name>,
     /// Environment variable to change in the new grain, such as its port; may be repeated
     #[arg(long, value_name = "K=V", value_parser = super::grain::parse_pair)]

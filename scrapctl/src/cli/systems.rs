@@ -7,6 +7,7 @@ use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 
 use super::{GrainArgs, ListArgs};
+use crate::cmd::names;
 use crate::complete;
 
 /// The `template` commands.
@@ -29,7 +30,7 @@ pub(crate) enum TemplateCommand {
 #[derive(Debug, Args)]
 pub(crate) struct TemplateArgs {
     /// Name of the template
-    #[arg(add = ArgValueCandidates::new(complete::templates))]
+    #[arg(add = complete::name(names::TEMPLATE))]
     pub(crate) template: Name,
 }
 
@@ -54,28 +55,6 @@ pub(crate) struct TemplateImportArgs {
     /// Processor architecture as `uname -m` prints it, if the archive does not show it; by default that of the node
     #[arg(long)]
     pub(crate) arch: Option<String>,
-}
-
-/// The `network` commands.
-#[derive(Debug, Subcommand)]
-pub(crate) enum NetworkCommand {
-    /// List networks
-    #[command(alias = "list")]
-    Ls(ListArgs),
-    /// Show a network and which grain has which address
-    #[command(visible_alias = "show")]
-    Info(NetworkArgs),
-    /// Remove a network that no grain uses
-    #[command(alias = "delete")]
-    Rm(NetworkArgs),
-}
-
-/// A network.
-#[derive(Debug, Args)]
-pub(crate) struct NetworkArgs {
-    /// Name of the network
-    #[arg(add = ArgValueCandidates::new(complete::networks))]
-    pub(crate) network: Name,
 }
 
 /// Arguments of `shell`.

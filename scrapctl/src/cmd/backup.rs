@@ -11,10 +11,11 @@ use scrap_schema::api::{
 };
 use scrap_schema::backup::{Backup, Keep};
 use scrap_schema::id::Name;
+use scrap_schema::kind::Noun;
 use scrap_schema::problem::Exit;
 
 use self::choice::{choose, matching, newest, to_delete};
-use super::names::Noun;
+use super::names::{GRAIN, POLICY};
 use super::{Ctx, grain, show, snapshots, target};
 use crate::cli::{
     BackupCommand, BackupJobArgs, BackupKeepArgs, BackupKeyArgs, BackupLsArgs, BackupRmArgs,
@@ -71,7 +72,7 @@ async fn request(
 ) -> Result<(), CommandFailure> {
     let body = BackupBody { grains: args.grains, target: args.target, test, keep };
     let sent = ctx.client.send_for_json(&ApiCall::post(&["backups"]).json(&body)).await;
-    let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (Noun::Grain, grain)).collect();
+    let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (GRAIN, grain)).collect();
     let requested: Vec<BackupSeriesView> = ctx.with_name_hint(sent, &names).await?;
     if args.no_wait {
         ctx.print.note("requested; `scrapctl backup ls` shows the results");
@@ -190,7 +191,7 @@ async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
 async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFailure> {
     let name = &args.policy;
     let read = ctx.read(ApiCall::get(&["policies", name.as_str()])).await;
-    let policy: PolicyView = ctx.with_name_hint(read, &[(Noun::Policy, name)]).await?;
+    let policy: PolicyView = ctx.with_name_hint(read, &[(POLICY, name)]).await?;
     let call = ApiCall::get(&["policies", name.as_str(), "simulation"]).query("for", args.duration);
     let view: SimulationView = ctx.client.send_for_json(&restore::slow(call)).await?;
     if policy.spec.backup.is_none() {

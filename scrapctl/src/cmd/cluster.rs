@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use scrap_schema::api::{ArmBody, ClusterView, DisarmBody};
 use scrap_schema::id::Name;
+use scrap_schema::kind::Noun;
 use tokio::time::Instant;
 
-use super::names::Noun;
+use super::names::NODE;
 use super::{Ctx, show, status};
 use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs, Output};
 use crate::client::call::ApiCall;
@@ -77,7 +78,7 @@ async fn change(
     call: &ApiCall,
     node: Option<&Name>,
 ) -> Result<ClusterView, CommandFailure> {
-    let names: Vec<(Noun, &Name)> = node.into_iter().map(|node| (Noun::Node, node)).collect();
+    let names: Vec<(Noun, &Name)> = node.into_iter().map(|node| (NODE, node)).collect();
     ctx.with_name_hint(ctx.client.send_for_json(call).await, &names).await
 }
 

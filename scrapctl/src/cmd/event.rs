@@ -3,7 +3,7 @@
 use scrap_schema::api::{ClusterView, EventsView};
 use scrap_schema::time::Timestamp;
 
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, operation, show};
 use crate::cli::{EventsArgs, ListArgs, Output, Since};
 use crate::client::call::ApiCall;
@@ -48,7 +48,7 @@ async fn past_events(ctx: &Ctx, args: &EventsArgs) -> Result<EventsView, Command
         .query_if("topic", args.topic)
         .query_if("grain", args.grain.as_ref())
         .query_if("limit", limit);
-    let names: Vec<_> = args.grain.iter().map(|grain| (Noun::Grain, grain)).collect();
+    let names: Vec<_> = args.grain.iter().map(|grain| (GRAIN, grain)).collect();
     let mut view: EventsView = ctx.with_name_hint(ctx.read(call).await, &names).await?;
     if let Some(time) = time {
         let reaches_back = view.events.first().is_some_and(|first| first.at < time);
@@ -114,7 +114,7 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
         topic: args.topic.map(|topic| topic.to_string()),
         grain: args.grain.as_ref().map(ToString::to_string),
     };
-    let names: Vec<_> = args.grain.iter().map(|grain| (Noun::Grain, grain)).collect();
+    let names: Vec<_> = args.grain.iter().map(|grain| (GRAIN, grain)).collect();
     let mut follow = Follow::new(&ctx.client, filter, Some(since));
     loop {
         let next = tokio::select! {

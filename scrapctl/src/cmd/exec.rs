@@ -9,7 +9,7 @@ use scrap_schema::problem::Code;
 use tokio::time::Instant;
 
 use super::Ctx;
-use super::names::Noun;
+use super::names::GRAIN;
 use super::terminal;
 use crate::cli::{ExecArgs, GrainArgs, ShellArgs};
 use crate::client::call::ApiCall;
@@ -88,7 +88,7 @@ pub(crate) async fn console(ctx: &Ctx, args: GrainArgs) -> Result<(), CommandFai
     let body = ConsoleBody { window: terminal::window() };
     let call = exec_call(&args.grain, "console");
     let sat = terminal::run_interactive(ctx, call, request_line(&body), true).await;
-    let result = ctx.with_name_hint(sat, &[(Noun::Grain, &args.grain)]).await;
+    let result = ctx.with_name_hint(sat, &[(GRAIN, &args.grain)]).await;
     exit_with(ctx, result)
 }
 
@@ -150,12 +150,12 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
             // The user did not request a terminal, so run the program without one.
             Err(CommandFailure::Problem { problem, .. })
                 if problem.code == Code::Unsupported && !args.tty && body.user.is_none() => {}
-            other => return ctx.with_name_hint(other, &[(Noun::Grain, name)]).await,
+            other => return ctx.with_name_hint(other, &[(GRAIN, name)]).await,
         }
     }
     let (source, input) = upload::held(request_line(&body));
     let opened = ctx.client.open(&call().streamed(source)).await;
-    let response = ctx.with_name_hint(opened, &[(Noun::Grain, name)]).await?;
+    let response = ctx.with_name_hint(opened, &[(GRAIN, name)]).await?;
     input.release(upload::stdin());
     print_output(ctx, response).await
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use scrap_schema::api::{PACKED_FILE, file_mode, file_type};
 
 use super::Ctx;
-use super::names::Noun;
+use super::names::GRAIN;
 use super::snapshots;
 use crate::cli::{GrainFile, PullArgs, PullSource, PushArgs, SnapshotFile};
 use crate::client::call::ApiCall;
@@ -67,7 +67,7 @@ pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<(), CommandFailure
     let call = long(ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path));
     let call = with_content(call, &args)?;
     let sent = ctx.client.send(&call).await;
-    ctx.with_name_hint(sent, &[(Noun::Grain, grain)]).await?;
+    ctx.with_name_hint(sent, &[(GRAIN, grain)]).await?;
     let from = clean(&from.display().to_string());
     ctx.print.note(&format!("{from} is copied to {grain}:{}", clean(path)));
     Ok(())
@@ -117,7 +117,7 @@ pub(super) async fn with_source_hint<T>(
 ) -> Result<T, CommandFailure> {
     match source {
         PullSource::Grain(file) | PullSource::Snapshot(SnapshotFile { file, .. }) => {
-            ctx.with_name_hint(read, &[(Noun::Grain, &file.grain)]).await
+            ctx.with_name_hint(read, &[(GRAIN, &file.grain)]).await
         }
         PullSource::Orphan { .. } => read,
     }

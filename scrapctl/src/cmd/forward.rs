@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 use super::exec::{connection_lost, exec_call};
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, operation};
 use crate::cli::{ForwardArgs, ForwardedPort};
 use crate::client::call::ApiCall;
@@ -33,7 +33,7 @@ pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<(), Command
     let grain = &args.grain.grain;
     // Report an unknown or stopped grain now, not at the first connection.
     let found = ctx.client.send_for_json(&ApiCall::get(&["grains", grain.as_str()])).await;
-    let found: GrainView = ctx.with_name_hint(found, &[(Noun::Grain, grain)]).await?;
+    let found: GrainView = ctx.with_name_hint(found, &[(GRAIN, grain)]).await?;
     if let Some(text) = describe_unavailable(&found) {
         ctx.print.note(&text);
     }
@@ -122,7 +122,7 @@ async fn carry(ctx: &Ctx, grain: &Name, port: u16, mut connection: TcpStream) {
         () = read_input(from_client, input) => Ok(()),
         result = write_output(ctx, &call, to_client) => result,
     };
-    if let Err(failure) = ctx.with_name_hint(result, &[(Noun::Grain, grain)]).await {
+    if let Err(failure) = ctx.with_name_hint(result, &[(GRAIN, grain)]).await {
         let (verbose, theme) = (ctx.settings.verbose, ctx.print.err_theme());
         ctx.print.err(&crate::render::failure::text(&failure, verbose, &ctx.clock(), theme));
     }

@@ -7,13 +7,14 @@ use scrap_schema::api::{
     DryRun, FailoverBody, GrainView, MigrateBody, OperationView, PlacementView,
 };
 use scrap_schema::id::Name;
+use scrap_schema::kind::Noun;
 use scrap_schema::manifest::API_VERSION;
 use scrap_schema::problem::{Code, Exit};
 use scrap_schema::spec::Resources;
 use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Map, Value, json};
 
-use super::names::Noun;
+use super::names::{GRAIN, NODE, POLICY};
 use super::{Ctx, operation, show, snapshots, trash};
 use crate::cli::{
     FailoverArgs, GrainsWaitArgs, LaunchArgs, LsArgs, MigrateArgs, Output, PlaceArgs,
@@ -51,7 +52,7 @@ pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
 /// Shows the details of a grain.
 pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
     let read = ctx.read(ApiCall::get(&["grains", grain.as_str()])).await;
-    let mut view: GrainView = ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?;
+    let mut view: GrainView = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
     if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
         snapshots::add_automatic(ctx, &mut view).await;
     }
@@ -75,7 +76,7 @@ pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFai
     let has_default = args.cpu == Some(default.cpu) || args.memory == Some(default.memory);
     let call = ApiCall::post(&["grains"]).json(&launch_manifest(args));
     let begun = ctx.client.send_for_json(&call).await;
-    let names: Vec<(Noun, &Name)> = policy.iter().map(|name| (Noun::Policy, name)).collect();
+    let names: Vec<(Noun, &Name)> = policy.iter().map(|name| (POLICY, name)).collect();
     let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
     trash::note_removed_data(ctx, &name).await;
     operation::finish_start(ctx, vec![begun], wait).await?;
@@ -197,7 +198,7 @@ pub(crate) async fn power(
     for grain in &args.grains.grains {
         let answer =
             ctx.client.send_for_json(&ApiCall::post(&["grains", grain.as_str(), verb])).await;
-        begun.push(ctx.with_name_hint::<OperationView>(answer, &[(Noun::Grain, grain)]).await?);
+        begun.push(ctx.with_name_hint::<OperationView>(answer, &[(GRAIN, grain)]).await?);
     }
     match verb {
         "start" => operation::finish_start(ctx, begun, args.wait).await,
@@ -216,7 +217,7 @@ pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, grain: &Name) -> Result<(), Com
             read = ctx.client.send(&ApiCall::get(&["grains", &key])).await;
         }
     }
-    let read = ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?;
+    let read = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
     let view: GrainView = read.json()?;
     let name = &view.metadata.name;
     let mut call = ApiCall::delete(&["grains", &key], read.etag.as_deref());
@@ -367,7 +368,7 @@ pub(crate) async fn undelete(
     for grain in &args.grains {
         let answer =
             ctx.client.send_for_json(&ApiCall::post(&["grains", grain.as_str(), "undelete"])).await;
-        let view: GrainView = ctx.with_name_hint(answer, &[(Noun::Grain, grain)]).await?;
+        let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, grain)]).await?;
         let (name, state) = (&view.metadata.name, grains::state(view.status.state).0);
         let was_trashed = trashed.iter().any(|it| it.metadata.id == view.metadata.id);
         let result = if was_trashed { "restored from" } else { "not in" };
@@ -384,7 +385,7 @@ pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<(), CommandFail
     let view: PlacementView = match (&args.grain, &args.file) {
         (Some(grain), _) => {
             let read = ctx.read(ApiCall::get(&["grains", grain.as_str(), "placement"])).await;
-            ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?
+            ctx.with_name_hint(read, &[(GRAIN, grain)]).await?
         }
         (None, Some(file)) => {
             let manifest = super::manifest::read_single_grain(file)?;
@@ -442,8 +443,8 @@ pub(crate) async fn failover(ctx: &Ctx, args: FailoverArgs) -> Result<(), Comman
 }
 
 fn named_objects<'a>(grain: &'a Name, to: Option<&'a Name>) -> Vec<(Noun, &'a Name)> {
-    let to = to.into_iter().map(|node| (Noun::Node, node));
-    to.chain([(Noun::Grain, grain)]).rev().collect()
+    let to = to.into_iter().map(|node| (NODE, node));
+    to.chain([(GRAIN, grain)]).rev().collect()
 }
 
 /// Starts an operation and follows it until it ends, or shows the plan of a dry run.

@@ -6,7 +6,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::strict::nearest;
 
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, grain, show, snapshots};
 use crate::cli::{CloneArgs, RestoreArgs, ServicesArgs, SnapshotArgs, WaitArgs};
 use crate::client::call::ApiCall;
@@ -17,7 +17,7 @@ use crate::render::services as render;
 pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<(), CommandFailure> {
     let name = &args.grain.grain;
     let read = ctx.read(ApiCall::get(&["grains", name.as_str(), "services"])).await;
-    let view: ServicesView = ctx.with_name_hint(read, &[(Noun::Grain, name)]).await?;
+    let view: ServicesView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
     let nothing = "no services are listed; supported init systems are systemd, OpenRC and runit";
     show::list(ctx, &view.services, |_| render::grid(&view), &args.list, nothing)
 }
@@ -27,7 +27,7 @@ pub(crate) async fn snapshot(ctx: &Ctx, args: SnapshotArgs) -> Result<(), Comman
     let name = args.grain.grain;
     let body = SnapshotBody { name: args.name };
     let call = ApiCall::post(&["grains", name.as_str(), "snapshots"]).json(&body);
-    grain::start_or_plan(ctx, &call, false, &[(Noun::Grain, &name)], args.wait).await
+    grain::start_or_plan(ctx, &call, false, &[(GRAIN, &name)], args.wait).await
 }
 
 /// Resets the data of a grain to a snapshot.
@@ -53,7 +53,7 @@ async fn restore_or_plan(
 ) -> Result<(), CommandFailure> {
     let body = RestoreBody { snapshot: snapshot.to_owned(), dry_run };
     let call = ApiCall::post(&["grains", name.as_str(), "restore"]).json(&body);
-    let begun = grain::start_or_plan(ctx, &call, dry_run, &[(Noun::Grain, name)], wait).await;
+    let begun = grain::start_or_plan(ctx, &call, dry_run, &[(GRAIN, name)], wait).await;
     snapshot_hint(ctx, begun, name, snapshot).await
 }
 
@@ -72,7 +72,7 @@ pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<(), CommandFailu
         running: args.start,
     };
     let call = ApiCall::post(&["grains", name.as_str(), "clone"]).json(&body);
-    let begun = grain::start_or_plan(ctx, &call, false, &[(Noun::Grain, &name)], args.wait).await;
+    let begun = grain::start_or_plan(ctx, &call, false, &[(GRAIN, &name)], args.wait).await;
     match &body.snapshot {
         Some(snapshot) => snapshot_hint(ctx, begun, &name, snapshot).await,
         None => begun,

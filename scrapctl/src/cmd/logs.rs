@@ -7,7 +7,7 @@ use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 
 use super::Ctx;
-use super::names::Noun;
+use super::names::{GRAIN, NODE};
 use crate::cli::{LogsArgs, NodeLogsArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -70,7 +70,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailu
         }
         tokio::time::sleep(AGAIN_AFTER).await;
         let read = ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await;
-        let view: GrainView = ctx.with_name_hint(read, &[(Noun::Grain, name)]).await?;
+        let view: GrainView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
         if has_ended(view.status.state) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ async fn print_part(
         call = call.query("timestamps", true);
     }
     let opened = ctx.client.open(&call).await;
-    let response = match ctx.with_name_hint(opened, &[(Noun::Grain, name)]).await {
+    let response = match ctx.with_name_hint(opened, &[(GRAIN, name)]).await {
         Ok(response) => response,
         Err(CommandFailure::Problem { problem, .. })
             if part.follow && problem.code == Code::NotRunning =>
@@ -139,7 +139,7 @@ pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<(), CommandFa
         call = call.query("follow", true);
     }
     let opened = ctx.client.open(&call).await;
-    let response = ctx.with_name_hint(opened, &[(Noun::Node, &name)]).await?;
+    let response = ctx.with_name_hint(opened, &[(NODE, &name)]).await?;
     let times = ctx.settings.environment.stdout_tty.then(|| LogTimes::new(ctx.clock()));
     match copy(ctx, response, times).await? {
         None => Ok(()),

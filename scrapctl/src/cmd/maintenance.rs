@@ -4,7 +4,7 @@ use scrap_schema::api::{GrainView, MaintenanceBody};
 
 use super::Ctx;
 use super::grain::show_one;
-use super::names::Noun;
+use super::names::GRAIN;
 use crate::cli::MaintenanceArgs;
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -15,7 +15,7 @@ pub(crate) async fn maintenance(ctx: &Ctx, args: &MaintenanceArgs) -> Result<(),
     for grain in &args.grains.grains {
         let call = ApiCall::post(&["grains", grain.as_str(), "maintenance"]).json(&body);
         let answer = ctx.client.send_for_json(&call).await;
-        let view: GrainView = ctx.with_name_hint(answer, &[(Noun::Grain, grain)]).await?;
+        let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, grain)]).await?;
         let name = &view.metadata.name;
         let message = match &view.status.maintenance {
             Some(maintenance) => format!(

@@ -107,28 +107,22 @@ pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest, CommandFailure>
     let [manifest] = <[Manifest; 1]>::try_from(manifests).map_err(|all| {
         CommandFailure::usage(format!("expected one grain, found {} manifests", all.len()))
     })?;
-    match manifest.kind {
-        ManifestKind::Grain(_) => Ok(manifest),
-        ManifestKind::Policy(_)
-        | ManifestKind::Node(_)
-        | ManifestKind::Network(_)
-        | ManifestKind::Target(_) => Err(CommandFailure::usage(format!(
-            "expected a Grain, found a {}",
-            manifest.kind.name()
-        ))),
+    if let ManifestKind::Grain(_) = manifest.kind {
+        return Ok(manifest);
     }
+    Err(CommandFailure::usage(format!("expected a Grain, found a {}", manifest.kind.name())))
 }
 
 /// Reads all manifests from files, directories and stdin. Reports all errors at once.
 pub(crate) fn read(paths: &[PathBuf], recursive: bool) -> Result<Vec<Manifest>, CommandFailure> {
     let mut manifests = Vec::new();
     let mut faults = Vec::new();
-    let mut seen: BTreeMap<(&'static str, String), String> = BTreeMap::new();
+    let mut seen: BTreeMap<(String, String), String> = BTreeMap::new();
     for (name, text) in read_texts(paths, recursive)? {
         match parse(&name, &text) {
             Ok(parsed) => {
                 for manifest in parsed {
-                    let key = (manifest.kind.name(), manifest.metadata.name.to_string());
+                    let key = (manifest.kind.name().to_owned(), manifest.metadata.name.to_string());
                     let place = format!("{name}:{}", manifest.line);
                     if let Some(first) = seen.insert(key, place) {
                         faults.push((name.clone(), duplicate_error(&manifest, &first)));

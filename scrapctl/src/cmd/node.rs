@@ -3,7 +3,7 @@
 use scrap_schema::api::{ConfirmOffBody, DrainBody, DryRun, FenceTest, NodeView, RenameBody};
 use scrap_schema::id::Name;
 
-use super::names::Noun;
+use super::names::NODE;
 use super::{Ctx, grain, logs, power, show, token};
 use crate::cli::{ConfirmOffArgs, DrainArgs, ListArgs, NodeCommand, NodeRenameArgs, NodeRmArgs};
 use crate::client::call::ApiCall;
@@ -45,7 +45,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 
 async fn info(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
     let read = ctx.read(ApiCall::get(&["nodes", node.as_str()])).await;
-    let view: NodeView = ctx.with_name_hint(read, &[(Noun::Node, node)]).await?;
+    let view: NodeView = ctx.with_name_hint(read, &[(NODE, node)]).await?;
     show_one(ctx, &view)
 }
 
@@ -63,7 +63,7 @@ async fn rename(ctx: &Ctx, args: &NodeRenameArgs) -> Result<(), CommandFailure> 
     let (from, to) = (&args.node.node, &args.new);
     let call = ApiCall::post(&["nodes", from.as_str(), "rename"]);
     let answer = ctx.client.send_for_json(&call.json(&RenameBody { name: to.clone() })).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(Noun::Node, from)]).await?;
+    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, from)]).await?;
     if ctx.is_for_people() {
         ctx.print
             .note(&format!("{from} is called {to} now; do not change `name` in its scrapd.toml"));
@@ -76,13 +76,13 @@ async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<(), CommandFailure> {
     let node = args.node.node;
     let body = DrainBody { dry_run: args.dry_run };
     let call = ApiCall::post(&["nodes", node.as_str(), "drain"]).json(&body);
-    grain::start_or_plan(ctx, &call, args.dry_run, &[(Noun::Node, &node)], args.wait).await
+    grain::start_or_plan(ctx, &call, args.dry_run, &[(NODE, &node)], args.wait).await
 }
 
 /// Sends a request that only names the node and the action. Then prints the name of the node, followed by `result`.
 async fn change(ctx: &Ctx, node: &Name, action: &str, result: &str) -> Result<(), CommandFailure> {
     let answer = ctx.client.send_for_json(&ApiCall::post(&["nodes", node.as_str(), action])).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(Noun::Node, node)]).await?;
+    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
     if ctx.is_for_people() {
         ctx.print.note(&format!("{} {result}", view.metadata.name));
         return Ok(());
@@ -99,7 +99,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
     let body = |dry_run| ConfirmOffBody { by: by.clone(), dry_run };
     if args.dry_run {
         let plan = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(true))).await;
-        let plan: DryRun = ctx.with_name_hint(plan, &[(Noun::Node, node)]).await?;
+        let plan: DryRun = ctx.with_name_hint(plan, &[(NODE, node)]).await?;
         return grain::show_node_plan(ctx, &plan);
     }
     match &args.yes {
@@ -112,7 +112,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
         }
         None => {
             let plan = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(true))).await;
-            let plan: DryRun = ctx.with_name_hint(plan, &[(Noun::Node, node)]).await?;
+            let plan: DryRun = ctx.with_name_hint(plan, &[(NODE, node)]).await?;
             grain::show_node_plan(ctx, &plan)?;
             let question = format!(
                 "This starts the grains of {node} on other nodes. If {node} is not off, they can run twice."
@@ -121,7 +121,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
         }
     }
     let answer = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(false))).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(Noun::Node, node)]).await?;
+    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
     if ctx.is_for_people() {
         ctx.print.note(&format!("{} is confirmed as off", view.metadata.name));
         return Ok(());
@@ -132,16 +132,15 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
 async fn fence_test(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
     let answer =
         ctx.client.send_for_json(&ApiCall::post(&["nodes", node.as_str(), "fence-test"])).await;
-    let test: FenceTest = ctx.with_name_hint(answer, &[(Noun::Node, node)]).await?;
+    let test: FenceTest = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
     show::text(ctx, &test, |_| nodes::fence_test(&test))
 }
 
 async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
     let node = &args.node.node;
     let path = ["nodes", node.as_str()];
-    let response = ctx
-        .with_name_hint(ctx.client.send(&ApiCall::get(&path)).await, &[(Noun::Node, node)])
-        .await?;
+    let response =
+        ctx.with_name_hint(ctx.client.send(&ApiCall::get(&path)).await, &[(NODE, node)]).await?;
     let view: NodeView = response.json()?;
     let call = ApiCall::delete(&path, response.etag.as_deref());
     let call = if args.leave_orphans { call.query("leaveOrphans", true) } else { call };

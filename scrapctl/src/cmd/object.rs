@@ -1,117 +1,45 @@
 //! Implements `get`, `edit` and `explain`, which work on the manifests of objects of any kind.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use scrap_schema::api::{GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView};
+use scrap_schema::for_each_kind;
 use scrap_schema::id::Name;
+use scrap_schema::kind::{Grains, Kind, Noun};
+use scrap_schema::manifest::Manifest;
 use scrap_schema::manifest::schema::{self, Explanation};
-use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::names::Noun;
+use super::kinds::Object;
 use super::{Ctx, changed_grain, manifest, operation, show};
-use crate::cli::{EditArgs, GetArgs, ObjectKind, Output, WaitArgs};
+use crate::cli::{EditArgs, GetArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::grid::Grid;
 use crate::render::text::Theme;
-use crate::render::{grains, networks, nodes, policies, targets};
-
-/// An object that has a manifest.
-trait Object: Serialize + DeserializeOwned {
-    const NOUN: Noun;
-    fn grid(all: &[Self], theme: Theme) -> Grid;
-    fn manifest(&self) -> Manifest;
-}
-
-impl Object for GrainView {
-    const NOUN: Noun = Noun::Grain;
-    fn grid(all: &[Self], theme: Theme) -> Grid {
-        grains::grid(all, theme)
-    }
-    fn manifest(&self) -> Manifest {
-        writable_part(&self.metadata, ManifestKind::Grain(self.spec.clone()))
-    }
-}
-
-impl Object for NodeView {
-    const NOUN: Noun = Noun::Node;
-    fn grid(all: &[Self], theme: Theme) -> Grid {
-        nodes::grid(all, theme)
-    }
-    fn manifest(&self) -> Manifest {
-        writable_part(&self.metadata, ManifestKind::Node(self.spec.clone()))
-    }
-}
-
-impl Object for PolicyView {
-    const NOUN: Noun = Noun::Policy;
-    fn grid(all: &[Self], theme: Theme) -> Grid {
-        policies::grid(all, theme)
-    }
-    fn manifest(&self) -> Manifest {
-        writable_part(&self.metadata, ManifestKind::Policy(self.spec.clone()))
-    }
-}
-
-impl Object for NetworkView {
-    const NOUN: Noun = Noun::Network;
-    fn grid(all: &[Self], theme: Theme) -> Grid {
-        networks::grid(all, theme)
-    }
-    fn manifest(&self) -> Manifest {
-        writable_part(&self.metadata, ManifestKind::Network(self.spec.clone()))
-    }
-}
-
-impl Object for TargetView {
-    const NOUN: Noun = Noun::Target;
-    fn grid(all: &[Self], theme: Theme) -> Grid {
-        targets::grid(all, theme)
-    }
-    fn manifest(&self) -> Manifest {
-        writable_part(&self.metadata, ManifestKind::Target(self.spec.clone()))
-    }
-}
-
-/// Returns the part of an object that a user can write.
-fn writable_part(view: &MetadataView, kind: ManifestKind) -> Manifest {
-    let metadata = Metadata {
-        name: view.name.clone(),
-        labels: view.labels.clone(),
-        annotations: view.annotations.clone().into_iter().collect::<BTreeMap<_, _>>(),
-    };
-    Manifest { metadata, kind, line: 1 }
-}
 
 /// Prints objects.
 pub(crate) async fn get(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
-    match args.kind {
-        ObjectKind::Grain => get_kind::<GrainView>(ctx, args).await,
-        ObjectKind::Node => get_kind::<NodeView>(ctx, args).await,
-        ObjectKind::Policy => get_kind::<PolicyView>(ctx, args).await,
-        ObjectKind::Network => get_kind::<NetworkView>(ctx, args).await,
-        ObjectKind::Target => get_kind::<TargetView>(ctx, args).await,
-    }
+    for_each_kind!(|K| if args.kind == K::NOUN {
+        get_kind::<K>(ctx, args).await?
+    });
+    Ok(())
 }
 
-async fn get_kind<T: Object>(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
-    let noun = T::NOUN;
-    let objects: Vec<T> = match &args.name {
+async fn get_kind<K: Object>(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
+    let noun = K::NOUN;
+    let objects: Vec<K::View> = match &args.name {
         Some(name) => {
-            let read = ctx.read(ApiCall::get(&[noun.plural(), name.as_str()])).await;
+            let read = ctx.read(ApiCall::get(&[noun.plural, name.as_str()])).await;
             vec![ctx.with_name_hint(read, &[(noun, name)]).await?]
         }
-        None => ctx.read(ApiCall::get(&[noun.plural()])).await?,
+        None => ctx.read(ApiCall::get(&[noun.plural])).await?,
     };
     if args.bare {
-        let manifests: Vec<Manifest> = objects.iter().map(Object::manifest).collect();
-        return print(ctx, args, &manifests, |theme| T::grid(&objects, theme));
+        let manifests: Vec<Manifest> = objects.iter().map(K::manifest).collect();
+        return print(ctx, args, &manifests, |theme| K::grid(&objects, theme));
     }
-    print(ctx, args, &objects, |theme| T::grid(&objects, theme))
+    print(ctx, args, &objects, |theme| K::grid(&objects, theme))
 }
 
 /// Prints a named object alone, and several objects as a list. In YAML, each object is a separate document, so that the
@@ -135,28 +63,25 @@ fn print<S: Serialize>(
 
 /// Opens a manifest in an editor and applies the changes.
 pub(crate) async fn edit(ctx: &Ctx, args: &EditArgs) -> Result<(), CommandFailure> {
-    match args.kind {
-        ObjectKind::Grain => edit_kind::<GrainView>(ctx, &args.name).await,
-        ObjectKind::Node => edit_kind::<NodeView>(ctx, &args.name).await,
-        ObjectKind::Policy => edit_kind::<PolicyView>(ctx, &args.name).await,
-        ObjectKind::Network => edit_kind::<NetworkView>(ctx, &args.name).await,
-        ObjectKind::Target => edit_kind::<TargetView>(ctx, &args.name).await,
-    }
+    for_each_kind!(|K| if args.kind == K::NOUN {
+        edit_kind::<K>(ctx, &args.name).await?
+    });
+    Ok(())
 }
 
-async fn edit_kind<T: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
-    let noun = T::NOUN;
-    let path = [noun.plural(), name.as_str()];
+async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let noun = K::NOUN;
+    let path = [noun.plural, name.as_str()];
     let reply =
         ctx.with_name_hint(ctx.client.send(&ApiCall::get(&path)).await, &[(noun, name)]).await?;
-    let before = reply.json::<T>()?.manifest();
+    let before = K::manifest(&reply.json()?);
     let etag = reply.etag.unwrap_or_default();
     let text = show::manifest(&before)?;
     let file = create_edit_file(noun, name, &text)?;
     let changed = match run_editor(ctx, &file).and_then(|()| changed_manifest(&before, &file)) {
         Ok(None) => Ok(false),
         Ok(Some(after)) => {
-            if noun == Noun::Grain {
+            if noun == Grains::NOUN {
                 manifest::note_change(ctx, &after).await;
             }
             ctx.client.send(&ApiCall::put(&path, &etag).json(&after)).await.map(|_| true)
@@ -175,8 +100,8 @@ async fn edit_kind<T: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailu
         ctx.print.note("nothing was changed");
         return Ok(());
     }
-    ctx.print.note(&format!("{} {name} is changed", noun.word()));
-    if noun != Noun::Grain {
+    ctx.print.note(&format!("{} {name} is changed", noun.word));
+    if noun != Grains::NOUN {
         return Ok(());
     }
     match changed_grain::start_of(ctx, name.as_str()).await? {
@@ -217,7 +142,7 @@ fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf, Comm
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;
     let unique = uuid::Uuid::now_v7().simple();
-    let path = std::env::temp_dir().join(format!("scrap-{}-{name}-{unique}.yaml", noun.word()));
+    let path = std::env::temp_dir().join(format!("scrap-{}-{name}-{unique}.yaml", noun.word));
     std::fs::OpenOptions::new()
         .write(true)
         .create_new(true)

@@ -7,7 +7,7 @@ use scrap_schema::id::Name;
 use scrap_schema::node::PowerSupply;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::names::Noun;
+use super::names::NODE;
 use super::{Ctx, show};
 use crate::cli::{PowerArgs, PowerEvent, WakeArgs};
 use crate::client::call::ApiCall;
@@ -43,7 +43,7 @@ pub(super) async fn report(ctx: &Ctx, args: &PowerArgs) -> Result<(), CommandFai
         true => send_in_time(ctx, &call).await,
         false => ctx.client.send_for_json(&call).await,
     };
-    let mut view: NodeView = ctx.with_name_hint(answer, &[(Noun::Node, &node)]).await?;
+    let mut view: NodeView = ctx.with_name_hint(answer, &[(NODE, &node)]).await?;
     ctx.print.note(&format!("{node} is on {supply}"));
     if waits {
         view = wait_for_grains(ctx, view, end).await?;
@@ -105,7 +105,7 @@ pub(super) async fn wake(ctx: &Ctx, args: &WakeArgs) -> Result<(), CommandFailur
     let node = &args.node.node;
     let call = ApiCall::post(&["nodes", node.as_str(), "wake"]).json(&WakeBody { mac: args.mac });
     let answer = ctx.client.send_for_json(&call).await;
-    let sent: WakeView = ctx.with_name_hint(answer, &[(Noun::Node, node)]).await?;
+    let sent: WakeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
     let WakeView { mac, from, .. } = &sent;
     show::text(ctx, &sent, |_| {
         format!(

@@ -3,7 +3,7 @@
 use scrap_schema::api::DryRun;
 use scrap_schema::id::Name;
 
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, grain};
 use crate::cli::{Removed, RmArgs};
 use crate::client::call::ApiCall;
@@ -29,7 +29,7 @@ async fn rm_snapshot(
 ) -> Result<(), CommandFailure> {
     let call = ApiCall::delete(&["grains", grain.as_str(), "snapshots", snapshot], None);
     let plan = ctx.client.send_for_json(&call.clone().query("dryRun", true)).await;
-    let plan: DryRun = ctx.with_name_hint(plan, &[(Noun::Grain, grain)]).await?;
+    let plan: DryRun = ctx.with_name_hint(plan, &[(GRAIN, grain)]).await?;
     if args.dry_run {
         return grain::show_plan(ctx, &plan);
     }

@@ -2,7 +2,7 @@
 
 use scrap_schema::api::{GrainState, GrainView, RenameBody};
 
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, grain};
 use crate::cli::RenameArgs;
 use crate::client::call::ApiCall;
@@ -13,7 +13,7 @@ pub(crate) async fn rename(ctx: &Ctx, args: &RenameArgs) -> Result<(), CommandFa
     let (from, to) = (&args.grain.grain, &args.new);
     let call = ApiCall::post(&["grains", from.as_str(), "rename"]);
     let answer = ctx.client.send_for_json(&call.json(&RenameBody { name: to.clone() })).await;
-    let view: GrainView = ctx.with_name_hint(answer, &[(Noun::Grain, from)]).await?;
+    let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, from)]).await?;
     if !ctx.is_for_people() {
         return grain::show_one(ctx, &view);
     }

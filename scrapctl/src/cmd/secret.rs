@@ -5,7 +5,7 @@ use scrap_schema::api::SecretView;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 
-use super::names::Noun;
+use super::names::SECRET;
 use super::{Ctx, show};
 use crate::cli::{ListArgs, SecretCommand, SecretSetArgs};
 use crate::client::call::ApiCall;
@@ -87,7 +87,7 @@ fn empty_value(args: &SecretSetArgs) -> CommandFailure {
 
 async fn rm(ctx: &Ctx, secret: &Name) -> Result<(), CommandFailure> {
     let answer = ctx.client.send(&ApiCall::delete(&["secrets", secret.as_str()], None)).await;
-    ctx.with_name_hint(answer, &[(Noun::Secret, secret)]).await?;
+    ctx.with_name_hint(answer, &[(SECRET, secret)]).await?;
     ctx.print.note(&format!("secret {secret} is removed"));
     Ok(())
 }

@@ -6,7 +6,7 @@ use scrap_schema::api::{FolderView, GrainView, SnapshotView, SnapshotsView};
 use scrap_schema::id::Name;
 use scrap_schema::snapshot::Snapshot;
 
-use super::names::Noun;
+use super::names::GRAIN;
 use super::{Ctx, show};
 use crate::cli::{ListArgs, SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
@@ -22,7 +22,7 @@ const ADDITION: Duration = Duration::from_secs(3);
 pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<(), CommandFailure> {
     let name = &args.grain.grain;
     let read = ctx.read(ApiCall::get(&["grains", name.as_str(), "snapshots"])).await;
-    let view: SnapshotsView = ctx.with_name_hint(read, &[(Noun::Grain, name)]).await?;
+    let view: SnapshotsView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
     let clock = ctx.clock();
     let (total, mut snapshots) = (view.snapshots.len(), view.snapshots);
     if ctx.is_for_people() && !args.all {
@@ -70,7 +70,7 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
     })?;
     let call = ApiCall::get(&["grains", grain.as_str(), "snapshots"]).query("snapshot", until);
     let read = ctx.client.send_for_json(&call).await;
-    let view: SnapshotsView = ctx.with_name_hint(read, &[(Noun::Grain, grain)]).await?;
+    let view: SnapshotsView = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
     let Some(found) = view.snapshots.first() else {
         return Err(CommandFailure::local(format!("{grain} has no snapshot from before {text}")));
     };

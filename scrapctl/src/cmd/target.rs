@@ -5,13 +5,13 @@ use std::time::Duration;
 use scrap_schema::api::{BackupSeriesView, TargetView};
 use scrap_schema::backup::{BackupError, Keep, Verification};
 use scrap_schema::id::Name;
+use scrap_schema::kind::Targets;
 
-use super::names::Noun;
-use super::{Ctx, grain, operation, show};
-use crate::cli::{ListArgs, TargetCommand};
+use super::names::TARGET;
+use super::{Ctx, kinds, operation};
+use crate::cli::TargetCommand;
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-use crate::render::targets;
 
 /// Pause between two reads of a target that is busy.
 const POLL: Duration = Duration::from_millis(250);
@@ -19,8 +19,8 @@ const POLL: Duration = Duration::from_millis(250);
 /// Runs a `target` command.
 pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), CommandFailure> {
     match command {
-        TargetCommand::Ls(list) => ls(ctx, &list).await,
-        TargetCommand::Info(args) => info(ctx, &args.target).await,
+        TargetCommand::Ls(list) => kinds::ls::<Targets>(ctx, &list).await,
+        TargetCommand::Info(args) => kinds::info::<Targets>(ctx, &args.target).await,
         TargetCommand::Wait(args) => wait(ctx, &args.target).await,
         TargetCommand::Verify(args) => verify(ctx, &args.target).await,
         TargetCommand::Init(args) => {
@@ -32,20 +32,6 @@ pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), Command
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
-    let all: Vec<TargetView> = ctx.read(ApiCall::get(&["targets"])).await?;
-    let nothing = "there are no backup targets yet; `scrapctl explain backuptarget.spec` describes the manifest for `scrapctl apply -f FILE`";
-    show::list(ctx, &all, |theme| targets::grid(&all, theme), list, nothing)
-}
-
-async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
-    let read = ctx.read(ApiCall::get(&["targets", name.as_str()])).await;
-    let view: TargetView = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
-    let clock = ctx.clock();
-    let grid = |theme| targets::grid(std::slice::from_ref(&view), theme);
-    show::one(ctx, &view, |theme| targets::info(&view, &clock, theme), grid)
-}
-
 /// Waits until a target is not busy, and prints its jobs meanwhile. With `needs_disk`, also waits for a removable disk.
 pub(super) async fn until_idle(
     ctx: &Ctx,
@@ -55,7 +41,7 @@ pub(super) async fn until_idle(
     let mut shown = None;
     loop {
         let read = ctx.client.send_for_json(&ApiCall::get(&["targets", name.as_str()])).await;
-        let view: TargetView = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
+        let view: TargetView = ctx.with_name_hint(read, &[(TARGET, name)]).await?;
         let lacks_disk = needs_disk && view.spec.removable.is_some() && view.status.disk.is_none();
         if !view.status.busy && !lacks_disk {
             return Ok(view);
@@ -141,7 +127,7 @@ async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure>
 
 async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<(), CommandFailure> {
     let sent = ctx.client.send(&ApiCall::post(&["targets", name.as_str(), action])).await;
-    ctx.with_name_hint(sent, &[(Noun::Target, name)]).await.map(drop)
+    ctx.with_name_hint(sent, &[(TARGET, name)]).await.map(drop)
 }
 
 async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
@@ -185,10 +171,5 @@ async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<(), CommandFail
 
 async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     wait_for_kept_backups(ctx, name).await?;
-    let path = ["targets", name.as_str()];
-    let read = ctx.client.send(&ApiCall::get(&path)).await;
-    let read = ctx.with_name_hint(read, &[(Noun::Target, name)]).await?;
-    grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
-    ctx.print.note(&format!("target {name} is removed; the backups on it stay"));
-    Ok(())
+    kinds::rm::<Targets>(ctx, name, "; the backups on it stay").await
 }

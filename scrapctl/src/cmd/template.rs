@@ -10,7 +10,7 @@ use scrap_schema::api::TemplateView;
 use scrap_schema::id::Name;
 use scrap_schema::unit::Bytes;
 
-use super::names::Noun;
+use super::names::TEMPLATE;
 use super::{Ctx, grain, show};
 use crate::cli::{ListArgs, TemplateCommand, TemplateImportArgs};
 use crate::client::call::ApiCall;
@@ -45,7 +45,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 
 async fn info(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
     let read = ctx.read(ApiCall::get(&["templates", template.as_str()])).await;
-    let view: TemplateView = ctx.with_name_hint(read, &[(Noun::Template, template)]).await?;
+    let view: TemplateView = ctx.with_name_hint(read, &[(TEMPLATE, template)]).await?;
     show_one(ctx, &view)
 }
 
@@ -62,7 +62,7 @@ fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<(), CommandFailure> {
 async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
     let path = ["templates", template.as_str()];
     let read = ctx.client.send(&ApiCall::get(&path)).await;
-    let read = ctx.with_name_hint(read, &[(Noun::Template, template)]).await?;
+    let read = ctx.with_name_hint(read, &[(TEMPLATE, template)]).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
     ctx.print.note(&format!("template {template} is removed"));
     Ok(())

@@ -5,7 +5,7 @@ use scrap_schema::api::{TokenBody, TokenMade, TokenView};
 use scrap_schema::id::Name;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 
-use super::names::Noun;
+use super::names::TOKEN;
 use super::{Ctx, show};
 use crate::cli::{ListArgs, NodeAddArgs, TokenCommand, TokenCreateArgs};
 use crate::client::call::ApiCall;
@@ -31,7 +31,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 
 async fn revoke(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
     let answer = ctx.client.send(&ApiCall::delete(&["tokens", token.as_str()], None)).await;
-    ctx.with_name_hint(answer, &[(Noun::Token, token)]).await?;
+    ctx.with_name_hint(answer, &[(TOKEN, token)]).await?;
     ctx.print.note(&format!("token {token} is revoked"));
     Ok(())
 }

@@ -12,7 +12,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::strict::nearest;
 use scrap_schema::unit::Span;
 
-use super::names::Noun;
+use super::names::{GRAIN, NODE};
 use super::{Ctx, operation};
 use crate::cli::{WaitArgs, WaitForArgs};
 use crate::client::call::ApiCall;
@@ -178,13 +178,13 @@ async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String
                 {
                     Ok(None)
                 }
-                Err(failure) => ctx.with_name_hint(Err(failure), &[(Noun::Grain, name)]).await,
+                Err(failure) => ctx.with_name_hint(Err(failure), &[(GRAIN, name)]).await,
             }
         }
         WaitTarget::Node(name, condition) => {
             let call = ApiCall::get(&["nodes", name.as_str()]).with_total_limit(RETRY_FOR);
             let node = ctx.client.send_for_json::<NodeView>(&call).await;
-            let node = ctx.with_name_hint(node, &[(Noun::Node, name)]).await?;
+            let node = ctx.with_name_hint(node, &[(NODE, name)]).await?;
             Ok(node_lacks(&node, *condition))
         }
         WaitTarget::Cluster(condition) => {

@@ -3,39 +3,12 @@
 use std::time::Duration;
 
 use super::{Ctx, operation};
-use crate::cli::{
-    ClusterArgs, NetworkCommand, NodeCommand, OpCommand, OrphanCommand, PolicyCommand,
-    ScrapctlCommand, SecretCommand, TemplateCommand, TokenCommand,
-};
+use crate::cli::{ScrapctlCommand, shows_state};
 use crate::failure::CommandFailure;
 use crate::render::failure;
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
-
-/// Returns whether a command shows the current state and changes nothing.
-fn shows_state(command: &ScrapctlCommand) -> bool {
-    matches!(
-        command,
-        ScrapctlCommand::Status
-            | ScrapctlCommand::Ls(_)
-            | ScrapctlCommand::Info(_)
-            | ScrapctlCommand::Get(_)
-            | ScrapctlCommand::Services(_)
-            | ScrapctlCommand::Place(_)
-            | ScrapctlCommand::Snapshots(_)
-            | ScrapctlCommand::Top(_)
-            | ScrapctlCommand::Cluster(ClusterArgs { command: None })
-            | ScrapctlCommand::Node(NodeCommand::Ls(_) | NodeCommand::Info(_))
-            | ScrapctlCommand::Policy(PolicyCommand::Ls(_) | PolicyCommand::Info(_))
-            | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
-            | ScrapctlCommand::Network(NetworkCommand::Ls(_) | NetworkCommand::Info(_))
-            | ScrapctlCommand::Secret(SecretCommand::Ls(_))
-            | ScrapctlCommand::Token(TokenCommand::Ls(_))
-            | ScrapctlCommand::Op(OpCommand::Ls(_))
-            | ScrapctlCommand::Orphan(OrphanCommand::Ls(_) | OrphanCommand::Info(_))
-    )
-}
 
 /// Runs a command again and again until the user presses Ctrl-C. `parse` returns the command once more, because each
 /// run consumes it.

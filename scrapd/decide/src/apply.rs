@@ -23,6 +23,7 @@ mod moves;
 mod names;
 mod networks;
 mod nodes;
+mod objects;
 mod operation_record;
 mod operations;
 mod orphans;
@@ -145,7 +146,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         | Command::PutPolicy { .. }
         | Command::DeletePolicy { .. }
         | Command::PutNetwork { .. }
-        | Command::DeleteNetwork { .. } => apply_policy_network_or_token(change, command),
+        | Command::DeleteNetwork { .. }
+        | Command::PutObject { .. }
+        | Command::DeleteObject { .. } => apply_to_object(change, command),
         Command::CreateGrain { .. }
         | Command::UpdateGrain { .. }
         | Command::TrashGrain { .. }
@@ -192,12 +195,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only policies, networks and tokens here"
+    reason = "the dispatcher sends only policies, networks, tokens and other objects here"
 )]
-fn apply_policy_network_or_token(
-    change: &mut StateChange<'_>,
-    command: &Command,
-) -> Result<Outcome, Refusal> {
+fn apply_to_object(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     match command {
         Command::PutPolicy { name, if_index, policy } => {
             policies::put(change, name, *if_index, policy)
@@ -207,6 +207,12 @@ fn apply_policy_network_or_token(
             networks::put(change, name, *if_index, network)
         }
         Command::DeleteNetwork { name, if_index } => networks::delete(change, name, *if_index),
+        Command::PutObject { name, if_index, object } => {
+            objects::put(change, name, *if_index, object)
+        }
+        Command::DeleteObject { kind, name, if_index } => {
+            objects::delete(change, kind, name, *if_index)
+        }
         _ => tokens::apply(change, command),
     }
 }

@@ -49,7 +49,9 @@ pub use grain::{
 };
 pub use key::Key;
 pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
-pub use objects::{NetworkState, PolicyState, SecretState, TemplateState, TokenState};
+pub use objects::{
+    NetworkState, ObjectKey, ObjectState, PolicyState, SecretState, TemplateState, TokenState,
+};
 pub use orphan::{Orphan, OrphanKey};
 pub use outcome::{IdempotentResponse, Outcome};
 pub(crate) use scrap_schema::version::DaemonVersion;
@@ -108,6 +110,8 @@ pub struct Cluster {
     pub targets: BTreeMap<Name, TargetState>,
     /// The catalog of backups. The rows are shared, like those of the history.
     pub series: BTreeMap<SeriesKey, Arc<Series>>,
+    /// The objects of the kinds that no decision depends on.
+    pub objects: BTreeMap<ObjectKey, ObjectState>,
     /// Audit log by kind, log index and position within the entry. The entries are shared, as those of all history,
     /// because the state is copied for every plan and history is most of it.
     pub audit: BTreeMap<AuditKind, BTreeMap<(u64, u32), Arc<AuditEntry>>>,
@@ -346,6 +350,7 @@ impl Cluster {
         keys.extend(self.secrets.keys().cloned().map(Key::Secret));
         keys.extend(self.targets.keys().cloned().map(Key::Target));
         keys.extend(self.series.keys().cloned().map(Key::Series));
+        keys.extend(self.objects.keys().cloned().map(Key::Object));
         keys.extend(self.idempotency_cache.keys().cloned().map(Key::Idempotency));
         for (kind, entries) in &self.audit {
             keys.extend(entries.keys().map(|(index, place)| Key::Audit(*kind, *index, *place)));

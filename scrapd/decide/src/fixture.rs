@@ -218,6 +218,7 @@ pub(crate) fn rows(cluster: &Cluster) -> BTreeMap<Key, Value> {
         Key::Identity => json!(cluster.identity),
         Key::Node(id) => json!(cluster.nodes.get(id)),
         Key::Policy(name) => json!(cluster.policies.get(name)),
+        Key::Object(key) => json!(cluster.objects.get(key)),
         Key::Network(name) => json!(cluster.networks.get(name)),
         Key::Template(id) => json!(cluster.templates.get(id)),
         Key::RemovedTemplate(id) => json!(cluster.removed_templates.contains(id)),

@@ -194,6 +194,8 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::EndMigration { .. }
         | Command::PutNetwork { .. }
         | Command::DeleteNetwork { .. }
+        | Command::PutObject { .. }
+        | Command::DeleteObject { .. }
         | Command::RemoveTemplate { .. }
         | Command::ConfirmNodeStopped { .. } => false,
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::State;
 use axum::http::header;
 use axum::response::sse::{Event as Frame, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -74,7 +73,7 @@ impl EventFilter {
         (status = 410, description = "`gone`: `oldest` is the first index from which nothing is missing", body = scrap_schema::problem::Problem, content_type = "application/problem+json"),
     ))]
 pub(super) async fn events(
-    State(api): State<Api>,
+    api: Api,
     Extension(principal): Extension<Principal>,
     closing: StreamGuard,
     head: Head,

@@ -222,7 +222,8 @@ pub(super) fn grain_definition(manifest: Manifest) -> ApiResult<GrainDefinition>
         ManifestKind::Policy(_)
         | ManifestKind::Node(_)
         | ManifestKind::Network(_)
-        | ManifestKind::Target(_) => Err(wrong_kind(&kind, "Grain")),
+        | ManifestKind::Target(_)
+        | ManifestKind::Object(_) => Err(wrong_kind(&kind, "Grain")),
     }
 }
 

@@ -3,26 +3,56 @@
 pub(super) mod apply;
 pub(super) mod merge;
 
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
 use scrap_decide::cluster::Cluster;
 use scrap_decide::refusal::Refusal;
-use scrap_schema::id::Name;
-use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
+use scrap_schema::for_each_kind;
+use scrap_schema::kind::{Grains, Kind, Nodes, words_of};
+use scrap_schema::manifest::schema::add_schema;
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestKind, Metadata};
 use scrap_schema::problem::FieldError;
-use scrap_schema::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, TargetSpec};
+use scrap_schema::spec::Labels;
 use scrap_schema::strict::nearest;
+use utoipa::openapi::{ObjectBuilder, OneOfBuilder, Ref, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 use super::error::{ApiError, ApiResult, bad_manifest};
+use super::kinds::capitalized;
 
-/// A manifest of a grain.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct GrainManifest {
-    #[schema(inline)]
-    api_version: ApiVersion,
-    #[schema(inline)]
-    kind: GrainKind,
-    metadata: Metadata,
-    spec: GrainSpec,
+/// The schema of the manifests of a kind.
+pub(super) struct ManifestSchema<K>(PhantomData<K>);
+pub(super) type GrainManifest = ManifestSchema<Grains>;
+pub(super) type NodeManifest = ManifestSchema<Nodes>;
+
+impl<K: Kind> PartialSchema for ManifestSchema<K> {
+    fn schema() -> RefOr<Schema> {
+        let word = |word| ObjectBuilder::new().schema_type(Type::String).enum_values(Some([word]));
+        let spec = Ref::from_schema_name(K::Spec::name());
+        let manifest = ObjectBuilder::new()
+            .description(Some(format!("A manifest of a {}.", K::TITLE)))
+            .property("apiVersion", word(API_VERSION))
+            .property("kind", word(K::NAME))
+            .property("metadata", Ref::from_schema_name(Metadata::name()));
+        let manifest = manifest.required("apiVersion").required("kind").required("metadata");
+        let null = ObjectBuilder::new().schema_type(Type::Null);
+        match K::SPEC_IS_OPTIONAL {
+            true => manifest.property("spec", OneOfBuilder::new().item(spec).item(null)).into(),
+            false => manifest.property("spec", spec).required("spec").into(),
+        }
+    }
+}
+
+impl<K: Kind> ToSchema for ManifestSchema<K> {
+    fn name() -> Cow<'static, str> {
+        format!("{}Manifest", capitalized(K::NOUN.word)).into()
+    }
+
+    fn schemas(all: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<Metadata>(all);
+        add_schema::<K::Spec>(all);
+    }
 }
 
 /// A merge patch of a grain. Omitted fields keep their value, `null` removes a field.
@@ -43,111 +73,30 @@ struct PatchMetadata {
     annotations: Option<Labels>,
 }
 
-/// A manifest of a policy.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct PolicyManifest {
-    #[schema(inline)]
-    api_version: ApiVersion,
-    #[schema(inline)]
-    kind: PolicyKind,
-    metadata: Metadata,
-    spec: Policy,
+/// The schema of a manifest of any kind.
+pub(super) struct AnyManifest;
+
+impl PartialSchema for AnyManifest {
+    fn schema() -> RefOr<Schema> {
+        let all = for_each_kind!(|K| Ref::from_schema_name(ManifestSchema::<K>::name()));
+        let any = OneOfBuilder::new().description(Some("A manifest of any kind."));
+        all.into_iter().fold(any, OneOfBuilder::item).into()
+    }
 }
 
-/// A manifest of a node.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct NodeManifest {
-    #[schema(inline)]
-    api_version: ApiVersion,
-    #[schema(inline)]
-    kind: NodeKind,
-    metadata: Metadata,
-    spec: Option<NodeSpec>,
-}
-
-/// A manifest of a network.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct NetworkManifest {
-    #[schema(inline)]
-    api_version: ApiVersion,
-    #[schema(inline)]
-    kind: NetworkKind,
-    metadata: Metadata,
-    spec: NetworkSpec,
-}
-
-/// A manifest of a backup target.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct TargetManifest {
-    #[schema(inline)]
-    api_version: ApiVersion,
-    #[schema(inline)]
-    kind: TargetKind,
-    metadata: Metadata,
-    spec: TargetSpec,
-}
-
-/// A manifest of any kind.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[serde(untagged)]
-#[expect(dead_code, reason = "only its schema is used")]
-#[expect(clippy::large_enum_variant, reason = "a response contains one, and most are grains")]
-pub(super) enum AnyManifest {
-    Grain(GrainManifest),
-    Policy(PolicyManifest),
-    Node(NodeManifest),
-    Network(NetworkManifest),
-    Target(TargetManifest),
+impl ToSchema for AnyManifest {
+    fn schemas(all: &mut Vec<(String, RefOr<Schema>)>) {
+        for_each_kind!(|K| add_schema::<ManifestSchema<K>>(all));
+    }
 }
 
 /// A set of manifests in JSON.
-#[derive(serde::Serialize, utoipa::ToSchema)]
+#[derive(utoipa::ToSchema)]
 #[serde(untagged)]
-#[expect(dead_code, clippy::large_enum_variant, reason = "only its schema is used")]
+#[expect(dead_code, reason = "only its schema is used")]
 pub(super) enum OneOrManyManifests {
     One(AnyManifest),
     Many(Vec<AnyManifest>),
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum ApiVersion {
-    #[serde(rename = "scrap/v1")]
-    V1,
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum GrainKind {
-    Grain,
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum PolicyKind {
-    Policy,
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum NodeKind {
-    Node,
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum NetworkKind {
-    Network,
-}
-
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum TargetKind {
-    BackupTarget,
 }
 
 /// Creates a failure for a manifest of the wrong kind.
@@ -159,19 +108,14 @@ pub(super) fn wrong_kind(kind: &ManifestKind, wanted: &str) -> ApiError {
     ])
 }
 
-/// Rejects metadata that would be ignored: labels of policies, networks and targets, and annotations of all objects
-/// except grains.
+/// Rejects metadata that would be ignored. Only grains and nodes have labels, and only grains have annotations.
 pub(super) fn reject_ignored_metadata(manifest: &Manifest) -> ApiResult<()> {
     let metadata = &manifest.metadata;
-    let (kind, labels) = match manifest.kind {
-        ManifestKind::Grain(_) => return Ok(()),
-        ManifestKind::Policy(_) => ("policy", !metadata.labels.is_empty()),
-        ManifestKind::Node(_) => ("node", false),
-        ManifestKind::Network(_) => ("network", !metadata.labels.is_empty()),
-        ManifestKind::Target(_) => ("target", !metadata.labels.is_empty()),
-    };
-    let mut errors = Vec::new();
-    if labels {
+    if matches!(manifest.kind, ManifestKind::Grain(_)) {
+        return Ok(());
+    }
+    let (kind, mut errors) = (words_of(manifest.kind.name()).0, Vec::new());
+    if !metadata.labels.is_empty() && !matches!(manifest.kind, ManifestKind::Node(_)) {
         errors.push(FieldError::new("/metadata/labels", format!("a {kind} cannot have labels")));
     }
     if !metadata.annotations.is_empty() {
@@ -183,16 +127,6 @@ pub(super) fn reject_ignored_metadata(manifest: &Manifest) -> ApiResult<()> {
         error.hint = Some("remove them".to_owned());
     }
     if errors.is_empty() { Ok(()) } else { Err(bad_manifest(errors)) }
-}
-
-/// Returns the name of a policy, a network or a target, which a manifest cannot change.
-pub(super) fn fixed_name(kind: &str, name: &str, manifest: &Manifest) -> ApiResult<Name> {
-    let name: Name = name.parse()?;
-    if manifest.metadata.name == name {
-        return Ok(name);
-    }
-    let detail = format!("{kind} `{name}` cannot be renamed to `{}`", manifest.metadata.name);
-    Err(bad_manifest(vec![FieldError::new("/metadata/name", detail)]))
 }
 
 /// Converts the refusal of a manifest. An unknown policy is an error in the manifest: `line` returns the line of the

@@ -5,6 +5,8 @@ use scrap_schema::access::Role;
 use scrap_schema::api::{
     DryRun, GrainView, HEADER_AGE, HEADER_IDEMPOTENCY_KEY, HEADER_INDEX, NodeView, OperationView,
 };
+use scrap_schema::for_each_kind;
+use scrap_schema::kind::Kind;
 use scrap_schema::problem::Problem;
 use scrap_schema::strict::{KEY_NAMES, KeyName};
 use utoipa::openapi::extensions::Extensions;
@@ -75,17 +77,8 @@ const OBJECT_PATHS: [(&str, &str, &str); 8] = [
     ("/v1/templates/{name}", "name", "Name or id"),
     ("/v1/tokens/{name}", "name", "Its name"),
 ];
-/// Schemas of a single object. Responses with them have an ETag.
-const TAGGED: [&str; 8] = [
-    "GrainView",
-    "GrainOrPlan",
-    "NodeView",
-    "NodeOrPlan",
-    "PolicyView",
-    "NetworkView",
-    "TemplateView",
-    "TargetView",
-];
+/// Responses with the view of a kind or with one of these schemas have an ETag.
+const TAGGED: [&str; 3] = ["GrainOrPlan", "NodeOrPlan", "TemplateView"];
 /// Description of the header `x-request-id`.
 const REQUEST_ID: &str = "Id of the request, which log lines also contain";
 /// Name of the security scheme of all endpoints that need a role.
@@ -289,7 +282,8 @@ fn add_header(response: &mut Described, name: &str, of: Type, text: &str) {
 }
 
 fn add_response_headers(method: &HttpMethod, status: &str, is_led: bool, response: &mut Described) {
-    let tagged = status == "200" && has_schema(response, &TAGGED);
+    let is_view = for_each_kind!(|K| has_schema(response, &[&<K as Kind>::View::name()]));
+    let tagged = status == "200" && (is_view.contains(&true) || has_schema(response, &TAGGED));
     // The path of a GET request for an operation already is its address.
     let located = *method != HttpMethod::Get && has_schema(response, &LOCATED);
     let mut add = |name: &str, of: Type, text: &str| add_header(response, name, of, text);

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::backup::{describe_grain, is_trial, origin};
-use scrap_decide::cluster::Cluster;
+use scrap_decide::cluster::{Cluster, TargetState, TemplateState};
 use scrap_host::backup::{Label, Progress, Scratch, Source, Stored, Subject, TargetErrorKind};
 use scrap_host::os::clock;
 use scrap_schema::backup::{Backup, BackupError, Origin};
 use scrap_schema::command::{CatalogChanges, SeriesRecord};
 use scrap_schema::id::{ClusterId, Name, TemplateId};
+use scrap_schema::kind::ObjectSpec;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{Labels, NetworkSpec, Policy, TargetSpec};
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,9 @@ pub(super) struct Configuration {
     /// How a recovery detects that the cluster still runs.
     #[serde(default)]
     pub(super) contact: Option<Contact>,
+    /// The objects of the other kinds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) objects: Vec<(Name, ObjectSpec)>,
 }
 
 /// Where the nodes of a cluster answer, and how they are recognized.
@@ -71,6 +75,13 @@ pub(super) struct SavedTemplate {
     pub(super) name: Name,
     pub(super) arch: String,
     pub(super) description: Option<String>,
+}
+
+impl SavedTemplate {
+    fn of(template: &TemplateState) -> Self {
+        let TemplateState { id, name, arch, description, .. } = template.clone();
+        Self { id, name, arch, description }
+    }
 }
 
 impl Configuration {
@@ -111,6 +122,7 @@ impl Configuration {
             tokens,
             targets,
             series,
+            objects,
             // The caller has encrypted them with the recovery key.
             secrets: _,
             // These describe data and work on the nodes, which a recovery replaces.
@@ -132,7 +144,9 @@ impl Configuration {
             here.map(|(_, series)| series.record.clone()).collect()
         };
         let networks = networks.iter().map(|(name, it)| (name.clone(), it.network.clone()));
-        let templates = templates.values().cloned();
+        let saved = |(name, it): (&Name, &TargetState)| {
+            (name.clone(), SavedTarget { spec: it.spec.clone(), series: series(name) })
+        };
         let grains = grains.values().filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
         let tokens =
             tokens.iter().filter(|(_, it)| it.used.is_none() && !it.has_ended(clock::wall()));
@@ -142,23 +156,15 @@ impl Configuration {
             nodes: nodes.values().map(|node| (node.name.clone(), node.labels.clone())).collect(),
             policies: policies.iter().map(|(name, it)| (name.clone(), it.policy.clone())).collect(),
             networks: networks.collect(),
-            targets: targets
-                .iter()
-                .map(|(name, it)| {
-                    (name.clone(), SavedTarget { spec: it.spec.clone(), series: series(name) })
-                })
-                .collect(),
-            templates: templates
-                .map(|it| SavedTemplate {
-                    id: it.id,
-                    name: it.name,
-                    arch: it.arch,
-                    description: it.description,
-                })
-                .collect(),
+            targets: targets.iter().map(saved).collect(),
+            templates: templates.values().map(SavedTemplate::of).collect(),
             grains: grains.map(describe_grain).collect(),
             secrets,
             tokens: tokens.map(|(name, _)| name.clone()).collect(),
+            objects: objects
+                .iter()
+                .map(|((_, name), it)| (name.clone(), it.object.clone()))
+                .collect(),
             origin: origin(cluster),
             contact: Some(Contact { authorities, addresses: addresses.collect() }),
         })

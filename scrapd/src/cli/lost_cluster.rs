@@ -118,7 +118,8 @@ fn target(from: &str) -> anyhow::Result<TargetSpec> {
         ManifestKind::Grain(_)
         | ManifestKind::Policy(_)
         | ManifestKind::Node(_)
-        | ManifestKind::Network(_) => None,
+        | ManifestKind::Network(_)
+        | ManifestKind::Object(_) => None,
     };
     let targets: Vec<TargetSpec> =
         manifest::parse(from, &text)?.into_iter().filter_map(spec).collect();

@@ -8,6 +8,7 @@ pub(super) fn differs(a: &Cluster, b: &Cluster, key: &Key) -> bool {
         Key::Identity => a.identity != b.identity,
         Key::Node(id) => a.nodes.get(id) != b.nodes.get(id),
         Key::Policy(name) => a.policies.get(name) != b.policies.get(name),
+        Key::Object(key) => a.objects.get(key) != b.objects.get(key),
         Key::Network(name) => a.networks.get(name) != b.networks.get(name),
         Key::Target(name) => a.targets.get(name) != b.targets.get(name),
         Key::Series(key) => a.series.get(key) != b.series.get(key),

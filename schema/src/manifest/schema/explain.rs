@@ -6,7 +6,8 @@ use serde::Serialize;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::{KINDS, json_schema};
+use super::json_schema;
+use crate::kind::{KINDS, KindInfo};
 use crate::strict::{KEY_NAMES, list, nearest};
 
 /// Description of a part of a manifest.
@@ -63,9 +64,10 @@ pub fn explain(path: &str) -> Result<Explanation, NoSuchPath> {
     let schema = json_schema();
     let mut segments = path.split('.').filter(|segment| !segment.is_empty());
     let kind = segments.next().unwrap_or_default();
-    let known = KINDS.iter().find(|(name, _, _)| name.eq_ignore_ascii_case(kind));
-    let Some((name, _, _)) = known else {
-        let kinds: Vec<String> = KINDS.iter().map(|(name, _, _)| name.to_lowercase()).collect();
+    let known = KINDS.iter().find(|KindInfo { name, .. }| name.eq_ignore_ascii_case(kind));
+    let Some(KindInfo { name, .. }) = known else {
+        let kinds: Vec<String> =
+            KINDS.iter().map(|KindInfo { name, .. }| name.to_lowercase()).collect();
         let kinds = kinds.iter().map(String::as_str);
         let near = nearest(kind, kinds.clone());
         return Err(path_error(format!("there is no kind `{kind}`"), near, kinds));
@@ -300,7 +302,7 @@ mod tests {
         let wrapped = "One. A sentence that\ncontinues here.\nMore.";
         assert_eq!(first_sentences(wrapped), "One. A sentence that continues here.");
         let checked: usize =
-            KINDS.iter().map(|(name, _, _)| check_fields(&name.to_lowercase())).sum();
+            KINDS.iter().map(|KindInfo { name, .. }| check_fields(&name.to_lowercase())).sum();
         assert!(checked > 50, "{checked}");
     }
 }

@@ -14,7 +14,7 @@ use super::choice::choose;
 use crate::cli::BackupRestoreArgs;
 use crate::client::call::ApiCall;
 use crate::client::upload;
-use crate::cmd::names::Noun;
+use crate::cmd::names::GRAIN;
 use crate::cmd::{Ctx, files, grain, operation};
 use crate::failure::CommandFailure;
 use crate::render::text::clean;
@@ -131,7 +131,7 @@ async fn restore_files(
     let name = &args.grain;
     let read =
         ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await;
-    let view = ctx.with_name_hint(read, &[(Noun::Grain, name)]).await?;
+    let view = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
     if view.spec.template.is_system()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {

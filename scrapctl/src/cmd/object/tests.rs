@@ -1,11 +1,13 @@
 //! Tests for the manifest that `edit` sends.
 
+use scrap_schema::kind::{Nodes, Policies};
+
 use super::*;
 use crate::values;
 
 /// Applies a change to the text of a manifest, as the user of `edit` does. Returns the manifest, if it has changed.
 fn edited(change_text: impl Fn(&str) -> String) -> Result<Option<Manifest>, CommandFailure> {
-    let before = values::grain_with_problems().manifest();
+    let before = Grains::manifest(&values::grain_with_problems());
     let text = show::manifest(&before).unwrap();
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
     std::fs::write(file.path(), change_text(&text)).unwrap();
@@ -47,9 +49,9 @@ fn edit_rejects_renames_and_invalid_manifests() {
 #[test]
 fn every_kind_is_written_as_a_manifest_that_can_be_read() {
     let manifests = [
-        values::grain("web").manifest(),
-        values::node("ada").manifest(),
-        values::policy("standard").manifest(),
+        Grains::manifest(&values::grain("web")),
+        Nodes::manifest(&values::node("ada")),
+        Policies::manifest(&values::policy("standard")),
     ];
     for manifest in manifests {
         let text = show::manifest(&manifest).unwrap();

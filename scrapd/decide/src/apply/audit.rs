@@ -5,6 +5,7 @@ use std::sync::Arc;
 use scrap_schema::audit::{AuditEntry, AuditKind, Note, digest};
 use scrap_schema::command::{ApplyItem, BackupCommand, Command};
 use scrap_schema::id::{GrainId, Name, NodeId};
+use scrap_schema::kind::ObjectSpec;
 use scrap_schema::operation::Work;
 use scrap_schema::unit::Span;
 
@@ -37,6 +38,7 @@ enum AuditedObject<'a> {
     Token(&'a Name),
     Secret(&'a Name),
     Target(&'a Name),
+    Object(&'a str, &'a Name),
     Cluster,
 }
 
@@ -73,6 +75,8 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
         Command::PutNetwork { name, .. } | Command::DeleteNetwork { name, .. } => {
             vec![AuditedObject::Network(name)]
         }
+        Command::PutObject { name, object: ObjectSpec { kind, .. }, .. }
+        | Command::DeleteObject { kind, name, .. } => vec![AuditedObject::Object(kind, name)],
         Command::CreateToken { name, .. } | Command::RevokeToken { name } => {
             vec![AuditedObject::Token(name)]
         }
@@ -96,6 +100,9 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
                 ApplyItem::Policy { name, .. } => Some(AuditedObject::Policy(name)),
                 ApplyItem::Network { name, .. } => Some(AuditedObject::Network(name)),
                 ApplyItem::Target { name, .. } => Some(AuditedObject::Target(name)),
+                ApplyItem::Object { name, object } => {
+                    Some(AuditedObject::Object(&object.kind, name))
+                }
                 ApplyItem::Node { name, .. } => {
                     cluster.node_named(name).map(|node| AuditedObject::Node(node.id))
                 }
@@ -126,6 +133,9 @@ pub(super) fn wanted(cluster: &Cluster, command: &Command) -> Option<String> {
             cluster.networks.get(name).and_then(|it| digest(&it.network))
         }
         AuditedObject::Target(name) => cluster.targets.get(name).and_then(|it| digest(&it.spec)),
+        AuditedObject::Object(kind, name) => {
+            cluster.object(kind, name).and_then(|it| digest(&it.object))
+        }
         AuditedObject::Token(name) => cluster.tokens.get(name).and_then(|it| digest(&it.grant)),
         // The hash covers the encrypted value, so that a reader of the log cannot use it to guess passwords.
         AuditedObject::Secret(name) => cluster.secrets.get(name).and_then(digest),
@@ -167,6 +177,7 @@ fn describe(cluster: &Cluster, command: &Command) -> String {
             | AuditedObject::Network(name)
             | AuditedObject::Token(name)
             | AuditedObject::Target(name)
+            | AuditedObject::Object(_, name)
             | AuditedObject::Secret(name) => {
                 if !message.contains(name.as_str()) {
                     message = format!("{message}, {name}");

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use scrap_schema::api::{ApplyAction, ApplyResult};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition};
 use scrap_schema::id::{GrainId, Name, OperationId};
+use scrap_schema::kind::words_of;
 use scrap_schema::spec::Labels;
 use scrap_schema::time::Timestamp;
 
 use super::change::StateChange;
-use super::{backups, grains, networks, nodes, operations, policies};
+use super::{backups, grains, networks, nodes, objects, operations, policies};
 use crate::cluster::{Cluster, Grain, Outcome};
 use crate::refusal::{IS_RENAMED, Refusal};
 
@@ -60,13 +61,21 @@ fn apply_all(
                 let outcome = networks::put(change, name, None, network)?;
                 results.push(result("Network", name, known, &outcome, None));
             }
+            ApplyItem::Object { name, object } => {
+                let known = change.cluster.object(&object.kind, name).is_some();
+                let outcome = objects::put(change, name, None, object)?;
+                results.push(result(&object.kind, name, known, &outcome, None));
+            }
             ApplyItem::Grain { .. } | ApplyItem::Node { .. } | ApplyItem::Target { .. } => (),
         }
     }
     let mut named = BTreeSet::new();
     for item in items {
         match item {
-            ApplyItem::Policy { .. } | ApplyItem::Network { .. } | ApplyItem::Target { .. } => (),
+            ApplyItem::Policy { .. }
+            | ApplyItem::Network { .. }
+            | ApplyItem::Target { .. }
+            | ApplyItem::Object { .. } => (),
             ApplyItem::Node { name, labels, spec } => {
                 let node = change.cluster.node_named(name).ok_or_else(|| Refusal::no_node(name))?;
                 let id = node.id;
@@ -105,6 +114,9 @@ fn require_unchanged(
         }
         ApplyItem::Target { name, .. } => {
             Some(("target", name, cluster.targets.get(name)?.modified))
+        }
+        ApplyItem::Object { name, object } => {
+            Some((words_of(&object.kind).0, name, cluster.object(&object.kind, name)?.modified))
         }
         ApplyItem::Node { name, .. } => Some(("node", name, cluster.node_named(name)?.modified)),
     });
@@ -193,14 +205,8 @@ fn prune_others(
     let mut results = Vec::with_capacity(others.len());
     for (id, name) in others {
         grains::trash(change, id, None, keep_until)?;
-        results.push(ApplyResult {
-            kind: "Grain".to_owned(),
-            name,
-            action: ApplyAction::Pruned,
-            operation: None,
-            changes: Vec::new(),
-            restart: Vec::new(),
-        });
+        let pruned = result("Grain", &name, true, &Outcome::Done, None);
+        results.push(ApplyResult { action: ApplyAction::Pruned, ..pruned });
     }
     Ok(results)
 }

@@ -4,6 +4,7 @@ use scrap_schema::audit::AuditKind;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId, TemplateId};
 
 use super::backups::SeriesKey;
+use super::objects::ObjectKey;
 use super::orphan::OrphanKey;
 
 /// Identifies a row of the state.
@@ -37,6 +38,8 @@ pub enum Key {
     Target(Name),
     /// The backups of one grain on one target.
     Series(SeriesKey),
+    /// An entry of [`super::Cluster::objects`].
+    Object(ObjectKey),
     /// An entry of [`super::Cluster::idempotency_cache`].
     Idempotency(String),
     /// An entry of the audit log.

@@ -1,14 +1,17 @@
-//! Part of the replicated state: policies, networks, templates, tokens and secrets.
+//! Part of the replicated state: policies, networks, templates, tokens, secrets and other objects.
 
 use std::collections::BTreeSet;
 
 use scrap_schema::access::Grant;
 use scrap_schema::id::{Name, NodeId, TemplateId};
+use scrap_schema::kind::ObjectSpec;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{NetworkSpec, Policy};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
+
+use super::Cluster;
 
 /// A policy and when it was changed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -26,6 +29,26 @@ pub struct NetworkState {
     pub network: NetworkSpec,
     /// Log index of its last change.
     pub modified: u64,
+}
+
+/// Identifies an object by the name of its kind in manifests, and by its own name.
+pub type ObjectKey = (String, Name);
+
+/// An object of a kind that the cluster only stores, and when it was changed.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ObjectState {
+    /// Its kind and its spec.
+    pub object: ObjectSpec,
+    /// Log index of its last change.
+    pub modified: u64,
+}
+
+impl Cluster {
+    /// Returns an object of a kind that the cluster only stores.
+    #[must_use]
+    pub fn object(&self, kind: &str, name: &Name) -> Option<&ObjectState> {
+        self.objects.get(&(kind.to_owned(), name.clone()))
+    }
 }
 
 /// A template.

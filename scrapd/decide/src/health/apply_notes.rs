@@ -46,7 +46,10 @@ pub fn apply_notes(
                 policies.insert(name);
                 notes.extend(low_loss_limit(before, name, policy));
             }
-            ApplyItem::Node { .. } | ApplyItem::Network { .. } | ApplyItem::Target { .. } => (),
+            ApplyItem::Node { .. }
+            | ApplyItem::Network { .. }
+            | ApplyItem::Target { .. }
+            | ApplyItem::Object { .. } => (),
         }
     }
     notes.extend(policies.into_iter().filter_map(|policy| missing_nodes(before, items, policy)));
@@ -74,12 +77,9 @@ fn low_loss_limit(before: &Cluster, name: &Name, policy: &Policy) -> Option<Stri
 
 /// Describes a policy that requires more copies than the present nodes can keep.
 fn missing_nodes(before: &Cluster, items: &[ApplyItem], name: &Name) -> Option<String> {
-    let applied = items.iter().find_map(|item| match item {
-        ApplyItem::Policy { name: of, policy } => (of == name).then_some(policy),
-        ApplyItem::Grain { .. }
-        | ApplyItem::Node { .. }
-        | ApplyItem::Network { .. }
-        | ApplyItem::Target { .. } => None,
+    let applied = items.iter().find_map(|item| {
+        let ApplyItem::Policy { name: of, policy } = item else { return None };
+        (of == name).then_some(policy)
     });
     let present = || before.policies.get(name).map(|state| &state.policy);
     let copies = applied.or_else(present)?.replicate.copies;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State;
 use scrap_decide::cluster::{Cluster, Outcome};
 use scrap_decide::health::apply_notes;
 use scrap_decide::preview;
@@ -36,7 +35,7 @@ use crate::api::view;
     request_body(description = "Manifests of any kind: YAML with several documents, or JSON, one or an array",
         content((AnyManifest = "application/yaml"), (OneOrManyManifests = "application/json"))),
     responses((status = 200, description = "The result for each object", body = ApplyView)))]
-pub(crate) async fn apply(State(api): State<Api>, request: ApiRequest) -> ApiResult {
+pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     let query = request.query(&["dryRun", "prune", "checkIndex"])?;
     let dry = query.flag("dryRun")?;
     let prune = prune(&query)?;
@@ -84,13 +83,8 @@ pub(crate) async fn apply(State(api): State<Api>, request: ApiRequest) -> ApiRes
 
 /// Returns the policy that the manifest of a grain names, and the line of the manifest.
 fn policy_line(manifest: &Manifest) -> Option<(String, u32)> {
-    match &manifest.kind {
-        ManifestKind::Grain(spec) => Some((spec.policy.to_string(), manifest.line)),
-        ManifestKind::Policy(_)
-        | ManifestKind::Node(_)
-        | ManifestKind::Network(_)
-        | ManifestKind::Target(_) => None,
-    }
+    let ManifestKind::Grain(spec) = &manifest.kind else { return None };
+    Some((spec.policy.to_string(), manifest.line))
 }
 
 fn prune(query: &QueryParams) -> ApiResult<Option<Labels>> {
@@ -117,6 +111,7 @@ fn to_apply_item(manifest: Manifest) -> ApplyItem {
         ManifestKind::Node(spec) => ApplyItem::Node { name, labels, spec },
         ManifestKind::Network(network) => ApplyItem::Network { name, network },
         ManifestKind::Target(spec) => ApplyItem::Target { name, spec },
+        ManifestKind::Object(object) => ApplyItem::Object { name, object },
     }
 }
 
@@ -175,6 +170,10 @@ fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
         }
         ApplyItem::Target { name, spec } => {
             (before.targets.get(name).map(|state| spec_as_json(&state.spec)), spec_as_json(spec))
+        }
+        ApplyItem::Object { name, object } => {
+            let old = before.object(&object.kind, name).map(|it| spec_as_json(&it.object.spec));
+            (old, spec_as_json(&object.spec))
         }
         ApplyItem::Node { name, labels, spec } => {
             let old = before.node_named(name).map(|node| json(&view::node_manifest(node)));

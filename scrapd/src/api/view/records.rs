@@ -1,7 +1,5 @@
 //! The views of policies, networks, targets, templates and orphans. Pure.
 
-use std::collections::BTreeMap;
-
 use scrap_decide::apply::orphan_of;
 use scrap_decide::cluster::{
     AddressPair, Grain, NetworkState, Orphan, PolicyState, TargetState, TemplateState,
@@ -19,28 +17,8 @@ pub(crate) fn policy(name: &Name, state: &PolicyState) -> PolicyView {
     PolicyView {
         api_version: API_VERSION.to_owned(),
         kind: "Policy".to_owned(),
-        metadata: MetadataView {
-            name: name.clone(),
-            id: None,
-            labels: BTreeMap::new(),
-            annotations: BTreeMap::new(),
-            created: None,
-            modify_index: state.modified,
-            generation: None,
-        },
+        metadata: MetadataView::plain(name, state.modified),
         spec: state.policy.clone(),
-    }
-}
-
-fn metadata(name: &Name, modified: u64) -> MetadataView {
-    MetadataView {
-        name: name.clone(),
-        id: None,
-        labels: BTreeMap::new(),
-        annotations: BTreeMap::new(),
-        created: None,
-        modify_index: modified,
-        generation: None,
     }
 }
 
@@ -49,7 +27,7 @@ pub(crate) fn target(input: &ViewInput<'_>, name: &Name, state: &TargetState) ->
     TargetView {
         api_version: API_VERSION.to_owned(),
         kind: "BackupTarget".to_owned(),
-        metadata: metadata(name, state.modified),
+        metadata: MetadataView::plain(name, state.modified),
         spec: state.spec.clone(),
         status: target_status(input, name, state),
     }
@@ -68,7 +46,7 @@ pub(crate) fn network(input: &ViewInput<'_>, name: &Name, state: &NetworkState) 
     NetworkView {
         api_version: API_VERSION.to_owned(),
         kind: "Network".to_owned(),
-        metadata: metadata(name, state.modified),
+        metadata: MetadataView::plain(name, state.modified),
         spec: state.network.clone(),
         status: NetworkStatus { grains },
     }
@@ -86,7 +64,7 @@ pub(crate) fn template(input: &ViewInput<'_>, template: &TemplateState) -> Templ
         metadata: MetadataView {
             id: Some(template.id.to_string()),
             created: Some(template.imported),
-            ..metadata(&template.name, template.modified)
+            ..MetadataView::plain(&template.name, template.modified)
         },
         status: TemplateStatus {
             guid: template.guid,

@@ -8,6 +8,7 @@ use scrap_schema::api::RecoverBody;
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{BackupCommand, Command, SeriesRecord};
 use scrap_schema::id::{GrainId, Name};
+use scrap_schema::kind::words_of;
 use scrap_schema::spec::{Labels, selector};
 
 use super::source::Source;
@@ -76,7 +77,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Creates networks and policies, and gives the nodes the labels of their predecessors with the same names.
+    /// Creates networks, policies and other objects, and gives the nodes the labels of their namesakes.
     pub(super) async fn recover_objects(
         &mut self,
         saved: &Configuration,
@@ -86,6 +87,12 @@ impl Recovery<'_> {
         }
         for (name, policy) in &saved.policies {
             self.create_policy(name, policy).await?;
+        }
+        for (name, object) in saved.objects.clone() {
+            if self.read(|cluster| cluster.object(&object.kind, &name).is_none()) {
+                let what = format!("{} {name}", words_of(&object.kind).0);
+                self.create(what, Command::PutObject { name, if_index: None, object }).await?;
+            }
         }
         for (name, labels) in saved.nodes.iter().filter(|(_, labels)| !labels.is_empty()) {
             self.recover_labels(name, labels).await?;

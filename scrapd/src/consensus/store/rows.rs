@@ -10,7 +10,7 @@ use std::sync::Arc;
 use scrap_decide::cluster::{Cluster, Key, OrphanKey, SeriesKey};
 use scrap_schema::audit::{AuditEntry, AuditKind};
 use scrap_schema::event::Event;
-use scrap_schema::id::{Epoch, NodeId};
+use scrap_schema::id::{Epoch, Name, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -42,6 +42,7 @@ pub(crate) fn name_of(key: &Key) -> RowName {
         Key::Secret(name) => ("secret", name.to_string()),
         Key::Target(name) => ("target", name.to_string()),
         Key::Series((target, series)) => ("series", format!("{target}.{series}")),
+        Key::Object((kind, name)) => ("object", format!("{kind}.{name}")),
         Key::Idempotency(key) => ("answer", key.clone()),
         Key::Audit(kind, index, place) => {
             let kind = match kind {
@@ -79,6 +80,7 @@ pub(crate) fn body_of(cluster: &Cluster, key: &Key) -> Result<Option<Vec<u8>>, s
         Key::Secret(name) => body(cluster.secrets.get(name)),
         Key::Target(name) => body(cluster.targets.get(name)),
         Key::Series(key) => body(cluster.series.get(key).map(Arc::as_ref)),
+        Key::Object(key) => body(cluster.objects.get(key)),
         Key::Idempotency(key) => body(cluster.idempotency_cache.get(key)),
         Key::Audit(kind, index, place) => body(cluster.audited(*kind, (*index, *place))),
         Key::Event(index, place) => body(cluster.events.get(&(*index, *place)).map(Arc::as_ref)),
@@ -145,6 +147,12 @@ fn put(cluster: &mut Cluster, kind: &str, id: &str, body: &[u8]) -> Result<Key, 
             let key: SeriesKey = (target.parse()?, series.parse()?);
             cluster.series.insert(key.clone(), Arc::new(serde_json::from_slice(body)?));
             Key::Series(key)
+        }
+        "object" => {
+            let (kind, name) = id.split_once('.').ok_or("it is not the id of an object")?;
+            let key = (kind.to_owned(), name.parse::<Name>()?);
+            cluster.objects.insert(key.clone(), serde_json::from_slice(body)?);
+            Key::Object(key)
         }
         "answer" => Key::Idempotency(insert(&mut cluster.idempotency_cache, id, body)?),
         "audit" | "told" | "refusal" => {

@@ -1,0 +1,138 @@
+//! `ls`, `info` and `rm` for every kind whose objects consist of a name and a spec, and how each kind is shown.
+
+use scrap_schema::api::{GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView};
+use scrap_schema::id::Name;
+use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Policies, Targets};
+use scrap_schema::manifest::{Manifest, Metadata};
+
+use super::{Ctx, grain, show};
+use crate::cli::{ListArgs, ObjectCommand};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::grid::Grid;
+use crate::render::text::Theme;
+use crate::render::{grains, networks, nodes, policies, targets};
+
+/// A kind for `get` and `edit`.
+pub(crate) trait Object: Kind {
+    /// Returns the table of a list.
+    fn grid(all: &[Self::View], theme: Theme) -> Grid;
+
+    /// Returns the parts of a view that a manifest has.
+    fn parts(view: &Self::View) -> (&MetadataView, &Self::Spec);
+
+    /// Returns the part of an object that a user can write.
+    fn manifest(view: &Self::View) -> Manifest {
+        let (MetadataView { name, labels, annotations, .. }, spec) = Self::parts(view);
+        let (name, labels, annotations) = (name.clone(), labels.clone(), annotations.clone());
+        Manifest {
+            metadata: Metadata { name, labels, annotations },
+            kind: Self::wrap(spec.clone()),
+            line: 1,
+        }
+    }
+}
+
+/// A kind for `ls`, `info` and `rm`.
+pub(crate) trait Managed: Object {
+    /// The help of `info`.
+    const INFO_HELP: &str;
+    /// The help of `rm`.
+    const RM_HELP: &str;
+    /// The note for an empty list.
+    const NOTHING: &str;
+
+    /// Returns all details of an object.
+    fn info(ctx: &Ctx, view: &Self::View, theme: Theme) -> String;
+}
+
+/// Runs a command for a kind.
+pub(super) async fn run<K: Managed>(
+    ctx: &Ctx,
+    command: ObjectCommand<K>,
+) -> Result<(), CommandFailure> {
+    match command {
+        ObjectCommand::Ls(list) => ls::<K>(ctx, &list).await,
+        ObjectCommand::Info(args) => info::<K>(ctx, &args.name).await,
+        ObjectCommand::Rm(args) => rm::<K>(ctx, &args.name, "").await,
+    }
+}
+
+pub(super) async fn ls<K: Managed>(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+    let all: Vec<K::View> = ctx.read(ApiCall::get(&[K::NOUN.plural])).await?;
+    show::list(ctx, &all, |theme| K::grid(&all, theme), list, K::NOTHING)
+}
+
+pub(super) async fn info<K: Managed>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let read = ctx.read(ApiCall::get(&[K::NOUN.plural, name.as_str()])).await;
+    let view: K::View = ctx.with_name_hint(read, &[(K::NOUN, name)]).await?;
+    let grid = |theme| K::grid(std::slice::from_ref(&view), theme);
+    show::one(ctx, &view, |theme| K::info(ctx, &view, theme), grid)
+}
+
+/// Removes an object. `remark` ends the note about it.
+pub(super) async fn rm<K: Kind>(
+    ctx: &Ctx,
+    name: &Name,
+    remark: &str,
+) -> Result<(), CommandFailure> {
+    let path = [K::NOUN.plural, name.as_str()];
+    let read = ctx.client.send(&ApiCall::get(&path)).await;
+    let read = ctx.with_name_hint(read, &[(K::NOUN, name)]).await?;
+    grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
+    ctx.print.note(&format!("{} {name} is removed{remark}", K::NOUN.word));
+    Ok(())
+}
+
+/// Implements [`Object`] for kinds whose views have the fields `metadata` and `spec`.
+macro_rules! objects {
+    ($($kind:ident: $view:ident, $grid:path;)+) => {$(
+        impl Object for $kind {
+            fn grid(all: &[$view], theme: Theme) -> Grid {
+                $grid(all, theme)
+            }
+
+            fn parts(view: &$view) -> (&MetadataView, &Self::Spec) {
+                (&view.metadata, &view.spec)
+            }
+        }
+    )+};
+}
+
+objects! {
+    Grains: GrainView, grains::grid;
+    Nodes: NodeView, nodes::grid;
+    Policies: PolicyView, policies::grid;
+    Networks: NetworkView, networks::grid;
+    Targets: TargetView, targets::grid;
+}
+
+impl Managed for Policies {
+    const INFO_HELP: &str = "Show a policy";
+    const RM_HELP: &str = "Remove a policy that no grain uses";
+    const NOTHING: &str = "there are no policies";
+
+    fn info(_: &Ctx, view: &PolicyView, theme: Theme) -> String {
+        policies::info(view, theme)
+    }
+}
+
+impl Managed for Networks {
+    const INFO_HELP: &str = "Show a network and which grain has which address";
+    const RM_HELP: &str = "Remove a network that no grain uses";
+    const NOTHING: &str = "there are no networks yet; `scrapctl explain network` describes the manifest for `scrapctl apply -f FILE`";
+
+    fn info(_: &Ctx, view: &NetworkView, theme: Theme) -> String {
+        networks::info(view, theme)
+    }
+}
+
+impl Managed for Targets {
+    const INFO_HELP: &str = "Show a backup target";
+    const RM_HELP: &str = "Remove a backup target that no policy uses; the backups on it stay";
+    const NOTHING: &str = "there are no backup targets yet; `scrapctl explain backuptarget.spec` describes the manifest for `scrapctl apply -f FILE`";
+
+    fn info(ctx: &Ctx, view: &TargetView, theme: Theme) -> String {
+        targets::info(view, &ctx.clock(), theme)
+    }
+}
