@@ -136,7 +136,7 @@ test-playbooks: ## Check the playbooks and the Ansible collection (part of `make
 	@./.ci/tools playbooks
 	@tests/playbooks/run
 
-upgrade: tools ## Upgrade a cluster of the first release node by node while clients write
+upgrade: tools ## Upgrade a cluster of each earlier release node by node while clients write
 	@CARGO="$(CARGO)" tests/upgrade/run
 
 platform-vm: tools ## As root: test OpenZFS, LXC, clusters, watchdogs and power cuts in virtual machines

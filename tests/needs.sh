@@ -48,7 +48,7 @@ optional vm - 'a virtual machine whose disks they may remove (see make platform-
 
 need generated-clients clients 'the generated clients of tests/clients/run' is_set SCRAP_CLIENTS
 need identity-provider login 'the identity provider of tests/login/run' is_set SCRAP_LOGIN_PROVIDER
-need first-release upgrade 'the programs of the first release (see make upgrade)' is_set SCRAP_FIRST_RELEASE
+need earlier-release upgrade 'the programs of an earlier release (see make upgrade)' is_set SCRAP_EARLIER_RELEASE
 
 # These tests only exist on FreeBSD. tests/vm/freebsd runs the first kind, docs/networking.md describes the second.
 optional vnet - 'root and jails with VNET' has_mounts

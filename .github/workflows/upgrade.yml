@@ -34,7 +34,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The first release is built from the history.
+          # The earlier releases are built from the history.
           fetch-depth: 0
       - uses: taiki-e/install-action@v2
         with:

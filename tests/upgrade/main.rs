@@ -1,7 +1,6 @@
-//! Upgrades a cluster of the first release, commit `03f6be8`, node by node while clients write. In between, nodes of
-//! both releases work together. `tests/upgrade/run` builds the programs of the first release and starts this test.
+//! Upgrades a cluster of an earlier release node by node while clients write. In between, nodes of both releases work
+//! together. `tests/upgrade/run` builds the programs of the earlier releases and starts these tests.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -22,7 +21,7 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(120);
 /// The programs of a release.
 #[derive(Debug, Clone)]
 struct Release {
-    version: &'static str,
+    version: String,
     programs: PathBuf,
 }
 
@@ -80,16 +79,50 @@ fn timing() -> Timing {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs first-release"]
-async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow::Result<()> {
-    let programs = std::env::var_os("SCRAP_FIRST_RELEASE").context("run `make upgrade`")?;
-    let (old, new) = releases(programs)?;
+/// Returns the earlier release, the present one, and a cluster of the earlier one.
+async fn start_old_cluster() -> anyhow::Result<(Release, Release, LocalCluster)> {
+    let programs = std::env::var_os("SCRAP_EARLIER_RELEASE").context("run `make upgrade`")?;
     let spec = LocalClusterSpec {
-        programs: Some(old.programs.clone()),
+        programs: Some(programs.clone().into()),
         ..LocalClusterSpec::new(3).timing(timing())
     };
-    let mut cluster = LocalCluster::start(spec).await?;
+    let cluster = LocalCluster::start(spec).await?;
+    let version = cluster.api.node("ada").await?.status.facts.version;
+    let present = program("scrapd")?.parent().context("scrapd is in no folder")?.to_owned();
+    let new = Release { version: env!("CARGO_PKG_VERSION").to_owned(), programs: present };
+    ensure!(version != new.version, "the earlier release has the present version");
+    Ok((Release { version, programs: programs.into() }, new, cluster))
+}
+
+#[tokio::test]
+#[ignore = "needs earlier-release"]
+async fn leadership_is_transferred_between_releases() -> anyhow::Result<()> {
+    let (old, new, mut cluster) = start_old_cluster().await?;
+    for (of_leader, of_others) in [(&old, &new), (&new, &old)] {
+        let leader = cluster.leader().await?;
+        for name in ["ada", "bob", "cy"].into_iter().filter(|name| *name != leader) {
+            of_others.install(&mut cluster, name).await?;
+        }
+        let version = cluster.api.node(&leader).await?.status.facts.version;
+        ensure!(version == of_leader.version && cluster.leader().await? == leader);
+        let before = cluster.node(&leader)?.read_log().len();
+        of_leader.install(&mut cluster, &leader).await?;
+        // Both releases log the chosen successor only if it has taken over in time.
+        let log = cluster.node(&leader)?.read_log().split_off(before);
+        ensure!(log.contains(" named="), "{version} has not transferred the leadership:\n{log}");
+        ensure!(cluster.leader().await? != leader);
+        cluster.api.apply(&policy(if version == old.version { 1 } else { 2 })).await?;
+    }
+    for node in &mut cluster.nodes {
+        node.stop().await?;
+    }
+    cluster.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs earlier-release"]
+async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow::Result<()> {
+    let (old, new, mut cluster) = start_old_cluster().await?;
     let watch = cluster.watch();
     let book = cluster.create_guestbook("ada", 2).await?;
     let notes = Guestbook::new("notes", cluster.port()?)?.prefer_node("bob");
@@ -100,12 +133,12 @@ async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow:
 
     new.install(&mut cluster, "cy").await?;
     new.install(&mut cluster, "ada").await?;
-    check_missing_functions(&cluster, &new).await?;
+    check_missing_functions(&cluster, &old, &new).await?;
     use_both_releases(&cluster, &old, &new).await?;
     other_writer.wait_for_writes(20, SOON).await?;
     fail_over(&mut cluster, &notes, other_writer).await?;
 
-    // Nothing new is stored yet, because bob runs the first release. So this node can go back to it.
+    // Nothing new is stored yet, because bob runs the earlier release. So this node can go back to it.
     old.install(&mut cluster, "cy").await?;
     new.scrapctl(&cluster, "migrate book --to ada").await?;
     old.scrapctl(&cluster, "migrate book --to cy").await?;
@@ -126,19 +159,18 @@ async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow:
     cluster.end().await
 }
 
-/// Returns the first release, whose programs are in this folder, and the present one.
-fn releases(programs: OsString) -> anyhow::Result<(Release, Release)> {
-    let present = program("scrapd")?;
-    let present = present.parent().context("scrapd is in no folder")?.to_owned();
-    let old = Release { version: "0.1.0", programs: programs.into() };
-    Ok((old, Release { version: env!("CARGO_PKG_VERSION"), programs: present }))
-}
-
 /// Checks that functions of the new release wait for the node that is not upgraded, and name it.
-async fn check_missing_functions(cluster: &LocalCluster, new: &Release) -> anyhow::Result<()> {
+async fn check_missing_functions(
+    cluster: &LocalCluster,
+    old: &Release,
+    new: &Release,
+) -> anyhow::Result<()> {
     let overview = new.scrapctl(cluster, "cluster").await?;
-    let expected = "wait for the upgrade of bob to scrapd 0.1.1";
+    let expected = "wait for the upgrade of bob to scrapd 0.1.6";
     ensure!(overview.contains(expected), "`{expected}` is missing in:\n{overview}");
+    if old.version != "0.1.0" {
+        return Ok(());
+    }
     let refused = new.scrapctl(cluster, "rename book album").await;
     let error = refused.err().context("a grain was renamed in a cluster with an old node")?;
     let error = error.to_string();
