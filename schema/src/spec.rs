@@ -133,7 +133,7 @@ impl GrainSpec {
     /// Returns the maximum number of processes of the grain. Zero means that only the machine limits them.
     #[must_use]
     pub fn pids(&self) -> u32 {
-        self.resources.pids.unwrap_or(if self.template.is_system() { PIDS_OF_SYSTEM } else { 0 })
+        self.resources.pids.unwrap_or(if self.template.is_isolated() { PIDS_OF_SYSTEM } else { 0 })
     }
 
     /// Returns the number of user and group ids of a container.
@@ -147,7 +147,7 @@ impl GrainSpec {
     #[must_use]
     pub fn limits(&self) -> Option<Limits> {
         let (Resources { cpu, memory, .. }, pids) = (&self.resources, self.pids());
-        if self.template.is_system() {
+        if self.template.is_isolated() {
             return Some(Limits { cpu: *cpu, memory: *memory, pids });
         }
         let default = Resources::default();

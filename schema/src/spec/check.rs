@@ -58,7 +58,7 @@ impl Validate for GrainSpec {
             faults.push(FieldError::new("/secrets", detail));
         }
         faults.extend(prefix_pointers("/resources", self.resources.validate()));
-        if self.resources.ids.is_some() && !self.template.is_system() {
+        if self.resources.ids.is_some() && !self.template.is_isolated() {
             let detail = "a grain of the template `process` has no user ids of its own";
             let hint = "remove it: the program runs as the user of `scrapd`";
             faults.push(FieldError::new("/resources/ids", detail).with_hint(hint));

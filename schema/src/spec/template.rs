@@ -29,9 +29,15 @@ impl Template {
         }
     }
 
-    /// Returns whether the grain is a whole system with its own user ids, processes and addresses.
+    /// Returns whether the grain has its own user ids, processes and addresses.
     #[must_use]
-    pub fn is_system(&self) -> bool {
+    pub fn is_isolated(&self) -> bool {
+        self.name().is_some()
+    }
+
+    /// Returns whether the grain has an init system, which knows services by name.
+    #[must_use]
+    pub fn has_init(&self) -> bool {
         self.name().is_some()
     }
 }

@@ -71,7 +71,7 @@ pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFai
     let (name, policy) = (args.name.clone(), args.policy.clone());
     // A container always has limits.
     let has_limits = args.cpu.is_some() || args.memory.is_some();
-    let limited = (has_limits && !args.template.is_system()).then(|| args.name.clone());
+    let limited = (has_limits && !args.template.is_isolated()).then(|| args.name.clone());
     let default = Resources::default();
     let has_default = args.cpu == Some(default.cpu) || args.memory == Some(default.memory);
     let call = ApiCall::post(&["grains"]).json(&launch_manifest(args));
@@ -124,10 +124,10 @@ fn launch_manifest(args: LaunchArgs) -> Value {
         }
     }
     let mut resources = Map::new();
-    let is_system = args.template.is_system();
+    let is_isolated = args.template.is_isolated();
     let sizes = [
-        ("cpu", args.cpu.or(is_system.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
-        ("memory", args.memory.or(is_system.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
+        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
+        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
         ("disk", args.disk.map(|size| json!(size))),
         ("ids", args.ids.map(|ids| json!(ids))),
     ];
@@ -148,7 +148,7 @@ fn launch_manifest(args: LaunchArgs) -> Value {
     match (args.health_port, args.health_path) {
         (Some(port), Some(path)) => set("health", json!({"http": {"port": port, "path": path}})),
         // Without a network, a container has no address for a connection.
-        (Some(port), None) if is_system && args.network.is_none() => {
+        (Some(port), None) if is_isolated && args.network.is_none() => {
             set("health", json!({"listen": {"port": port}}));
         }
         (Some(port), None) => set("health", json!({"tcp": {"port": port}})),

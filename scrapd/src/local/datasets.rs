@@ -112,7 +112,7 @@ pub(crate) async fn hold_snapshot(
 
 /// Returns the range of user and group ids of a grain that runs as a container or a jail.
 pub(crate) fn id_range(cluster: &Cluster, grain: GrainId) -> Option<IdRange> {
-    let grain = cluster.grains.get(&grain).filter(|grain| grain.spec.template.is_system())?;
+    let grain = cluster.grains.get(&grain).filter(|grain| grain.spec.template.is_isolated())?;
     let os = cluster.template_of(grain).map(|template| template.os.as_str());
     match os == RuntimeKind::Jail.runs_systems_of() {
         true => Some(IdRange::UNMAPPED),

@@ -16,7 +16,7 @@ impl GrainSpec {
     /// Returns the errors in the network and the firewall rules.
     pub(super) fn addresses(&self) -> Vec<FieldError> {
         let mut faults = Vec::new();
-        if self.network.is_some() && !self.template.is_system() {
+        if self.network.is_some() && !self.template.is_isolated() {
             let fault = FieldError::new(
                 "/network",
                 "a grain of the template `process` has no network of its own",
@@ -48,7 +48,7 @@ impl GrainSpec {
     fn check_second_network(&self) -> Option<FieldError> {
         let second = self.second_network.as_ref()?;
         let (detail, hint) = match &self.network {
-            None if !self.template.is_system() => (
+            None if !self.template.is_isolated() => (
                 "a grain of the template `process` has no network of its own",
                 "remove it: the program uses the machine's addresses",
             ),

@@ -132,7 +132,7 @@ async fn restore_files(
     let read =
         ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await;
     let view = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
-    if view.spec.template.is_system()
+    if view.spec.template.is_isolated()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {
         return Err(CommandFailure::Local {

@@ -117,6 +117,6 @@ fn lowered_memory(
     let is_changed = grain.spec.limits().is_none_or(|old| old.memory != limit);
     // Some nodes can limit only containers.
     let owner = grain.owner.and_then(|owner| input.observed.nodes.get(&owner))?;
-    let is_limited = grain.spec.template.is_system() || owner.limits.is_none();
+    let is_limited = grain.spec.template.is_isolated() || owner.limits.is_none();
     if is_changed && is_limited { above_memory_limit(input, grain, limit) } else { None }
 }

@@ -66,7 +66,7 @@ pub(super) fn lacks_platform(
 ) -> Option<Unfit> {
     let Some(template) = template else {
         // A grain whose template does not exist runs nowhere.
-        let fits = facts.runtimes.contains(&RuntimeKind::Process) && !spec.template.is_system();
+        let fits = facts.runtimes.contains(&RuntimeKind::Process) && !spec.template.is_isolated();
         return (!fits).then_some(Unfit::Template);
     };
     let systems = || facts.runtimes.iter().filter_map(|kind| kind.runs_systems_of());
@@ -110,7 +110,7 @@ pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> 
             .then(|| format!("no node with a copy can run it: bring node {owner} back{detour}"));
     }
     let has_others = cluster.present_nodes().any(|node| Some(node.id) != grain.owner);
-    let has_template = !grain.spec.template.is_system()
+    let has_template = !grain.spec.template.is_isolated()
         || template_for(cluster, Some(grain), &grain.spec).is_some();
     let other = if grain.owner.is_some() { "other " } else { "" };
     (has_others && has_template && !runs_elsewhere(cluster, grain))

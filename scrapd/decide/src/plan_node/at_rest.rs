@@ -33,7 +33,7 @@ pub fn accepts_files_at_rest(
 ) -> bool {
     let is_at_rest = cluster.grains.get(&grain).is_some_and(|grain| {
         !GrainContext::new(me, cluster, host, now, grain).is_alive()
-            && !grain.spec.template.is_system()
+            && !grain.spec.template.is_isolated()
             && grain.trashed_until.is_none()
             && grain.stage == Stage::Stable
             && grain.epoch_rejection == EpochRejection::No

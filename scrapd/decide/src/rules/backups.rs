@@ -129,6 +129,6 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
 /// Returns the spec of a grain that cannot reach anything. A program without isolation is not started.
 #[must_use]
 pub fn isolated(spec: GrainSpec) -> GrainSpec {
-    let running = spec.running && spec.template.is_system();
+    let running = spec.running && spec.template.is_isolated();
     GrainSpec { network: None, second_network: None, ingress: Vec::new(), running, ..spec }
 }

@@ -245,7 +245,7 @@ impl CopyProgram {
         let started = api.daemon.host.runtime.copy(grain, copy).await;
         let started = started.map_err(|error| from_runtime(&error, &name))?;
         let on_host = api.read(|cluster| {
-            cluster.grains.get(&grain).is_some_and(|grain| !grain.spec.template.is_system())
+            cluster.grains.get(&grain).is_some_and(|grain| !grain.spec.template.is_isolated())
         });
         Ok(Self { child: started.child, on_host, name, path: copy.path().to_owned() })
     }
