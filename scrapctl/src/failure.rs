@@ -181,9 +181,19 @@ impl CommandFailure {
         Self::Usage { message: message.into(), hint: Some(hint.into()) }
     }
 
+    /// Creates a failure for a problem on this machine, with a hint.
+    pub(crate) fn local_with_hint(message: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self::Local { message: message.into(), hint: Some(hint.into()) }
+    }
+
     /// Creates a failure for a file that cannot be read.
     pub(crate) fn unreadable(path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::File { what: "cannot read", path: path.into(), source }
+    }
+
+    /// Creates a failure for a file that cannot be written.
+    pub(crate) fn unwritable(path: impl Into<PathBuf>, source: io::Error) -> Self {
+        Self::File { what: "cannot write", path: path.into(), source }
     }
 
     /// Returns the exit status. [`Exit`] lists all values.

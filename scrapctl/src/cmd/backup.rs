@@ -146,10 +146,10 @@ fn warn_if_append_only(ctx: &Ctx, target: &TargetView, backup: &Backup) {
 async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
     let ListedBackup { target, backup, .. } = newest(ctx, &args.grain, &args.choice).await?;
     if backup.inherited {
-        return Err(CommandFailure::Local {
-            message: format!("backup {} is inherited: this cluster never prunes it", backup.id),
-            hint: Some("if the cluster that has made it still runs, keep it there".to_owned()),
-        });
+        return Err(CommandFailure::local_with_hint(
+            format!("backup {} is inherited: this cluster never prunes it", backup.id),
+            "if the cluster that has made it still runs, keep it there",
+        ));
     }
     let keep = (!args.release).then_some(Keep::Forever);
     let body = BackupKeepBody { backups: vec![backup.id], keep };

@@ -30,10 +30,10 @@ pub(super) fn begin(
             // The parsed time is the end of its second.
             Some(at) => (None, Some(Timestamp(at.0 - at.0.rem_euclid(1_000)))),
             None => {
-                return Err(CommandFailure::Usage {
-                    message: format!("`{text}` is not a time"),
-                    hint: Some("write for example `14:00` or `2026-11-20 14:00`".to_owned()),
-                });
+                return Err(CommandFailure::usage_with_hint(
+                    format!("`{text}` is not a time"),
+                    "write for example `14:00` or `2026-11-20 14:00`",
+                ));
             }
         },
     })

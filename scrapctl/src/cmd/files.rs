@@ -38,11 +38,10 @@ fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall, CommandFailur
     let about = file.as_ref().map(std::fs::File::metadata).transpose().map_err(unreadable)?;
     let is_folder = about.as_ref().is_some_and(std::fs::Metadata::is_dir);
     if args.keep_owners && !is_folder || args.unpack && is_folder {
-        return Err(CommandFailure::Local {
-            message: "`--keep-owners` needs a folder, and `--unpack` needs a tar archive"
-                .to_owned(),
-            hint: Some("leave the option out".to_owned()),
-        });
+        return Err(CommandFailure::local_with_hint(
+            "`--keep-owners` needs a folder, and `--unpack` needs a tar archive",
+            "leave the option out",
+        ));
     }
     let call = call.query_if("basename", name_of(from).filter(|_| file.is_some() && !args.unpack));
     let call = call.query_if("unpack", (is_folder || args.unpack).then_some(true));
@@ -154,10 +153,10 @@ pub(super) async fn save_download(
     let target = if file.is_dir() { file.join(name) } else { file };
     let exists = !is_stdout && target.symlink_metadata().is_ok();
     if exists && (is_folder || no_overwrite) {
-        return Err(CommandFailure::Local {
-            message: format!("`{}` exists already", target.display()),
-            hint: Some("name another target, or remove this one first".to_owned()),
-        });
+        return Err(CommandFailure::local_with_hint(
+            format!("`{}` exists already", target.display()),
+            "name another target, or remove this one first",
+        ));
     }
     let copied = match (is_stdout, is_archive) {
         (true, _) => copy_to(ctx, answer, PulledFile::Stdout).await,
@@ -263,7 +262,7 @@ fn temporary_path(target: &Path) -> PathBuf {
 }
 
 fn write_error(path: &Path, source: std::io::Error) -> CommandFailure {
-    CommandFailure::File { what: "cannot write", path: path.to_owned(), source }
+    CommandFailure::unwritable(path, source)
 }
 
 #[cfg(test)]

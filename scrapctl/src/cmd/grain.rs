@@ -292,13 +292,13 @@ async fn in_trash(ctx: &Ctx, name: &Name) -> Result<Option<String>, CommandFailu
     match ids.as_slice() {
         [] => Ok(None),
         [only] => Ok(Some(only.clone())),
-        several => Err(CommandFailure::Local {
-            message: format!("several grains `{name}` are in the trash"),
-            hint: Some(format!(
+        several => Err(CommandFailure::local_with_hint(
+            format!("several grains `{name}` are in the trash"),
+            format!(
                 "use the id instead of the name: {}; scrapctl ls --trashed shows when each was removed",
                 several.join(", ")
-            )),
-        }),
+            ),
+        )),
     }
 }
 
@@ -340,10 +340,10 @@ pub(crate) fn confirm_as(
     scripts: &str,
 ) -> Result<(), CommandFailure> {
     if !ctx.settings.environment.stdin_tty {
-        return Err(CommandFailure::Usage {
-            message: "this command needs confirmation, but stdin is not a terminal".to_owned(),
-            hint: Some(format!("to confirm without a terminal, use {scripts}")),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "this command needs confirmation, but stdin is not a terminal",
+            format!("to confirm without a terminal, use {scripts}"),
+        ));
     }
     ctx.print.prompt(&format!("{question}\nType `{name}` to continue: "));
     let mut typed = String::new();

@@ -29,13 +29,13 @@ fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>), Comman
         ));
     };
     match &pass.token {
-        Some(token) if !is_login(&token.name) => Err(CommandFailure::Usage {
-            message: format!("context {name} uses the token {}, not a login", token.name),
-            hint: Some(format!(
+        Some(token) if !is_login(&token.name) => Err(CommandFailure::usage_with_hint(
+            format!("context {name} uses the token {}, not a login", token.name),
+            format!(
                 "to log in, add another context. To remove this one: `scrapctl context rm {name}`. To revoke its token, as admin: scrapctl token revoke {}",
                 token.name
-            )),
-        }),
+            ),
+        )),
         token => {
             let token = token.as_ref().map(|token| token.name.clone());
             Ok((name.clone(), pass, token))

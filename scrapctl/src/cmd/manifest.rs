@@ -191,8 +191,7 @@ fn empty_folder_hint(folder: &Path, recursive: bool) -> Option<String> {
 }
 
 fn read_file(path: &Path) -> Result<(String, String), CommandFailure> {
-    let failed =
-        |source| CommandFailure::File { what: "cannot read", path: path.to_owned(), source };
+    let failed = |source| CommandFailure::unreadable(path, source);
     decode(path.display().to_string(), &std::fs::read(path).map_err(failed)?)
 }
 
@@ -214,8 +213,7 @@ fn read_folder(
     recursive: bool,
     texts: &mut Vec<(String, String)>,
 ) -> Result<(), CommandFailure> {
-    let failed =
-        |source| CommandFailure::File { what: "cannot read", path: path.to_owned(), source };
+    let failed = |source| CommandFailure::unreadable(path, source);
     let mut entries: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(path).map_err(failed)? {
         entries.push(entry.map_err(failed)?.path());

@@ -106,9 +106,8 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
         Some(confirmed) if confirmed == node => (),
         Some(confirmed) => {
             let message = format!("`--yes {confirmed}` names another node than `{node}`");
-            let hint =
-                Some("check which machine is off, and use its name in both places".to_owned());
-            return Err(CommandFailure::Usage { message, hint });
+            let hint = "check which machine is off, and use its name in both places";
+            return Err(CommandFailure::usage_with_hint(message, hint));
         }
         None => {
             let plan = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(true))).await;

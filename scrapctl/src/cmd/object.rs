@@ -149,11 +149,7 @@ fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf, Comm
         .mode(0o600)
         .open(&path)
         .and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(|source| CommandFailure::File {
-            what: "cannot write",
-            path: path.clone(),
-            source,
-        })?;
+        .map_err(|source| CommandFailure::unwritable(&path, source))?;
     Ok(path)
 }
 
@@ -164,9 +160,11 @@ fn run_editor(ctx: &Ctx, file: &Path) -> Result<(), CommandFailure> {
     let editor = ctx.settings.environment.editor.as_deref().unwrap_or("vi");
     let mut words = editor.split_whitespace();
     let program = words.next().unwrap_or("vi");
-    let failed = |reason: String| CommandFailure::Local {
-        message: format!("the editor `{editor}` {reason}"),
-        hint: Some("set VISUAL or EDITOR to the editor that you want".to_owned()),
+    let failed = |reason: String| {
+        CommandFailure::local_with_hint(
+            format!("the editor `{editor}` {reason}"),
+            "set VISUAL or EDITOR to the editor that you want",
+        )
     };
     let status = Command::new(program)
         .args(words)

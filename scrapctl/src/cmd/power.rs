@@ -54,10 +54,10 @@ pub(super) async fn report(ctx: &Ctx, args: &PowerArgs) -> Result<(), CommandFai
 /// Returns the node on this machine. Over the network, any node can answer.
 async fn this_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
     if !ctx.client.is_local() {
-        return Err(CommandFailure::Usage {
-            message: "the node is missing, and scrapctl does not use the socket of a node on this machine".to_owned(),
-            hint: Some("add its name after the event; `scrapctl node ls` lists them".to_owned()),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "the node is missing, and scrapctl does not use the socket of a node on this machine",
+            "add its name after the event; `scrapctl node ls` lists them",
+        ));
     }
     Ok(ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node)
 }

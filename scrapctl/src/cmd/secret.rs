@@ -31,19 +31,16 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 
 async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<(), CommandFailure> {
     let value = match &args.from {
-        Some(path) => std::fs::read(path).map_err(|source| CommandFailure::File {
-            what: "cannot read",
-            path: path.clone(),
-            source,
-        })?,
+        Some(path) => {
+            std::fs::read(path).map_err(|source| CommandFailure::unreadable(path, source))?
+        }
         None => {
             if ctx.settings.environment.stdin_tty {
                 ctx.print.note("type the secret, then press Ctrl-D on a new line:");
             }
             let mut value = Vec::new();
-            std::io::Read::read_to_end(&mut std::io::stdin(), &mut value).map_err(|source| {
-                CommandFailure::File { what: "cannot read", path: "stdin".into(), source }
-            })?;
+            std::io::Read::read_to_end(&mut std::io::stdin(), &mut value)
+                .map_err(|source| CommandFailure::unreadable("stdin", source))?;
             // Remove the newline that ends a typed line: it is not part of the value.
             if value.last() == Some(&b'\n') && !args.whole {
                 value.pop();
@@ -77,12 +74,12 @@ async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<(), CommandFailure> {
 fn empty_value(args: &SecretSetArgs) -> CommandFailure {
     let (name, source) = (&args.name, args.from.as_ref().map(|path| path.display().to_string()));
     let source = source.map_or_else(|| "stdin".to_owned(), |path| format!("`{path}`"));
-    CommandFailure::Usage {
-        message: format!("the value for secret {name} from {source} is empty"),
-        hint: Some(format!(
+    CommandFailure::usage_with_hint(
+        format!("the value for secret {name} from {source} is empty"),
+        format!(
             "type it after `scrapctl secret set {name}`, or pass a file: scrapctl secret set {name} --from FILE"
-        )),
-    }
+        ),
+    )
 }
 
 async fn rm(ctx: &Ctx, secret: &Name) -> Result<(), CommandFailure> {

@@ -31,8 +31,7 @@ pub(crate) fn completion(print: &Print, shell: Shell) -> Result<(), CommandFailu
 
 /// Writes the manual pages.
 pub(crate) fn man(dir: &Path) -> Result<(), CommandFailure> {
-    let failed =
-        |source| CommandFailure::File { what: "cannot write", path: dir.to_owned(), source };
+    let failed = |source| CommandFailure::unwritable(dir, source);
     std::fs::create_dir_all(dir).map_err(failed)?;
     clap_mangen::generate_to(ScrapctlArgs::command(), dir).map_err(failed)
 }

@@ -58,10 +58,10 @@ pub(crate) fn text<T: Serialize>(
         Output::Json => json(ctx, item),
         Output::Yaml => yaml(ctx, item),
         Output::Table | Output::Wide => ctx.print.out(&text(ctx.print.out_theme())),
-        Output::Name | Output::Csv => Err(CommandFailure::Usage {
-            message: "this command does not support `-o name` and `-o csv`".to_owned(),
-            hint: Some("use -o json or -o yaml".to_owned()),
-        }),
+        Output::Name | Output::Csv => Err(CommandFailure::usage_with_hint(
+            "this command does not support `-o name` and `-o csv`",
+            "use -o json or -o yaml",
+        )),
     }
 }
 
@@ -79,9 +79,7 @@ fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<(), Com
 
 /// Prints indented JSON.
 pub(crate) fn json<T: Serialize>(ctx: &Ctx, item: &T) -> Result<(), CommandFailure> {
-    let text = serde_json::to_string_pretty(item).map_err(|error| {
-        CommandFailure::local(format!("cannot serialize the response: {error}"))
-    })?;
+    let text = serde_json::to_string_pretty(item).map_err(unserializable)?;
     ctx.print.out(&clean_json(&text))
 }
 
@@ -103,15 +101,15 @@ pub(crate) fn manifest<T: Serialize>(item: &T) -> Result<String, CommandFailure>
 
 /// Returns a value as YAML.
 fn to_yaml<T: Serialize>(item: &T) -> Result<String, CommandFailure> {
-    let text = serde_saphyr::to_string(item).map_err(|error| {
-        CommandFailure::local(format!("cannot serialize the response: {error}"))
-    })?;
+    let text = serde_saphyr::to_string(item).map_err(unserializable)?;
     if text.chars().any(|character| character != '\n' && is_unsafe(character)) {
         // The YAML writer does not escape all control characters. Return escaped JSON instead, which is valid YAML.
-        let json = serde_json::to_string_pretty(item).map_err(|error| {
-            CommandFailure::local(format!("cannot serialize the response: {error}"))
-        })?;
+        let json = serde_json::to_string_pretty(item).map_err(unserializable)?;
         return Ok(format!("{}\n", clean_json(&json)));
     }
     Ok(if text.ends_with('\n') { text } else { format!("{text}\n") })
+}
+
+fn unserializable(error: impl std::fmt::Display) -> CommandFailure {
+    CommandFailure::local(format!("cannot serialize the response: {error}"))
 }

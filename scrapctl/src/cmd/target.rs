@@ -104,10 +104,10 @@ async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
             ctx.print.note(&format!("target {name} is up to date"));
             Ok(())
         }
-        false => Err(CommandFailure::Local {
-            message: format!("the backups of {} to target {name} have failed", failing.join(", ")),
-            hint: Some("`scrapctl status` shows why".to_owned()),
-        }),
+        false => Err(CommandFailure::local_with_hint(
+            format!("the backups of {} to target {name} have failed", failing.join(", ")),
+            "`scrapctl status` shows why",
+        )),
     }
 }
 

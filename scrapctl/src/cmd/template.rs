@@ -70,8 +70,7 @@ async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
 
 async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<(), CommandFailure> {
     let from = args.from.as_path();
-    let unreadable =
-        |source| CommandFailure::File { what: "cannot read", path: from.to_owned(), source };
+    let unreadable = |source| CommandFailure::unreadable(from, source);
     let about = std::fs::metadata(from).map_err(unreadable)?;
     let sent = Arc::new(AtomicU64::new(0));
     let call = ApiCall::post(&["templates"])

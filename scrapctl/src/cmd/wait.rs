@@ -306,10 +306,10 @@ pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget,
         ("grain" | "node" | "cluster", None) => {
             Err(CommandFailure::usage(format!("no condition for `{target}`: use --for=CONDITION")))
         }
-        _ => Err(CommandFailure::Usage {
-            message: format!("invalid target `{target}`"),
-            hint: Some("write `grain/NAME`, `node/NAME`, `cluster` or `op/ID`".to_owned()),
-        }),
+        _ => Err(CommandFailure::usage_with_hint(
+            format!("invalid target `{target}`"),
+            "write `grain/NAME`, `node/NAME`, `cluster` or `op/ID`",
+        )),
     }
 }
 

@@ -41,9 +41,11 @@ pub(crate) fn load(path: Option<&Path>) -> Result<ConfigFile, CommandFailure> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ConfigFile::default()),
         Err(source) => return Err(CommandFailure::unreadable(path, source)),
     };
-    let text = decode_text(&bytes).map_err(|error| CommandFailure::Usage {
-        message: format!("configuration `{}`, line {}: {error}", path.display(), error.line),
-        hint: Some(SAVE_AS_UTF8.to_owned()),
+    let text = decode_text(&bytes).map_err(|error| {
+        CommandFailure::usage_with_hint(
+            format!("configuration `{}`, line {}: {error}", path.display(), error.line),
+            SAVE_AS_UTF8.to_owned(),
+        )
     })?;
     toml::from_str(&text).map_err(|error| CommandFailure::Usage {
         message: format!(
@@ -72,8 +74,7 @@ pub(crate) fn save(path: &Path, config: &ConfigFile) -> Result<(), CommandFailur
 
 /// Replaces a file by a rename. Only its owner can read it, because it may contain a token.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), CommandFailure> {
-    let failed =
-        |source| CommandFailure::File { what: "cannot write", path: path.to_owned(), source };
+    let failed = |source| CommandFailure::unwritable(path, source);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(failed)?;
     }

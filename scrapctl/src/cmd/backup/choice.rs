@@ -22,9 +22,11 @@ fn not_found(detail: String, hint: String) -> CommandFailure {
 fn parse_time(ctx: &Ctx, text: &str) -> Result<Timestamp, CommandFailure> {
     let (clock, end_of_day) = (ctx.clock(), format!("{text} 23:59:59"));
     let time = clock.parse_time(if text.contains(':') { text } else { &end_of_day });
-    time.ok_or_else(|| CommandFailure::Usage {
-        message: format!("`{}` is not a time", clean(text)),
-        hint: Some("write `14:00`, `2026-11-20` or `2026-11-20 14:00`".to_owned()),
+    time.ok_or_else(|| {
+        CommandFailure::usage_with_hint(
+            format!("`{}` is not a time", clean(text)),
+            "write `14:00`, `2026-11-20` or `2026-11-20 14:00`",
+        )
     })
 }
 
@@ -66,10 +68,10 @@ pub(super) async fn matching(
         (0, _) => {
             Err(not_found(format!("no backup of grain `{grain}` matches these options"), hint))
         }
-        (2.., Some(id)) => Err(CommandFailure::Usage {
-            message: format!("several ids begin with `{}`", clean(id)),
-            hint: Some(hint),
-        }),
+        (2.., Some(id)) => Err(CommandFailure::usage_with_hint(
+            format!("several ids begin with `{}`", clean(id)),
+            hint,
+        )),
         _ => Ok(all),
     }
 }
@@ -125,14 +127,10 @@ pub(super) async fn to_delete(
 ) -> Result<Vec<ListedBackup>, CommandFailure> {
     let mut all = matching(ctx, grain, choice).await?;
     if all.iter().any(|it| it.removed) && all.iter().any(|it| !it.removed) {
-        return Err(CommandFailure::Usage {
-            message: format!(
-                "both the present grain {grain} and a removed one with this name have backups"
-            ),
-            hint: Some(format!(
-                "choose one: `scrapctl backup rm {grain} --removed`, or `--present`"
-            )),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            format!("both the present grain {grain} and a removed one with this name have backups"),
+            format!("choose one: `scrapctl backup rm {grain} --removed`, or `--present`"),
+        ));
     }
     if choice.at.is_some() {
         // A backup with an earlier time than those before it was made while the clock was behind.

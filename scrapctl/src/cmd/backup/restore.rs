@@ -135,14 +135,12 @@ async fn restore_files(
     if view.spec.template.is_isolated()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {
-        return Err(CommandFailure::Local {
-            message: format!(
-                "files can be put back only into a running container, and {name} does not run"
-            ),
-            hint: Some(format!(
+        return Err(CommandFailure::local_with_hint(
+            format!("files can be put back only into a running container, and {name} does not run"),
+            format!(
                 "start it with `scrapctl start {name}`, or copy the files to this machine with `--to DIR`"
-            )),
-        });
+            ),
+        ));
     }
     let mut entries = Vec::new();
     for path in &args.paths {
@@ -259,12 +257,12 @@ async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<(), Com
     match ctx.client.open(&call).await {
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
             let folder = clean(folder);
-            Err(CommandFailure::Local {
-                message: format!("grain {grain} has no folder `{folder}`"),
-                hint: Some(format!(
+            Err(CommandFailure::local_with_hint(
+                format!("grain {grain} has no folder `{folder}`"),
+                format!(
                     "restore `{folder}` itself, or create it with the right owner, or copy the files here with `--to DIR`"
-                )),
-            })
+                ),
+            ))
         }
         opened => opened.map(drop),
     }
