@@ -190,8 +190,7 @@ async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
 
 async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFailure> {
     let name = &args.policy;
-    let read = ctx.read(ApiCall::get(&["policies", name.as_str()])).await;
-    let policy: PolicyView = ctx.with_name_hint(read, &[(POLICY, name)]).await?;
+    let policy: PolicyView = ctx.read_object(POLICY, name, &[]).await?;
     let call = ApiCall::get(&["policies", name.as_str(), "simulation"]).query("for", args.duration);
     let view: SimulationView = ctx.client.send_for_json(&restore::slow(call)).await?;
     if policy.spec.backup.is_none() {

@@ -32,19 +32,11 @@ async fn disarm(ctx: &Ctx, args: DisarmArgs) -> Result<(), CommandFailure> {
     let by = ctx.settings.environment.person.clone();
     let body = DisarmBody { node: args.node.clone(), r#for: args.span, by };
     let call = ApiCall::post(&["cluster", "disarm"]).json(&body);
-    let view = change(ctx, &call, args.node.as_ref()).await?;
-    let view = match args.wait.no_wait {
-        true => view,
-        false => {
-            wait_for_owners(
-                ctx,
-                view,
-                |view| view.disarming.clone(),
-                "still stop when their lease expires",
-            )
-            .await?
-        }
-    };
+    let mut view = change(ctx, &call, args.node.as_ref()).await?;
+    if !args.wait.no_wait {
+        let state = "still stop when their lease expires";
+        view = wait_for_owners(ctx, view, |view| view.disarming.clone(), state).await?;
+    }
     if ctx.is_for_people() && !args.wait.no_wait {
         ctx.print.note(
             "maintenance can begin: the selected grains have no automatic failover and no lease",
@@ -57,19 +49,11 @@ async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
     let by = ctx.settings.environment.person.clone();
     let body = ArmBody { node: args.node.clone(), by };
     let call = ApiCall::post(&["cluster", "arm"]).json(&body);
-    let view = change(ctx, &call, args.node.as_ref()).await?;
-    let view = match args.wait.no_wait {
-        true => view,
-        false => {
-            wait_for_owners(
-                ctx,
-                view,
-                |view| view.arming.clone(),
-                "are not protected by a lease yet",
-            )
-            .await?
-        }
-    };
+    let mut view = change(ctx, &call, args.node.as_ref()).await?;
+    if !args.wait.no_wait {
+        let state = "are not protected by a lease yet";
+        view = wait_for_owners(ctx, view, |view| view.arming.clone(), state).await?;
+    }
     print_cluster(ctx, &view)
 }
 

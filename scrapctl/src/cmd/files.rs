@@ -65,8 +65,7 @@ pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<(), CommandFailure
     let (GrainFile { grain, path }, from) = (&args.to, &args.file);
     let call = long(ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path));
     let call = with_content(call, &args)?;
-    let sent = ctx.client.send(&call).await;
-    ctx.with_name_hint(sent, &[(GRAIN, grain)]).await?;
+    ctx.send_about(GRAIN, grain, &call).await?;
     let from = clean(&from.display().to_string());
     ctx.print.note(&format!("{from} is copied to {grain}:{}", clean(path)));
     Ok(())

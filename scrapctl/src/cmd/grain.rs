@@ -51,8 +51,7 @@ pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
 
 /// Shows the details of a grain.
 pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
-    let read = ctx.read(ApiCall::get(&["grains", grain.as_str()])).await;
-    let mut view: GrainView = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
+    let mut view: GrainView = ctx.read_object(GRAIN, grain, &[]).await?;
     if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
         snapshots::add_automatic(ctx, &mut view).await;
     }
@@ -366,9 +365,8 @@ pub(crate) async fn undelete(
     let trashed: Vec<GrainView> =
         ctx.client.send_for_json(&ApiCall::get(&["grains"]).query("trashed", true)).await?;
     for grain in &args.grains {
-        let answer =
-            ctx.client.send_for_json(&ApiCall::post(&["grains", grain.as_str(), "undelete"])).await;
-        let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, grain)]).await?;
+        let call = ApiCall::post(&["grains", grain.as_str(), "undelete"]);
+        let view: GrainView = ctx.json_about(GRAIN, grain, &call).await?;
         let (name, state) = (&view.metadata.name, grains::state(view.status.state).0);
         let was_trashed = trashed.iter().any(|it| it.metadata.id == view.metadata.id);
         let result = if was_trashed { "restored from" } else { "not in" };
@@ -383,10 +381,7 @@ pub(crate) async fn undelete(
 /// Shows which nodes could run a grain.
 pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<(), CommandFailure> {
     let view: PlacementView = match (&args.grain, &args.file) {
-        (Some(grain), _) => {
-            let read = ctx.read(ApiCall::get(&["grains", grain.as_str(), "placement"])).await;
-            ctx.with_name_hint(read, &[(GRAIN, grain)]).await?
-        }
+        (Some(grain), _) => ctx.read_object(GRAIN, grain, &["placement"]).await?,
         (None, Some(file)) => {
             let manifest = super::manifest::read_single_grain(file)?;
             ctx.client.send_for_json(&ApiCall::post(&["place"]).json(&manifest)).await?

@@ -16,8 +16,7 @@ use crate::render::services as render;
 /// Lists the services as the init system of the grain reports them.
 pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<(), CommandFailure> {
     let name = &args.grain.grain;
-    let read = ctx.read(ApiCall::get(&["grains", name.as_str(), "services"])).await;
-    let view: ServicesView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+    let view: ServicesView = ctx.read_object(GRAIN, name, &["services"]).await?;
     let nothing = "no services are listed; supported init systems are systemd, OpenRC and runit";
     show::list(ctx, &view.services, |_| render::grid(&view), &args.list, nothing)
 }

@@ -64,8 +64,7 @@ pub(super) async fn ls<K: Managed>(ctx: &Ctx, list: &ListArgs) -> Result<(), Com
 }
 
 pub(super) async fn info<K: Managed>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
-    let read = ctx.read(ApiCall::get(&[K::NOUN.plural, name.as_str()])).await;
-    let view: K::View = ctx.with_name_hint(read, &[(K::NOUN, name)]).await?;
+    let view: K::View = ctx.read_object(K::NOUN, name, &[]).await?;
     let grid = |theme| K::grid(std::slice::from_ref(&view), theme);
     show::one(ctx, &view, |theme| K::info(ctx, &view, theme), grid)
 }
@@ -77,8 +76,7 @@ pub(super) async fn rm<K: Kind>(
     remark: &str,
 ) -> Result<(), CommandFailure> {
     let path = [K::NOUN.plural, name.as_str()];
-    let read = ctx.client.send(&ApiCall::get(&path)).await;
-    let read = ctx.with_name_hint(read, &[(K::NOUN, name)]).await?;
+    let read = ctx.send_about(K::NOUN, name, &ApiCall::get(&path)).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
     ctx.print.note(&format!("{} {name} is removed{remark}", K::NOUN.word));
     Ok(())

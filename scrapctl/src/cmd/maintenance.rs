@@ -14,8 +14,7 @@ pub(crate) async fn maintenance(ctx: &Ctx, args: &MaintenanceArgs) -> Result<(),
     let body = MaintenanceBody { r#for: args.span, end: args.end };
     for grain in &args.grains.grains {
         let call = ApiCall::post(&["grains", grain.as_str(), "maintenance"]).json(&body);
-        let answer = ctx.client.send_for_json(&call).await;
-        let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, grain)]).await?;
+        let view: GrainView = ctx.json_about(GRAIN, grain, &call).await?;
         let name = &view.metadata.name;
         let message = match &view.status.maintenance {
             Some(maintenance) => format!(

@@ -5,8 +5,10 @@ use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Noun, Policies, Targets}
 use scrap_schema::problem::Code;
 use scrap_schema::strict::nearest;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::{Ctx, trash};
+use crate::client::ApiResponse;
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 
@@ -37,6 +39,38 @@ impl From<Named> for String {
 }
 
 impl Ctx {
+    /// Reads an object, or a resource below it, with [`Self::read`]. Adds a hint if the object does not exist.
+    pub(crate) async fn read_object<T: DeserializeOwned>(
+        &self,
+        noun: Noun,
+        name: &Name,
+        below: &[&str],
+    ) -> Result<T, CommandFailure> {
+        let mut path = vec![noun.plural, name.as_str()];
+        path.extend_from_slice(below);
+        self.with_name_hint(self.read(ApiCall::get(&path)).await, &[(noun, name)]).await
+    }
+
+    /// Sends a request about an object. Adds a hint if the object does not exist.
+    pub(crate) async fn send_about(
+        &self,
+        noun: Noun,
+        name: &Name,
+        call: &ApiCall,
+    ) -> Result<ApiResponse, CommandFailure> {
+        self.with_name_hint(self.client.send(call).await, &[(noun, name)]).await
+    }
+
+    /// Sends a request about an object, and decodes the response. Adds a hint if the object does not exist.
+    pub(crate) async fn json_about<T: DeserializeOwned>(
+        &self,
+        noun: Noun,
+        name: &Name,
+        call: &ApiCall,
+    ) -> Result<T, CommandFailure> {
+        self.with_name_hint(self.client.send_for_json(call).await, &[(noun, name)]).await
+    }
+
     /// If an object does not exist, adds the most similar existing name to the error as a hint.
     pub(crate) async fn with_name_hint<T>(
         &self,

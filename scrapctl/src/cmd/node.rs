@@ -44,8 +44,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 }
 
 async fn info(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
-    let read = ctx.read(ApiCall::get(&["nodes", node.as_str()])).await;
-    let view: NodeView = ctx.with_name_hint(read, &[(NODE, node)]).await?;
+    let view: NodeView = ctx.read_object(NODE, node, &[]).await?;
     show_one(ctx, &view)
 }
 
@@ -129,17 +128,15 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
 }
 
 async fn fence_test(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
-    let answer =
-        ctx.client.send_for_json(&ApiCall::post(&["nodes", node.as_str(), "fence-test"])).await;
-    let test: FenceTest = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
+    let call = ApiCall::post(&["nodes", node.as_str(), "fence-test"]);
+    let test: FenceTest = ctx.json_about(NODE, node, &call).await?;
     show::text(ctx, &test, |_| nodes::fence_test(&test))
 }
 
 async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
     let node = &args.node.node;
     let path = ["nodes", node.as_str()];
-    let response =
-        ctx.with_name_hint(ctx.client.send(&ApiCall::get(&path)).await, &[(NODE, node)]).await?;
+    let response = ctx.send_about(NODE, node, &ApiCall::get(&path)).await?;
     let view: NodeView = response.json()?;
     let call = ApiCall::delete(&path, response.etag.as_deref());
     let call = if args.leave_orphans { call.query("leaveOrphans", true) } else { call };

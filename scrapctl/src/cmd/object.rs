@@ -30,8 +30,7 @@ async fn get_kind<K: Object>(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFai
     let noun = K::NOUN;
     let objects: Vec<K::View> = match &args.name {
         Some(name) => {
-            let read = ctx.read(ApiCall::get(&[noun.plural, name.as_str()])).await;
-            vec![ctx.with_name_hint(read, &[(noun, name)]).await?]
+            vec![ctx.read_object(noun, name, &[]).await?]
         }
         None => ctx.read(ApiCall::get(&[noun.plural])).await?,
     };
@@ -72,8 +71,7 @@ pub(crate) async fn edit(ctx: &Ctx, args: &EditArgs) -> Result<(), CommandFailur
 async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     let noun = K::NOUN;
     let path = [noun.plural, name.as_str()];
-    let reply =
-        ctx.with_name_hint(ctx.client.send(&ApiCall::get(&path)).await, &[(noun, name)]).await?;
+    let reply = ctx.send_about(noun, name, &ApiCall::get(&path)).await?;
     let before = K::manifest(&reply.json()?);
     let etag = reply.etag.unwrap_or_default();
     let text = show::manifest(&before)?;

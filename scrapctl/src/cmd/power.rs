@@ -104,8 +104,7 @@ fn gives_up(why: &str) -> CommandFailure {
 pub(super) async fn wake(ctx: &Ctx, args: &WakeArgs) -> Result<(), CommandFailure> {
     let node = &args.node.node;
     let call = ApiCall::post(&["nodes", node.as_str(), "wake"]).json(&WakeBody { mac: args.mac });
-    let answer = ctx.client.send_for_json(&call).await;
-    let sent: WakeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
+    let sent: WakeView = ctx.json_about(NODE, node, &call).await?;
     let WakeView { mac, from, .. } = &sent;
     show::text(ctx, &sent, |_| {
         format!(

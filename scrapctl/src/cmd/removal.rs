@@ -28,8 +28,7 @@ async fn rm_snapshot(
     snapshot: &str,
 ) -> Result<(), CommandFailure> {
     let call = ApiCall::delete(&["grains", grain.as_str(), "snapshots", snapshot], None);
-    let plan = ctx.client.send_for_json(&call.clone().query("dryRun", true)).await;
-    let plan: DryRun = ctx.with_name_hint(plan, &[(GRAIN, grain)]).await?;
+    let plan: DryRun = ctx.json_about(GRAIN, grain, &call.clone().query("dryRun", true)).await?;
     if args.dry_run {
         return grain::show_plan(ctx, &plan);
     }

@@ -83,8 +83,7 @@ fn empty_value(args: &SecretSetArgs) -> CommandFailure {
 }
 
 async fn rm(ctx: &Ctx, secret: &Name) -> Result<(), CommandFailure> {
-    let answer = ctx.client.send(&ApiCall::delete(&["secrets", secret.as_str()], None)).await;
-    ctx.with_name_hint(answer, &[(SECRET, secret)]).await?;
+    ctx.send_about(SECRET, secret, &ApiCall::delete(&["secrets", secret.as_str()], None)).await?;
     ctx.print.note(&format!("secret {secret} is removed"));
     Ok(())
 }

@@ -21,8 +21,7 @@ const ADDITION: Duration = Duration::from_secs(3);
 /// Lists the snapshots of a grain. A table leaves out most of the automatic ones.
 pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<(), CommandFailure> {
     let name = &args.grain.grain;
-    let read = ctx.read(ApiCall::get(&["grains", name.as_str(), "snapshots"])).await;
-    let view: SnapshotsView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+    let view: SnapshotsView = ctx.read_object(GRAIN, name, &["snapshots"]).await?;
     let clock = ctx.clock();
     let (total, mut snapshots) = (view.snapshots.len(), view.snapshots);
     if ctx.is_for_people() && !args.all {
@@ -71,8 +70,7 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
         )
     })?;
     let call = ApiCall::get(&["grains", grain.as_str(), "snapshots"]).query("snapshot", until);
-    let read = ctx.client.send_for_json(&call).await;
-    let view: SnapshotsView = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
+    let view: SnapshotsView = ctx.json_about(GRAIN, grain, &call).await?;
     let Some(found) = view.snapshots.first() else {
         return Err(CommandFailure::local(format!("{grain} has no snapshot from before {text}")));
     };

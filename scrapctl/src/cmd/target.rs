@@ -126,8 +126,9 @@ async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure>
 }
 
 async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<(), CommandFailure> {
-    let sent = ctx.client.send(&ApiCall::post(&["targets", name.as_str(), action])).await;
-    ctx.with_name_hint(sent, &[(TARGET, name)]).await.map(drop)
+    ctx.send_about(TARGET, name, &ApiCall::post(&["targets", name.as_str(), action]))
+        .await
+        .map(drop)
 }
 
 async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {

@@ -44,8 +44,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 }
 
 async fn info(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
-    let read = ctx.read(ApiCall::get(&["templates", template.as_str()])).await;
-    let view: TemplateView = ctx.with_name_hint(read, &[(TEMPLATE, template)]).await?;
+    let view: TemplateView = ctx.read_object(TEMPLATE, template, &[]).await?;
     show_one(ctx, &view)
 }
 
@@ -61,8 +60,7 @@ fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<(), CommandFailure> {
 
 async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
     let path = ["templates", template.as_str()];
-    let read = ctx.client.send(&ApiCall::get(&path)).await;
-    let read = ctx.with_name_hint(read, &[(TEMPLATE, template)]).await?;
+    let read = ctx.send_about(TEMPLATE, template, &ApiCall::get(&path)).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
     ctx.print.note(&format!("template {template} is removed"));
     Ok(())

@@ -30,8 +30,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 }
 
 async fn revoke(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
-    let answer = ctx.client.send(&ApiCall::delete(&["tokens", token.as_str()], None)).await;
-    ctx.with_name_hint(answer, &[(TOKEN, token)]).await?;
+    ctx.send_about(TOKEN, token, &ApiCall::delete(&["tokens", token.as_str()], None)).await?;
     ctx.print.note(&format!("token {token} is revoked"));
     Ok(())
 }

@@ -129,9 +129,8 @@ async fn restore_files(
     id: &str,
 ) -> Result<(), CommandFailure> {
     let name = &args.grain;
-    let read =
-        ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await;
-    let view = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+    let call = ApiCall::get(&["grains", name.as_str()]);
+    let view: GrainView = ctx.json_about(GRAIN, name, &call).await?;
     if view.spec.template.is_isolated()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {
