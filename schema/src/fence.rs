@@ -98,14 +98,7 @@ pub enum Power {
     Off,
 }
 
-impl fmt::Display for Power {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::On => "on",
-            Self::Off => "off",
-        })
-    }
-}
+crate::text::display_as_serialized!(Power);
 
 /// The operator or program that has confirmed that a node is off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -6,7 +6,6 @@
 //! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -30,19 +29,7 @@ pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
 
 /// Role of a node.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    utoipa::ToSchema,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeRole {
     /// Runs grains and keeps copies.
@@ -102,15 +89,7 @@ impl RuntimeKind {
     }
 }
 
-impl fmt::Display for RuntimeKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Process => "process",
-            Self::Lxc => "lxc",
-            Self::Jail => "jail",
-        })
-    }
-}
+crate::text::display_as_serialized!(RuntimeKind);
 
 /// Facts about a node, measured when its daemon starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -347,19 +347,7 @@ impl Default for Failover {
 }
 
 /// Whether a failover is automatic.
-#[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Serialize,
-    Deserialize,
-    utoipa::ToSchema,
-)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailoverMode {
     /// The grain runs under the lease of its node. When this lease has expired, the cluster starts the grain on another

@@ -1,7 +1,5 @@
 //! The state of the storage of a node.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
@@ -47,17 +45,7 @@ impl PoolState {
     }
 }
 
-impl fmt::Display for PoolState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Online => "online",
-            Self::Degraded => "degraded",
-            Self::ReadOnly => "read-only",
-            Self::Suspended => "suspended",
-            Self::Faulted => "faulted",
-        })
-    }
-}
+crate::text::display_as_serialized!(PoolState);
 
 /// State of a node's storage. It is part of every renewal, and never in the log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -88,13 +88,9 @@ impl GrainSpec {
             // The template has its own init.
             (Template::Named(_), None) => {}
             (Template::Process, None) => {
-                let fault = FieldError::new(
-                    "/command",
-                    "a grain of the template `process` needs a command",
-                );
-                faults.push(
-                    fault.with_hint("name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`"),
-                );
+                let detail = "a grain of the template `process` needs a command";
+                let hint = "name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`";
+                faults.push(FieldError::new("/command", detail).with_hint(hint));
             }
             (Template::Named(_) | Template::Process, Some(_)) => {
                 faults.extend(arguments("/command", &self.command));
@@ -153,9 +149,8 @@ fn environment(env: &BTreeMap<String, String>) -> Vec<FieldError> {
         if let Some(reason) = bad_variable(name) {
             let detail = format!("`{}` is not a name for a variable: {reason}", truncate(name));
             let fault = FieldError::new(pointer(&path), detail);
-            faults.push(
-                fault.with_hint("choose another name: letters, digits and `_`, such as `PORT`"),
-            );
+            let hint = "choose another name: letters, digits and `_`, such as `PORT`";
+            faults.push(fault.with_hint(hint));
         }
         faults.extend(no_nul(value, &path));
     }
@@ -195,10 +190,8 @@ impl Validate for Resources {
             [("/memory", "memory", self.memory, MEMORY_MIN), ("/disk", "disk", self.disk, DISK_MIN)]
         {
             if size < least {
-                faults.push(FieldError::new(
-                    pointer,
-                    format!("{size} of {what} is less than the minimum of {least}"),
-                ));
+                let detail = format!("{size} of {what} is less than the minimum of {least}");
+                faults.push(FieldError::new(pointer, detail));
             }
         }
         if let Some(pids) = self.pids.filter(|pids| *pids < PIDS_MIN || *pids > PIDS_MAX) {
@@ -211,10 +204,8 @@ impl Validate for Resources {
         }
         if let Some(reserve) = self.reserve.filter(|reserve| *reserve > self.disk) {
             let detail = format!("{reserve} is more than `disk`, which is {}", self.disk);
-            faults.push(
-                FieldError::new("/reserve", detail)
-                    .with_hint("increase `disk`, or reduce `reserve`"),
-            );
+            let hint = "increase `disk`, or reduce `reserve`";
+            faults.push(FieldError::new("/reserve", detail).with_hint(hint));
         }
         if let Some(size) = self.record_size {
             let sound = size.0.is_power_of_two() && (RECORD_MIN..=RECORD_MAX).contains(&size);
@@ -292,9 +283,8 @@ impl Validate for Replicate {
                 "copies are made every {}, so an alert after {} would never end",
                 self.every, self.alert_after
             );
-            faults.push(
-                FieldError::new("/alertAfter", detail).with_hint("use several times `every`"),
-            );
+            let hint = "use several times `every`";
+            faults.push(FieldError::new("/alertAfter", detail).with_hint(hint));
         }
         faults
     }
@@ -353,10 +343,8 @@ impl Validate for FenceSpec {
 pub fn validate_labels(labels: &Labels) -> Vec<FieldError> {
     let mut faults = Vec::new();
     if labels.len() > LABELS_MAX {
-        faults.push(FieldError::new(
-            "",
-            format!("{} labels exceed the limit of {LABELS_MAX}", labels.len()),
-        ));
+        let detail = format!("{} labels exceed the limit of {LABELS_MAX}", labels.len());
+        faults.push(FieldError::new("", detail));
     }
     for (key, value) in labels {
         let at = pointer(&[PathSegment::Key(key.clone())]);
@@ -366,9 +354,8 @@ pub fn validate_labels(labels: &Labels) -> Vec<FieldError> {
         }
         if let Some(reason) = bad_label(value) {
             let detail = format!("`{}` is not a value for a label: {reason}", truncate(value));
-            faults.push(
-                FieldError::new(at, detail).with_hint("longer texts belong in `annotations`"),
-            );
+            let hint = "longer texts belong in `annotations`";
+            faults.push(FieldError::new(at, detail).with_hint(hint));
         }
     }
     faults
