@@ -265,11 +265,9 @@ pub(crate) fn addresses(texts: &[String]) -> Result<Vec<String>, CommandFailure>
 /// Normalises an address: `ada`, `ada:7272` and `https://ada:7272/` become `https://ada:7272`;
 /// `unix:/run/scrap/scrapd.sock` is unchanged.
 pub(crate) fn address(text: &str) -> Result<String, CommandFailure> {
-    let usage_error = |reason: &str| {
-        CommandFailure::usage_with_hint(
-            format!("`{text}` is not the address of a server: {reason}"),
-            "write `host:port`, such as `ada:7272`",
-        )
+    let usage_error = |reason: &str| CommandFailure::Usage {
+        message: format!("`{text}` is not the address of a server: {reason}"),
+        hint: Some("write `host:port`, such as `ada:7272`".to_owned()),
     };
     if let Some(path) = text.strip_prefix(SOCKET) {
         // The socket of a node on this machine.

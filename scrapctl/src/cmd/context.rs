@@ -134,11 +134,9 @@ fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context, Comman
 }
 
 fn config_path(path: Option<PathBuf>) -> Result<PathBuf, CommandFailure> {
-    path.ok_or_else(|| {
-        CommandFailure::local_with_hint(
-            "no path for the configuration file: HOME is not set",
-            "set SCRAP_CONFIG to a file",
-        )
+    path.ok_or_else(|| CommandFailure::Local {
+        message: "no path for the configuration file: HOME is not set".to_owned(),
+        hint: Some("set SCRAP_CONFIG to a file".to_owned()),
     })
 }
 

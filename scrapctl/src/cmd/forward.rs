@@ -76,11 +76,9 @@ async fn listen(
     ports: ForwardedPort,
 ) -> Result<TcpListener, CommandFailure> {
     let ForwardedPort { local, remote } = ports;
-    let failure = |error: std::io::Error| {
-        CommandFailure::local_with_hint(
-            format!("cannot accept connections on port {local} of this machine: {error}"),
-            format!("use another port here: scrapctl forward {grain} 0:{remote}"),
-        )
+    let failure = |error: std::io::Error| CommandFailure::Local {
+        message: format!("cannot accept connections on port {local} of this machine: {error}"),
+        hint: Some(format!("use another port here: scrapctl forward {grain} 0:{remote}")),
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).await.map_err(failure)?;
     let address = listener.local_addr().map_err(failure)?;

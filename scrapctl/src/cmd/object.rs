@@ -29,9 +29,7 @@ pub(crate) async fn get(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure>
 async fn get_kind<K: Object>(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
     let noun = K::NOUN;
     let objects: Vec<K::View> = match &args.name {
-        Some(name) => {
-            vec![ctx.read_object(noun, name, &[]).await?]
-        }
+        Some(name) => vec![ctx.read_object(noun, name, &[]).await?],
         None => ctx.read(ApiCall::get(&[noun.plural])).await?,
     };
     if args.bare {
@@ -158,11 +156,9 @@ fn run_editor(ctx: &Ctx, file: &Path) -> Result<(), CommandFailure> {
     let editor = ctx.settings.environment.editor.as_deref().unwrap_or("vi");
     let mut words = editor.split_whitespace();
     let program = words.next().unwrap_or("vi");
-    let failed = |reason: String| {
-        CommandFailure::local_with_hint(
-            format!("the editor `{editor}` {reason}"),
-            "set VISUAL or EDITOR to the editor that you want",
-        )
+    let failed = |reason: String| CommandFailure::Local {
+        message: format!("the editor `{editor}` {reason}"),
+        hint: Some("set VISUAL or EDITOR to the editor that you want".to_owned()),
     };
     let status = Command::new(program)
         .args(words)

@@ -126,9 +126,8 @@ async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure>
 }
 
 async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<(), CommandFailure> {
-    ctx.send_about(TARGET, name, &ApiCall::post(&["targets", name.as_str(), action]))
-        .await
-        .map(drop)
+    let call = ApiCall::post(&["targets", name.as_str(), action]);
+    ctx.send_about(TARGET, name, &call).await.map(drop)
 }
 
 async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {

@@ -41,11 +41,9 @@ pub(crate) fn load(path: Option<&Path>) -> Result<ConfigFile, CommandFailure> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ConfigFile::default()),
         Err(source) => return Err(CommandFailure::unreadable(path, source)),
     };
-    let text = decode_text(&bytes).map_err(|error| {
-        CommandFailure::usage_with_hint(
-            format!("configuration `{}`, line {}: {error}", path.display(), error.line),
-            SAVE_AS_UTF8.to_owned(),
-        )
+    let text = decode_text(&bytes).map_err(|error| CommandFailure::Usage {
+        message: format!("configuration `{}`, line {}: {error}", path.display(), error.line),
+        hint: Some(SAVE_AS_UTF8.to_owned()),
     })?;
     toml::from_str(&text).map_err(|error| CommandFailure::Usage {
         message: format!(

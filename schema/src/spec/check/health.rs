@@ -115,11 +115,11 @@ impl Validate for HttpCheck {
     fn validate(&self) -> Vec<FieldError> {
         let mut faults: Vec<FieldError> = port("/port", self.port).into_iter().collect();
         if !self.path.starts_with('/') {
-            let detail = format!("the path `{}` does not begin with `/`", truncate(&self.path));
-            faults.push(
-                FieldError::new("/path", detail)
-                    .with_hint(format!("write `/{}`", truncate(&self.path))),
+            let fault = FieldError::new(
+                "/path",
+                format!("the path `{}` does not begin with `/`", truncate(&self.path)),
             );
+            faults.push(fault.with_hint(format!("write `/{}`", truncate(&self.path))));
         }
         if self.path.len() > PATH_LENGTH_MAX
             || !self.path.bytes().all(|byte| byte.is_ascii_graphic())
@@ -127,8 +127,8 @@ impl Validate for HttpCheck {
             let detail = format!(
                 "the path must be at most {PATH_LENGTH_MAX} printable ASCII characters without spaces"
             );
-            let hint = "write other characters as %XX";
-            faults.push(FieldError::new("/path", detail).with_hint(hint));
+            faults
+                .push(FieldError::new("/path", detail).with_hint("write other characters as %XX"));
         }
         faults
     }

@@ -17,11 +17,11 @@ impl GrainSpec {
     pub(super) fn addresses(&self) -> Vec<FieldError> {
         let mut faults = Vec::new();
         if self.network.is_some() && !self.template.is_isolated() {
-            let detail = "a grain of the template `process` has no network of its own";
-            faults.push(
-                FieldError::new("/network", detail)
-                    .with_hint("remove it: the program uses the machine's addresses"),
+            let fault = FieldError::new(
+                "/network",
+                "a grain of the template `process` has no network of its own",
             );
+            faults.push(fault.with_hint("remove it: the program uses the machine's addresses"));
         }
         faults.extend(self.check_second_network());
         let rules = !self.ingress.is_empty() || self.egress != Egress::default_rules();
