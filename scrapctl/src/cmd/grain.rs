@@ -55,13 +55,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> 
     if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
         snapshots::add_automatic(ctx, &mut view).await;
     }
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        &view,
-        |theme| grains::info(&view, &clock, theme),
-        |theme| grains::grid(std::slice::from_ref(&view), theme),
-    )
+    show_one(ctx, &view)
 }
 
 /// Creates a grain.
@@ -315,7 +309,7 @@ pub(crate) fn accept_not_found(
     }
 }
 
-/// Prints a grain after a change.
+/// Prints a grain with all details.
 pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<(), CommandFailure> {
     let clock = ctx.clock();
     show::one(
