@@ -164,9 +164,7 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
             SourceValue::Text(word) => visitor.visit_enum(word.as_str().into_deserializer()),
             SourceValue::Map(entries) => match entries.as_slice() {
                 [entry] => visitor.visit_enum(EnumReader { entry }),
-                _ => Err(TypeMismatch::at(MismatchKind::Message(
-                    "exactly one key is expected here".to_owned(),
-                ))),
+                _ => Err(message("exactly one key is expected here")),
             },
             SourceValue::Null
             | SourceValue::Bool(_)
@@ -188,6 +186,10 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
     }
 }
 
+fn message(text: impl Into<String>) -> TypeMismatch {
+    TypeMismatch::at(MismatchKind::Message(text.into()))
+}
+
 fn is_true(written: &str) -> bool {
     written.eq_ignore_ascii_case("true")
 }
@@ -201,10 +203,7 @@ fn number<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Type
     {
         return match u64::from_str_radix(digits, radix) {
             Ok(value) => visitor.visit_u64(value),
-            Err(_) => Err(TypeMismatch::at(MismatchKind::Message(format!(
-                "the number {} is too large",
-                truncate(text)
-            )))),
+            Err(_) => Err(message(format!("the number {} is too large", truncate(text)))),
         };
     }
     if let Ok(value) = plus.parse() {
@@ -215,10 +214,7 @@ fn number<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Type
     }
     match plus.to_lowercase().replace(".inf", "inf").replace(".nan", "nan").parse() {
         Ok(value) => visitor.visit_f64(value),
-        Err(_) => Err(TypeMismatch::at(MismatchKind::Message(format!(
-            "{} is not a number",
-            truncate(text)
-        )))),
+        Err(_) => Err(message(format!("{} is not a number", truncate(text)))),
     }
 }
 
@@ -312,9 +308,7 @@ impl<'de> MapAccess<'de> for MapReader<'de> {
                 let value = seed.deserialize(&entry.value);
                 value.map_err(|mismatch| add_key(entry, entry.value.with_position(mismatch)))
             }
-            None => Err(TypeMismatch::at(MismatchKind::Message(
-                "a value was read before its key".to_owned(),
-            ))),
+            None => Err(message("a value was read before its key")),
         }
     }
 }
