@@ -1,4 +1,4 @@
-//! Works with the data of grains on this node: their streams, templates, snapshots, orphans, logs and terminals.
+//! Works with the data of grains on this node: their streams, templates, snapshots, orphans and logs.
 //!
 //! **Invariant:** `plan_node` or a request of a user has asked for everything that these modules change.
 
@@ -6,5 +6,4 @@ pub(crate) mod grain_log;
 pub mod orphans;
 pub mod snapshots;
 pub mod templates;
-pub mod terminal_session;
 pub mod transfer;

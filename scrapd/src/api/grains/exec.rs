@@ -17,7 +17,6 @@ use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::{Routed, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::state::Api;
-use crate::grains::terminal_session::Attach;
 
 /// Exit status if the program does not exist.
 const NOT_FOUND: i32 = 127;
@@ -54,13 +53,13 @@ pub(crate) async fn exec(
     // Only the program is recorded, because arguments may be secrets.
     let program = command.first().map_or("nothing", String::as_str);
     api.daemon.audit_buffer.record(&who, &format!("run {program} in grain {name}"), None);
-    if tty || user.is_some() {
-        let window = tty.then(|| window.unwrap_or_default());
-        let attach = Attach::Exec { command, env, user, window };
-        return terminal::attach(&api, (grain, &name), attach, (rest, input), closing).await;
+    let is_session = tty || user.is_some();
+    let tty = tty.then(|| window.unwrap_or_default());
+    let started = api.daemon.host.runtime.exec(Exec { grain, command, env, tty, user }).await;
+    if is_session {
+        return terminal::attach(&name, started, (rest, input), closing);
     }
-    let order = Exec { grain, command, env, tty: None, user: None };
-    let body = match api.daemon.host.runtime.exec(order).await {
+    let body = match started {
         Ok(started) => {
             tracing::info!(grain = name, "exec started");
             return Ok(running(started.child, rest, input, closing));

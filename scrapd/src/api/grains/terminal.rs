@@ -1,12 +1,15 @@
 //! Terminals inside grains: `/v1/grains/{name}/console`, and `exec` with a terminal or another user. Input and output
 //! consist of frames.
+//!
+//! **Invariant:** no shell of the machine is involved. A terminal session ends with its connection, and the program
+//! ends when its session is dropped.
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::Request;
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
+use scrap_host::runtime::{ExecChild, Runtime, RuntimeCause, RuntimeError, Terminal};
 use scrap_schema::api::{ConsoleBody, ExecEnd, Window, terminal};
-use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
 use scrap_schema::strict::strict_json;
 use tokio::io::AsyncWriteExt;
@@ -15,12 +18,11 @@ use super::exec_stream::{
     PAYLOAD, STDOUT, StreamedProgram, first_line, frames_response, read, running,
 };
 use crate::api::access::authorization;
-use crate::api::error::{ApiError, ApiResult, NO_PROGRAM, NO_USER, start_hint};
+use crate::api::error::{ApiError, ApiResult, NO_PROGRAM, NO_USER, from_runtime};
 use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::{Routed, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::state::Api;
-use crate::grains::terminal_session::{self, Attach, Session, SessionError, TerminalStream};
 use crate::logging::chain;
 
 /// Opens the console of a grain's system.
@@ -46,19 +48,18 @@ pub(crate) async fn console(
     let ConsoleBody { window } =
         if line.is_empty() { ConsoleBody::default() } else { strict_json(&line)? };
     api.daemon.audit_buffer.record(&who, &format!("console of grain {name}"), None);
-    attach(&api, (grain, &name), Attach::Console { window }, (rest, input), closing).await
+    let started = api.daemon.host.runtime.console(grain, window).await;
+    attach(&name, started, (rest, input), closing)
 }
 
-/// Starts a session and returns a response that streams it.
-pub(crate) async fn attach(
-    api: &Api,
-    (grain, name): (GrainId, &str),
-    attach: Attach,
+/// Returns a response that streams a session, or the reason why the runtime could not start it.
+pub(crate) fn attach(
+    name: &str,
+    started: Result<ExecChild, RuntimeError>,
     (rest, input): (Bytes, BodyDataStream),
     closing: StreamGuard,
 ) -> ApiResult {
-    let Session { child, terminal } =
-        terminal_session::attach(&api.daemon.host, (grain, name), attach).await?;
+    let ExecChild { child, terminal } = started.map_err(|error| session_error(&error, name))?;
     tracing::info!(grain = name, "session started");
     let Some(terminal) = terminal else {
         return Ok(running(child, rest, input, closing));
@@ -133,7 +134,7 @@ fn first(bytes: &[u8]) -> Result<Option<(TerminalInput, usize)>, ()> {
 /// A program with a terminal.
 struct TerminalSession {
     program: StreamedProgram,
-    terminal: Option<Box<dyn TerminalStream>>,
+    terminal: Option<Terminal>,
     typed: Option<InputFrames>,
     out: Vec<u8>,
 }
@@ -184,19 +185,28 @@ async fn next_input(typed: &mut Option<InputFrames>) -> TerminalInput {
     }
 }
 
-impl From<SessionError> for ApiError {
-    fn from(error: SessionError) -> Self {
-        let detail = chain(&error);
-        match error {
-            SessionError::Unsupported { hint, .. } => {
-                Self::new(Code::Unsupported, detail).hint(hint)
-            }
-            SessionError::NotRunning { name } => {
-                Self::new(Code::NotRunning, detail).hint(start_hint(&name))
-            }
-            SessionError::Program { .. } => Self::new(Code::BadRequest, detail).hint(NO_PROGRAM),
-            SessionError::NoUser { .. } => Self::new(Code::BadRequest, detail).hint(NO_USER),
-            SessionError::Failed { .. } => Self::internal(&detail),
+/// Returns the error for a session that cannot be opened.
+fn session_error(error: &RuntimeError, name: &str) -> ApiError {
+    match &error.cause {
+        RuntimeCause::NotRunning => from_runtime(error, name),
+        RuntimeCause::Program { program, source } => {
+            let why = chain(source);
+            let detail = format!("the program `{program}` of grain `{name}` cannot be run: {why}");
+            ApiError::new(Code::BadRequest, detail).hint(NO_PROGRAM)
+        }
+        RuntimeCause::NoUser { user, why } => {
+            let detail = format!("grain `{name}` has no user {user:?}: {why}");
+            ApiError::new(Code::BadRequest, detail).hint(NO_USER)
+        }
+        RuntimeCause::NotPossible { what, hint } => {
+            let detail = format!("grain `{name}` does not support this: {what}");
+            ApiError::new(Code::Unsupported, detail).hint(hint.replace("GRAIN", name))
+        }
+        RuntimeCause::NotReady { .. }
+        | RuntimeCause::Stale { .. }
+        | RuntimeCause::StillAlive { .. }
+        | RuntimeCause::Io { .. } => {
+            ApiError::internal(format!("cannot open a session in grain `{name}`: {}", chain(error)))
         }
     }
 }
