@@ -268,7 +268,6 @@ impl From<OrphanError> for ApiError {
     fn from(error: OrphanError) -> Self {
         let detail = chain(&error);
         match error {
-            OrphanError::Unsupported { .. } => Self::new(Code::Unsupported, detail),
             OrphanError::NotHere => {
                 Self::new(Code::NotFound, detail).hint("`scrapctl orphan ls` lists orphans")
             }

@@ -21,12 +21,6 @@ use crate::logging::chain;
 /// Why the content of an orphan cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum OrphanError {
-    /// The storage of this node does not support it.
-    #[error("the storage of this node does not support this: {why}")]
-    Unsupported {
-        /// The missing feature.
-        why: String,
-    },
     /// The orphan is not on this node.
     #[error("the orphan is not on this node")]
     NotHere,

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use scrap_host_os::clock;
-use scrap_host_os::processes::Usage;
 use scrap_schema::id::GrainId;
 
 use super::{MemRuntime, lock};
@@ -42,11 +41,6 @@ impl MemRuntime {
     /// Sets whether the processes of this grain survive every kill.
     pub fn set_unkillable(&self, grain: GrainId, unkillable: bool) {
         self.change(grain, |row| row.unkillable = unkillable);
-    }
-
-    /// Sets the resource usage of the grain.
-    pub fn set_usage(&self, grain: GrainId, usage: Usage) {
-        self.change(grain, |row| row.usage = usage);
     }
 
     /// Appends text to the log of the grain.
