@@ -13,40 +13,19 @@ const MEMORY_MAX: u64 = 256 << 20;
 pub fn decompress(mut input: impl Read + Send + 'static) -> io::Result<Box<dyn Read + Send>> {
     let mut head = Vec::with_capacity(6);
     input.by_ref().take(6).read_to_end(&mut head)?;
-    let kind = detect_compression(&head);
-    let archive = Cursor::new(head).chain(input);
-    Ok(match kind {
-        ArchiveCompression::Plain => Box::new(archive),
-        ArchiveCompression::Zstd => {
+    let archive = Cursor::new(head.clone()).chain(input);
+    Ok(match head.as_slice() {
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
             let mut decoder = zstd::stream::read::Decoder::new(archive)?;
             decoder.window_log_max(WINDOW_LOG_MAX)?;
             Box::new(decoder)
         }
-        ArchiveCompression::Xz => {
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => {
             let flags = liblzma::stream::CONCATENATED;
             let stream = liblzma::stream::Stream::new_stream_decoder(MEMORY_MAX, flags)?;
             Box::new(liblzma::read::XzDecoder::new_stream(archive, stream))
         }
-        ArchiveCompression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(archive)),
+        [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(archive)),
+        _ => Box::new(archive),
     })
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ArchiveCompression {
-    Plain,
-    Zstd,
-    Xz,
-    Gzip,
-}
-
-fn detect_compression(head: &[u8]) -> ArchiveCompression {
-    if head.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) {
-        ArchiveCompression::Zstd
-    } else if head.starts_with(&[0xfd, b'7', b'z', b'X', b'Z', 0]) {
-        ArchiveCompression::Xz
-    } else if head.starts_with(&[0x1f, 0x8b]) {
-        ArchiveCompression::Gzip
-    } else {
-        ArchiveCompression::Plain
-    }
 }
