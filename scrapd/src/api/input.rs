@@ -142,6 +142,11 @@ impl QueryParams {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
+    /// Returns the parameter `path`. The default is the root of the grain.
+    pub(super) fn path(&self) -> &str {
+        self.text("path").filter(|path| !path.is_empty()).unwrap_or("/")
+    }
+
     /// Returns a boolean parameter. A key without a value means `true`.
     pub(super) fn flag(&self, key: &str) -> ApiResult<bool> {
         match self.text(key) {

@@ -72,7 +72,7 @@ async fn locate(
     query: &QueryParams,
     request: Request,
 ) -> ApiResult<Result<Wanted, Response>> {
-    let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+    let path = query.path().to_owned();
     let (wanted, node) = api.read(|cluster| {
         let entry = backups::find(cluster, id)?;
         let (target, definition) =

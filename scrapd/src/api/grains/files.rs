@@ -139,7 +139,7 @@ pub(crate) async fn download(
     request: Request,
 ) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
-    let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/");
+    let path = query.path();
     let copy = FileCopy::Read { path: path_in_grain(path)?, packed: accepts_packed_file(&request) };
     let (grain, name, request) = match route_to_owner(api, name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),

@@ -58,12 +58,8 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
     let damaged = verified
         .clone()
         .map(|(name, it)| labels(name, it, u8::from(it.damage.is_some()).to_string()));
-    metrics.add(
-        "scrap_backup_target_damaged",
-        Gauge,
-        "1 if damaged data were found on the target",
-        damaged,
-    );
+    let help = "1 if damaged data were found on the target";
+    metrics.add("scrap_backup_target_damaged", Gauge, help, damaged);
     let times = verified.filter_map(|(name, it)| Some(labels(name, it, unix_time(it.at?))));
     let help = "When the last verification of the target ended";
     metrics.add("scrap_backup_target_verified_timestamp_seconds", Gauge, help, times);
@@ -74,18 +70,10 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
             u8::from(disk.released.is_some()),
         ))
     });
-    metrics.add(
-        "scrap_backup_disk_done",
-        Gauge,
-        "1 if the removable disk can be unplugged",
-        released,
-    );
+    let help = "1 if the removable disk can be unplugged";
+    metrics.add("scrap_backup_disk_done", Gauge, help, released);
     let without = backup_summary(input).without_backup;
     let without = without.iter().map(|grain| sample([("grain", grain.as_str())], 1));
-    metrics.add(
-        "scrap_grain_without_backup",
-        Gauge,
-        "1 for each grain that has no good backup",
-        without,
-    );
+    let help = "1 for each grain that has no good backup";
+    metrics.add("scrap_grain_without_backup", Gauge, help, without);
 }

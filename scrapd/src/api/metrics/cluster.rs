@@ -23,12 +23,8 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let count = |code| reasons.iter().filter(|reason| &reason.code == code).count();
     let codes: BTreeSet<_> = reasons.iter().map(|reason| &reason.code).collect();
     let codes = codes.into_iter().map(|code| sample([("code", &code.to_string())], count(code)));
-    metrics.add(
-        "scrap_cluster_findings",
-        Gauge,
-        "Number of reasons of scrapctl status, by code",
-        codes,
-    );
+    let help = "Number of reasons of scrapctl status, by code";
+    metrics.add("scrap_cluster_findings", Gauge, help, codes);
     let nodes = input.cluster.nodes.values();
     let nodes = nodes
         .map(|node| sample([("node", node.name.as_str())], u8::from(input.is_online(node.id))));

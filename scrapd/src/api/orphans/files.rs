@@ -49,7 +49,7 @@ impl Wanted {
         query: &QueryParams,
         request: Request,
     ) -> ApiResult<Result<Self, Response>> {
-        let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+        let path = query.path().to_owned();
         require_upgrade(&api, find(&api, &id)?.key.node)?;
         let who = authorization::count_audited_action(&api, &request)?;
         Ok(match locate(&api, &id, request).await? {

@@ -141,7 +141,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Result<Wan
         return Err(ApiError::bad_value(Code::BadRequest, "/query/snapshot", detail)
             .hint(format!("`scrapctl snapshots {}` lists the snapshots", short(name))));
     };
-    let path = query.text("path").filter(|path| !path.is_empty()).unwrap_or("/").to_owned();
+    let path = query.path().to_owned();
     let (grain, name, request) = match route_to_owner(api, name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(Err(response)),

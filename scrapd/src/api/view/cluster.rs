@@ -46,6 +46,6 @@ fn waiting(input: &ViewInput<'_>) -> Vec<WaitingView> {
     waiting.map(|held| blocked(input, held)).collect()
 }
 
-fn to_u32(count: usize) -> u32 {
+pub(super) fn to_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

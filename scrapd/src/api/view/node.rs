@@ -17,13 +17,10 @@ pub(crate) fn node(input: &ViewInput<'_>, node: &Node) -> NodeView {
         api_version: API_VERSION.to_owned(),
         kind: "Node".to_owned(),
         metadata: MetadataView {
-            name: node.name.clone(),
             id: Some(node.id.to_string()),
             labels: node.labels.clone(),
-            annotations: BTreeMap::new(),
             created: Some(node.created),
-            modify_index: node.modified,
-            generation: None,
+            ..MetadataView::plain(&node.name, node.modified)
         },
         spec: node.spec.clone(),
         status: status(input, node),

@@ -8,6 +8,7 @@ use scrap_decide::quorum_report::NodeLossImpact;
 use scrap_schema::api::{MemberView, QuorumView, missing_upgrades};
 use scrap_schema::id::NodeId;
 
+use super::cluster::to_u32;
 use super::node;
 
 /// The progress of the members, as far as this node knows.
@@ -42,10 +43,6 @@ pub(crate) fn quorum(input: &ViewInput<'_>, part: &MembershipProgress) -> Option
         members,
         upgrades: missing_upgrades(versions.collect()),
     })
-}
-
-fn to_u32(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 fn member(
