@@ -431,7 +431,7 @@ pub(super) const NO_PROGRAM: &str =
 pub(super) const NO_USER: &str = "use a user from /etc/passwd of the grain, or a numeric `uid:gid`";
 
 /// Returns the hint for a request that needs a running grain.
-pub(super) fn start_hint(name: &str) -> String {
+fn start_hint(name: &str) -> String {
     format!(
         "start it with `scrapctl start {name}`, or see why it does not run: `scrapctl info {name}`"
     )
