@@ -52,9 +52,7 @@ pub fn is_on_behalf_of_user(command: &Command) -> bool {
 pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
     match command.needs().and_then(|feature| cluster.outdated_member(feature.since())) {
         None => Ok(()),
-        Some(node) => {
-            Err(Refusal::NodeUnfit { node: node.name.to_string(), why: IS_OUTDATED.to_owned() })
-        }
+        Some(node) => Err(Refusal::node_unfit(&node.name, IS_OUTDATED)),
     }
 }
 

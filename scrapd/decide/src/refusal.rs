@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** a refusal is a value: the log entry stays and changes no object.
 
-use scrap_schema::id::{Epoch, Name};
+use scrap_schema::id::{Epoch, Name, OperationId};
 use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -114,19 +114,47 @@ pub const ORPHANS: &str = "orphans that exist only there";
 pub const UNCOPIED_DATA: &str = "data that exists only there";
 
 impl Refusal {
+    pub(crate) fn not_found(what: &str, name: impl ToString) -> Self {
+        Self::NotFound { what: what.to_owned(), name: name.to_string() }
+    }
+
+    pub(crate) fn name_taken(what: &str, name: &Name) -> Self {
+        Self::NameTaken { what: what.to_owned(), name: name.clone() }
+    }
+
+    pub(crate) fn busy(what: &str, name: &Name, operation: OperationId) -> Self {
+        Self::Busy { what: what.to_owned(), name: name.clone(), operation: operation.to_string() }
+    }
+
+    pub(crate) fn wrong_state(grain: &Name, is: impl Into<String>) -> Self {
+        Self::WrongState { name: grain.clone(), is: is.into() }
+    }
+
+    pub(crate) fn in_use(what: &str, name: impl ToString, by: String) -> Self {
+        Self::InUse { what: what.to_owned(), name: name.to_string(), by }
+    }
+
+    pub(crate) fn node_unfit(node: impl ToString, why: &str) -> Self {
+        Self::NodeUnfit { node: node.to_string(), why: why.to_owned() }
+    }
+
+    pub(crate) fn no_cluster() -> Self {
+        Self::out_of_date("there is no cluster yet")
+    }
+
     /// Returns the refusal "there is no grain".
     pub(crate) fn no_grain(name: impl ToString) -> Self {
-        Self::NotFound { what: "grain".to_owned(), name: name.to_string() }
+        Self::not_found("grain", name)
     }
 
     /// Returns the refusal "there is no node".
     pub(crate) fn no_node(name: impl ToString) -> Self {
-        Self::NotFound { what: "node".to_owned(), name: name.to_string() }
+        Self::not_found("node", name)
     }
 
     /// Returns the refusal for a node that is drained already.
     pub(crate) fn drained(node: impl ToString) -> Self {
-        Self::NodeUnfit { node: node.to_string(), why: IS_DRAINED.to_owned() }
+        Self::node_unfit(node, IS_DRAINED)
     }
 
     /// Returns the refusal for a command that does not match the present state.

@@ -81,8 +81,7 @@ fn addresses(
     requested: &GrainNetwork,
     held: AddressPair,
 ) -> Result<AddressPair, Refusal> {
-    let missing =
-        || Refusal::NotFound { what: "network".to_owned(), name: requested.name.to_string() };
+    let missing = || Refusal::not_found("network", &requested.name);
     let network = &cluster.networks.get(&requested.name).ok_or_else(missing)?.network;
     let pools = AddressPools { cluster, id, name: &requested.name, network };
     let v4 = pools.choose(true, requested.address.map(IpAddr::V4), held.v4.map(IpAddr::V4))?;
@@ -109,10 +108,10 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
         || changes(grain.second_addresses, allocation.second);
     let at_rest = grain.started.is_none() && (!grain.should_run() || grain.owner.is_none());
     match gives_up && !at_rest {
-        true => Err(Refusal::WrongState {
-            name: grain.name.clone(),
-            is: "running: an address can be changed only while the grain is stopped".to_owned(),
-        }),
+        true => Err(Refusal::wrong_state(
+            &grain.name,
+            "running: an address can be changed only while the grain is stopped",
+        )),
         false => Ok(()),
     }
 }
@@ -137,7 +136,7 @@ fn template(
     let Some(name) = spec.template.name() else { return Ok(None) };
     match cluster.template_named(name) {
         Some(template) => Ok(Some(template.id)),
-        None => Err(Refusal::NotFound { what: "template".to_owned(), name: name.to_string() }),
+        None => Err(Refusal::not_found("template", name)),
     }
 }
 
@@ -153,7 +152,7 @@ fn ids(cluster: &Cluster, id: GrainId, held: Option<&Grain>, count: u32) -> Resu
                 "{HAS_FIXED_IDS} {} user ids, because its files use them",
                 grain.spec.ids()
             );
-            return Err(Refusal::WrongState { name: grain.name.clone(), is });
+            return Err(Refusal::wrong_state(&grain.name, is));
         }
     }
     lowest_free_ids(cluster, id, count)

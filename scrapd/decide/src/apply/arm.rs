@@ -23,9 +23,7 @@ fn setting_for_change<'a>(
         }
         None => {
             change.touch(Key::Identity);
-            let identity = change.cluster.identity.as_mut();
-            let identity =
-                identity.ok_or_else(|| Refusal::out_of_date("there is no cluster yet"))?;
+            let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
             Ok((&mut identity.disarmed, "the cluster".to_owned()))
         }
     }
@@ -37,15 +35,9 @@ fn present_setting(
     node: Option<NodeId>,
 ) -> Result<Option<Disarmed>, Refusal> {
     match node {
-        Some(id) => {
-            let node = change.cluster.nodes.get(&id).ok_or_else(|| Refusal::no_node(id))?;
-            Ok(node.disarmed.clone())
-        }
+        Some(id) => Ok(change.node(id)?.disarmed.clone()),
         None => {
-            let identity = change.cluster.identity.as_ref();
-            let identity =
-                identity.ok_or_else(|| Refusal::out_of_date("there is no cluster yet"))?;
-            Ok(identity.disarmed.clone())
+            Ok(change.cluster.identity.as_ref().ok_or_else(Refusal::no_cluster)?.disarmed.clone())
         }
     }
 }

@@ -17,7 +17,7 @@ use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Span;
 
-use self::failures::{no_backup, no_target, protected};
+use self::failures::protected;
 use super::change::{EventSubject, StateChange};
 use crate::cluster::{Cluster, DaemonVersion, Key, Outcome, Series, TargetState, Task};
 use crate::refusal::Refusal;
@@ -82,12 +82,13 @@ pub(super) fn apply(
 
 impl StateChange<'_> {
     fn target(&self, name: &Name) -> Result<&TargetState, Refusal> {
-        self.cluster.targets.get(name).ok_or_else(|| no_target(name))
+        self.cluster.targets.get(name).ok_or_else(|| Refusal::not_found("target", name))
     }
 
     /// Returns a target for a change, and marks its row as changed.
     fn target_mut(&mut self, name: &Name) -> Result<&mut TargetState, Refusal> {
-        let target = self.cluster.targets.get_mut(name).ok_or_else(|| no_target(name))?;
+        let target =
+            self.cluster.targets.get_mut(name).ok_or_else(|| Refusal::not_found("target", name))?;
         self.changed_rows.insert(Key::Target(name.clone()));
         Ok(target)
     }
@@ -177,8 +178,7 @@ impl StateChange<'_> {
 }
 
 fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcome, Refusal> {
-    let identity = change.cluster.identity.as_mut();
-    let identity = identity.ok_or_else(|| Refusal::out_of_date("there is no cluster yet"))?;
+    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
     identity.recovery_key = Some(sealed.to_owned());
     change.touch(Key::Identity);
     for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
@@ -195,8 +195,7 @@ fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcom
 }
 
 fn set_origin(change: &mut StateChange<'_>, origin: Origin) -> Result<Outcome, Refusal> {
-    let identity = change.cluster.identity.as_mut();
-    let identity = identity.ok_or_else(|| Refusal::out_of_date("there is no cluster yet"))?;
+    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
     let before = identity.origin.replace(origin);
     change.touch(Key::Identity);
     // A later recovery reads the relation from the saved configuration.
@@ -286,7 +285,7 @@ fn requested_targets(
 /// Returns the target and the series of each backup.
 fn places(cluster: &Cluster, backups: &[Guid]) -> Result<Vec<(Name, GrainId, Guid)>, Refusal> {
     let place = |id: &Guid| {
-        let entry = find_backup(cluster, *id).ok_or_else(|| no_backup(*id))?;
+        let entry = find_backup(cluster, *id).ok_or_else(|| Refusal::not_found("backup", *id))?;
         Ok((entry.target.clone(), entry.series.record.id, *id))
     };
     backups.iter().map(place).collect()

@@ -30,7 +30,7 @@ pub(super) fn insert(
     stage: Stage,
 ) -> Result<(), Refusal> {
     if change.cluster.names.contains_key(&definition.name) {
-        return Err(Refusal::NameTaken { what: "grain".to_owned(), name: definition.name.clone() });
+        return Err(Refusal::name_taken("grain", &definition.name));
     }
     if change.cluster.grains.contains_key(&id) || change.cluster.purged.contains(&id) {
         return Err(Refusal::out_of_date("the id of the grain is already in use"));
@@ -92,7 +92,7 @@ fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusa
     if change.cluster.policies.contains_key(&spec.policy) {
         Ok(())
     } else {
-        Err(Refusal::NotFound { what: "policy".to_owned(), name: spec.policy.to_string() })
+        Err(Refusal::not_found("policy", &spec.policy))
     }
 }
 
@@ -100,11 +100,7 @@ fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusa
 pub(super) fn not_busy(grain: &Grain) -> Result<(), Refusal> {
     match grain.operation {
         None => Ok(()),
-        Some(operation) => Err(Refusal::Busy {
-            what: "grain".to_owned(),
-            name: grain.name.clone(),
-            operation: operation.to_string(),
-        }),
+        Some(operation) => Err(Refusal::busy("grain", &grain.name, operation)),
     }
 }
 
@@ -150,9 +146,7 @@ fn only_waits_for_start(cluster: &Cluster, grain: &Grain, running: &Operation) -
 pub(super) fn not_trashed(grain: &Grain) -> Result<(), Refusal> {
     match grain.trashed_until {
         None => Ok(()),
-        Some(_) => {
-            Err(Refusal::WrongState { name: grain.name.clone(), is: "in the trash".to_owned() })
-        }
+        Some(_) => Err(Refusal::wrong_state(&grain.name, "in the trash")),
     }
 }
 
@@ -346,7 +340,7 @@ pub(super) fn undelete(change: &mut StateChange<'_>, id: GrainId) -> Result<Outc
     }
     let name: Name = grain.name.clone();
     if change.cluster.names.contains_key(&name) {
-        return Err(Refusal::NameTaken { what: "grain".to_owned(), name });
+        return Err(Refusal::name_taken("grain", &name));
     }
     let index = change.index;
     let grain = change.grain_mut(id)?;
@@ -367,15 +361,11 @@ pub(super) fn purge(
     let grain = change.grain(id)?;
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
     not_busy(grain)?;
-    let name = grain.name.clone();
     if grain.trashed_until.is_none() {
-        return Err(Refusal::WrongState { name, is: "not in the trash".to_owned() });
+        return Err(Refusal::wrong_state(&grain.name, "not in the trash"));
     }
     if may_run(change.cluster, grain) {
-        return Err(Refusal::WrongState {
-            name,
-            is: "still running: it is being stopped".to_owned(),
-        });
+        return Err(Refusal::wrong_state(&grain.name, "still running: it is being stopped"));
     }
     remove_permanently(change, id)?;
     Ok(Outcome::Done)

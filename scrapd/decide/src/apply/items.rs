@@ -162,10 +162,9 @@ fn grain(
 /// create an empty grain.
 fn refuse_former_name(cluster: &Cluster, name: &Name) -> Result<(), Refusal> {
     match cluster.grain_formerly_named(name) {
-        Some(renamed) => Err(Refusal::WrongState {
-            name: name.clone(),
-            is: format!("{IS_RENAMED} `{}` now", renamed.name),
-        }),
+        Some(renamed) => {
+            Err(Refusal::wrong_state(name, format!("{IS_RENAMED} `{}` now", renamed.name)))
+        }
         None => Ok(()),
     }
 }

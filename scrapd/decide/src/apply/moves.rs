@@ -32,9 +32,7 @@ pub(super) fn begin_migration(
     if grain.operation.is_some_and(|held| held != operation) {
         return Err(Refusal::out_of_date("another operation works on the grain"));
     }
-    if !change.cluster.nodes.contains_key(&to) {
-        return Err(Refusal::no_node(to));
-    }
+    change.node(to)?;
     let running = change.cluster.operations.get(&operation);
     let running = running.filter(|running| !running.state.is_final());
     let drain = match running.map(|running| &running.work) {

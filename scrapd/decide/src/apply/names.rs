@@ -40,7 +40,7 @@ fn rename_grain(
     // Several grains in the trash can have the same name.
     let is_live = grain.trashed_until.is_none();
     if is_live && change.cluster.names.contains_key(to) {
-        return Err(Refusal::NameTaken { what: "grain".to_owned(), name: to.clone() });
+        return Err(Refusal::name_taken("grain", to));
     }
     if is_live {
         change.cluster.names.remove(from);
@@ -121,10 +121,10 @@ fn grains_that_prefer(cluster: &Cluster, node: &Name) -> Vec<GrainId> {
 /// Returns the refusal for a name that a node has, or with which it has joined.
 pub(super) fn name_of_node_taken(node: &Node, name: &Name) -> Refusal {
     if node.name == *name {
-        return Refusal::NameTaken { what: "node".to_owned(), name: name.clone() };
+        return Refusal::name_taken("node", name);
     }
     let by = format!("node {}, which has joined with it", node.name);
-    Refusal::InUse { what: "name".to_owned(), name: name.to_string(), by }
+    Refusal::in_use("name", name, by)
 }
 
 #[cfg(test)]

@@ -87,11 +87,11 @@ fn check_address_kept(grain: &Grain, name: &Name, network: &NetworkSpec) -> Resu
     };
     let mut addresses = grain.addresses_in(name).addresses();
     match addresses.find(|address| !still_contains(*address)) {
-        Some(address) => Err(Refusal::InUse {
-            what: "network".to_owned(),
-            name: name.to_string(),
-            by: format!("{} with {address}", grain.display_name()),
-        }),
+        Some(address) => Err(Refusal::in_use(
+            "network",
+            name,
+            format!("{} with {address}", grain.display_name()),
+        )),
         None => Ok(()),
     }
 }
@@ -101,16 +101,12 @@ pub(super) fn delete(
     name: &Name,
     if_index: Option<u64>,
 ) -> Result<Outcome, Refusal> {
-    let missing = || Refusal::NotFound { what: "network".to_owned(), name: name.to_string() };
+    let missing = || Refusal::not_found("network", name);
     let state = change.cluster.networks.get(name).ok_or_else(missing)?;
     unchanged_since("network", name, state.modified, if_index)?;
     let users: Vec<String> = users(change.cluster, name).map(Grain::display_name).collect();
     if !users.is_empty() {
-        return Err(Refusal::InUse {
-            what: "network".to_owned(),
-            name: name.to_string(),
-            by: super::templates::several(&users),
-        });
+        return Err(Refusal::in_use("network", name, super::templates::several(&users)));
     }
     change.cluster.networks.remove(name);
     change.touch(Key::Network(name.clone()));

@@ -77,9 +77,10 @@ fn register(
 ) -> Result<Outcome, Refusal> {
     let index = change.index;
     if change.cluster.is_stale_generation(change.node(id)?) {
-        let why = "was excluded when the cluster was recovered".to_owned();
-        let node = change.cluster.node_name(id);
-        return Err(Refusal::NodeUnfit { node, why });
+        return Err(Refusal::node_unfit(
+            change.cluster.node_name(id),
+            "was excluded when the cluster was recovered",
+        ));
     }
     let node = change.node(id)?;
     if node.boot == Some(start.boot) && node.liveness.is_online() {
@@ -181,7 +182,7 @@ fn report_host_alert(
 
 fn cordon(change: &mut StateChange<'_>, id: NodeId, cordoned: bool) -> Result<Outcome, Refusal> {
     let index = change.index;
-    let node = change.cluster.nodes.get(&id).ok_or_else(|| Refusal::no_node(id))?;
+    let node = change.node(id)?;
     if node.spec.cordoned == cordoned {
         return Ok(Outcome::Unchanged);
     }
@@ -205,7 +206,7 @@ pub(super) fn update(
     spec: &NodeSpec,
 ) -> Result<Outcome, Refusal> {
     let index = change.index;
-    let node = change.cluster.nodes.get(&id).ok_or_else(|| Refusal::no_node(id))?;
+    let node = change.node(id)?;
     unchanged_since("node", &node.name, node.modified, if_index)?;
     if node.labels == *labels && node.spec == *spec {
         return Ok(Outcome::Unchanged);
@@ -220,17 +221,13 @@ pub(super) fn update(
 }
 
 fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal> {
-    let node = change.cluster.nodes.get(&id).ok_or_else(|| Refusal::no_node(id))?;
+    let node = change.node(id)?;
     let Some(operation) = node.drain else {
         return Ok(Outcome::Unchanged);
     };
     let running = change.cluster.operations.get(&operation);
     if let Some(operation) = running.filter(|operation| !operation.state.is_final()) {
-        return Err(Refusal::Busy {
-            what: "node".to_owned(),
-            name: node.name.clone(),
-            operation: operation.id.to_string(),
-        });
+        return Err(Refusal::busy("node", &node.name, operation.id));
     }
     let node = change.node_mut(id)?;
     node.drain = None;

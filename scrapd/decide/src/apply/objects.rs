@@ -36,7 +36,7 @@ pub(super) fn delete(
     if_index: Option<u64>,
 ) -> Result<Outcome, Refusal> {
     let (word, key) = (words_of(kind).0, (kind.to_owned(), name.clone()));
-    let missing = || Refusal::NotFound { what: word.to_owned(), name: name.to_string() };
+    let missing = || Refusal::not_found(word, name);
     let state = change.cluster.objects.get(&key).ok_or_else(missing)?;
     unchanged_since(word, name, state.modified, if_index)?;
     change.cluster.objects.remove(&key);

@@ -54,7 +54,7 @@ pub(super) fn running<'a>(
     change: &'a StateChange<'_>,
     id: OperationId,
 ) -> Result<&'a Operation, Refusal> {
-    let missing = || Refusal::NotFound { what: "operation".to_owned(), name: id.to_string() };
+    let missing = || Refusal::not_found("operation", id);
     let operation = change.cluster.operations.get(&id).ok_or_else(missing)?;
     if operation.state.is_final() {
         return Err(Refusal::out_of_date(format!("operation {id} has ended")));

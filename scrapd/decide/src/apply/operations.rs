@@ -233,15 +233,12 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
 }
 
 fn drain(change: &mut StateChange<'_>, id: OperationId, node: NodeId) -> Result<(), Refusal> {
-    let before = change.cluster.nodes.get(&node).ok_or_else(|| Refusal::no_node(node))?;
+    let before = change.node(node)?;
     let name = before.name.clone();
     if let Some(operation) = before.drain {
         let running = change.cluster.operations.get(&operation);
         return Err(match running.is_some_and(|operation| !operation.state.is_final()) {
-            true => {
-                let operation = operation.to_string();
-                Refusal::Busy { what: "node".to_owned(), name, operation }
-            }
+            true => Refusal::busy("node", &name, operation),
             false => Refusal::drained(name),
         });
     }
@@ -289,7 +286,7 @@ fn clone(
 }
 
 fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refusal> {
-    let missing = || Refusal::NotFound { what: "operation".to_owned(), name: id.to_string() };
+    let missing = || Refusal::not_found("operation", id);
     let operation = change.cluster.operations.get(&id).ok_or_else(missing)?;
     if operation.state == OperationState::Cancelled {
         return Ok(Outcome::Unchanged);

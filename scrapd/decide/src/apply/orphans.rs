@@ -26,6 +26,10 @@ fn display_id(cluster: &Cluster, key: OrphanKey) -> String {
     format!("{}.{}@{}", key.grain, key.epoch, cluster.node_name(key.node))
 }
 
+fn key_of(work: &Work) -> Result<OrphanKey, Refusal> {
+    orphan_of(work).ok_or_else(|| Refusal::out_of_date("the operation concerns no orphan"))
+}
+
 /// Returns an orphan that can be used: its node is a member, and no operation uses it.
 fn available_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusal> {
     let orphan = idle_orphan(cluster, key)?;
@@ -40,16 +44,14 @@ fn available_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusa
 
 /// Returns an orphan that no operation uses.
 fn idle_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusal> {
-    let missing =
-        || Refusal::NotFound { what: "orphan".to_owned(), name: display_id(cluster, key) };
+    let missing = || Refusal::not_found("orphan", display_id(cluster, key));
     let orphan = cluster.orphans.get(&key).ok_or_else(missing)?;
     let mut running = cluster.operations.values().filter(|it| !it.state.is_final());
     match running.find(|operation| orphan_of(&operation.work) == Some(key)) {
-        Some(operation) => Err(Refusal::InUse {
-            what: "orphan".to_owned(),
-            name: display_id(cluster, key),
-            by: format!("operation {}, a {}", operation.id, operation.work.word()),
-        }),
+        Some(operation) => {
+            let by = format!("operation {}, a {}", operation.id, operation.work.word());
+            Err(Refusal::in_use("orphan", display_id(cluster, key), by))
+        }
         None => Ok(orphan),
     }
 }
@@ -59,10 +61,9 @@ fn runs_grains(cluster: &Cluster, node: NodeId) -> Result<(), Refusal> {
     let node = cluster.nodes.get(&node).ok_or_else(|| Refusal::no_node(node))?;
     match node.role {
         NodeRole::Data => Ok(()),
-        NodeRole::Storage | NodeRole::Witness => Err(Refusal::NodeUnfit {
-            node: node.name.to_string(),
-            why: "does not run grains".to_owned(),
-        }),
+        NodeRole::Storage | NodeRole::Witness => {
+            Err(Refusal::node_unfit(&node.name, "does not run grains"))
+        }
     }
 }
 
@@ -190,9 +191,7 @@ pub(super) fn fork(
     grain: GrainId,
     definition: &GrainDefinition,
 ) -> Result<(), Refusal> {
-    let Some(key) = orphan_of(work) else {
-        return Err(Refusal::out_of_date("the operation concerns no orphan"));
-    };
+    let key = key_of(work)?;
     let head = available_orphan(change.cluster, key)?.head.clone();
     runs_grains(change.cluster, key.node)?;
     let (snapshot, orphan) = (Some(head.guid), Some(key.epoch));
@@ -218,9 +217,7 @@ pub(super) fn discard(
     work: &Work,
     by: Option<&str>,
 ) -> Result<(), Refusal> {
-    let Some(key) = orphan_of(work) else {
-        return Err(Refusal::out_of_date("the operation concerns no orphan"));
-    };
+    let key = key_of(work)?;
     let gone = match change.cluster.all_run(DaemonVersion::V0_1_1) {
         true => orphan_gone_with(change.cluster, idle_orphan(change.cluster, key)?),
         false => available_orphan(change.cluster, key).map(|_| None)?,
@@ -276,9 +273,7 @@ fn remove_entry(
 
 /// Checks whether an orphan can be promoted. The caller checks the state of the grain.
 pub(super) fn promotable(cluster: &Cluster, work: &Work) -> Result<(), Refusal> {
-    let Some(key) = orphan_of(work) else {
-        return Err(Refusal::out_of_date("the operation concerns no orphan"));
-    };
+    let key = key_of(work)?;
     available_orphan(cluster, key)?;
     runs_grains(cluster, key.node)
 }

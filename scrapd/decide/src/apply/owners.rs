@@ -67,10 +67,9 @@ fn assign(
     cause: &AssignCause,
 ) -> Result<Outcome, Refusal> {
     let grain = change.grain_in_epoch(id, epoch)?;
-    let target = change.cluster.nodes.get(&to).ok_or_else(|| Refusal::no_node(to))?;
+    let target = change.node(to)?;
     if target.role != NodeRole::Data {
-        let why = "does not run grains".to_owned();
-        return Err(Refusal::NodeUnfit { node: target.name.to_string(), why });
+        return Err(Refusal::node_unfit(&target.name, "does not run grains"));
     }
     // The node may have gone offline since the decision. This does not matter for the first placement, which only
     // determines where the grain will start.

@@ -24,7 +24,7 @@ pub(super) fn put(
     }
     let mut targets = policy.backup.iter().flat_map(|backup| &backup.targets);
     if let Some(target) = targets.find(|target| !change.cluster.targets.contains_key(*target)) {
-        return Err(Refusal::NotFound { what: "target".to_owned(), name: target.to_string() });
+        return Err(Refusal::not_found("target", target));
     }
     let shortens = before
         .is_some_and(|before| shortens_limit_of_copies(change.cluster, &before.policy, policy));
@@ -61,17 +61,16 @@ pub(super) fn delete(
     name: &Name,
     if_index: Option<u64>,
 ) -> Result<Outcome, Refusal> {
-    let missing = || Refusal::NotFound { what: "policy".to_owned(), name: name.to_string() };
+    let missing = || Refusal::not_found("policy", name);
     let state = change.cluster.policies.get(name).ok_or_else(missing)?;
     unchanged_since("policy", name, state.modified, if_index)?;
     if *name == Policy::standard_name() {
         let user = "every grain that names no other policy".to_owned();
-        return Err(Refusal::InUse { what: "policy".to_owned(), name: name.to_string(), by: user });
+        return Err(Refusal::in_use("policy", name, user));
     }
     let mut grains = change.cluster.grains.values();
     if let Some(grain) = grains.find(|grain| grain.spec.policy == *name) {
-        let user = grain.display_name();
-        return Err(Refusal::InUse { what: "policy".to_owned(), name: name.to_string(), by: user });
+        return Err(Refusal::in_use("policy", name, grain.display_name()));
     }
     change.cluster.policies.remove(name);
     change.mark_leases_changed();

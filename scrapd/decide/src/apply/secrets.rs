@@ -12,10 +12,6 @@ use crate::refusal::Refusal;
 /// Maximum number of secrets. All of them are in the memory of every node and in every snapshot of the log.
 const MOST: usize = 500;
 
-fn missing_secret(name: &Name) -> Refusal {
-    Refusal::NotFound { what: "secret".to_owned(), name: name.to_string() }
-}
-
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the dispatcher sends only the commands about secrets here"
@@ -37,7 +33,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         }
         Command::DeleteSecret { name } => {
             if !change.cluster.secrets.contains_key(name) {
-                return Err(missing_secret(name));
+                return Err(Refusal::not_found("secret", name));
             }
             let mut grains = change.cluster.grains.values();
             let grain = grains.find(|grain| grain.spec.secrets.contains(name));
@@ -45,8 +41,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
             let target = target.map(|(target, _)| format!("target {target}"));
             if let Some(by) = grain.map(Grain::display_name).or(target) {
-                let what = "secret".to_owned();
-                return Err(Refusal::InUse { what, name: name.to_string(), by });
+                return Err(Refusal::in_use("secret", name, by));
             }
             change.cluster.secrets.remove(name);
             (name, "removed")
@@ -66,7 +61,7 @@ pub(super) fn require_secrets<'a>(
     names: impl IntoIterator<Item = &'a Name>,
 ) -> Result<(), Refusal> {
     let unknown = names.into_iter().find(|name| !change.cluster.secrets.contains_key(*name));
-    unknown.map_or(Ok(()), |name| Err(missing_secret(name)))
+    unknown.map_or(Ok(()), |name| Err(Refusal::not_found("secret", name)))
 }
 
 #[cfg(test)]

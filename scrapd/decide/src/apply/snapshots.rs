@@ -27,10 +27,7 @@ pub(super) fn remove(
     }
     if let Stage::Restoring { .. } = grain.stage {
         // The end of the restore records the state before it again.
-        return Err(Refusal::WrongState {
-            name: grain.name.clone(),
-            is: "being restored".to_owned(),
-        });
+        return Err(Refusal::wrong_state(&grain.name, "being restored"));
     }
     let recorded = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
     let message = format!("{} of grain {} was removed", describe(guid, recorded), grain.name);
@@ -47,7 +44,7 @@ pub(super) fn remove(
 /// Refuses to use a snapshot that a user has removed, because nodes may have pruned it already.
 pub(super) fn not_removed(grain: &Grain, guid: Guid) -> Result<(), Refusal> {
     match grain.removed_snapshots.contains(&guid) {
-        true => Err(Refusal::NotFound { what: "snapshot".to_owned(), name: guid.to_string() }),
+        true => Err(Refusal::not_found("snapshot", guid)),
         false => Ok(()),
     }
 }

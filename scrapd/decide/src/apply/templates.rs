@@ -55,10 +55,6 @@ pub(super) fn several(names: &[String]) -> String {
     }
 }
 
-fn no_template(id: TemplateId) -> Refusal {
-    Refusal::NotFound { what: "template".to_owned(), name: id.to_string() }
-}
-
 /// Returns whether a text can be the name of an architecture or of an operating system.
 fn is_word(text: &str) -> bool {
     let sound = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
@@ -79,7 +75,7 @@ fn add(change: &mut StateChange<'_>, template: TemplateState) -> Result<Outcome,
         return Err(Refusal::out_of_date("the id of the template is already in use"));
     }
     if change.cluster.template_named(&template.name).is_some() {
-        return Err(Refusal::NameTaken { what: "template".to_owned(), name: template.name });
+        return Err(Refusal::name_taken("template", &template.name));
     }
     if template.name.as_str() == PROCESS {
         let why = format!(
@@ -97,9 +93,7 @@ fn add(change: &mut StateChange<'_>, template: TemplateState) -> Result<Outcome,
         return Err(Refusal::Invalid { why });
     }
     let node = template.origin;
-    if !change.cluster.nodes.contains_key(&node) {
-        return Err(Refusal::no_node(node));
-    }
+    change.node(node)?;
     let message = format!(
         "template {} was imported on node {}",
         template.name,
@@ -118,10 +112,9 @@ fn template_received(
     id: TemplateId,
     node: NodeId,
 ) -> Result<Outcome, Refusal> {
-    if !change.cluster.nodes.contains_key(&node) {
-        return Err(Refusal::no_node(node));
-    }
-    let template = change.cluster.templates.get_mut(&id).ok_or_else(|| no_template(id))?;
+    change.node(node)?;
+    let template =
+        change.cluster.templates.get_mut(&id).ok_or_else(|| Refusal::not_found("template", id))?;
     if !template.holders.insert(node) {
         return Ok(Outcome::Unchanged);
     }
@@ -138,7 +131,8 @@ fn template_lost(
     id: TemplateId,
     node: NodeId,
 ) -> Result<Outcome, Refusal> {
-    let template = change.cluster.templates.get_mut(&id).ok_or_else(|| no_template(id))?;
+    let template =
+        change.cluster.templates.get_mut(&id).ok_or_else(|| Refusal::not_found("template", id))?;
     if !template.holders.remove(&node) {
         return Ok(Outcome::Unchanged);
     }
@@ -172,14 +166,14 @@ fn remove(
     id: TemplateId,
     if_index: Option<u64>,
 ) -> Result<Outcome, Refusal> {
-    let template = change.cluster.templates.get(&id).ok_or_else(|| no_template(id))?;
+    let template =
+        change.cluster.templates.get(&id).ok_or_else(|| Refusal::not_found("template", id))?;
     unchanged_since("template", &template.name, template.modified, if_index)?;
     let name = template.name.clone();
     let grains = change.cluster.grains.values().filter(|grain| grain.template == Some(id));
     let users: Vec<String> = grains.map(Grain::display_name).collect();
     if !users.is_empty() {
-        let (what, name, by) = ("template".to_owned(), name.to_string(), several(&users));
-        return Err(Refusal::InUse { what, name, by });
+        return Err(Refusal::in_use("template", &name, several(&users)));
     }
     change.cluster.templates.remove(&id);
     change.cluster.removed_templates.insert(id);

@@ -29,10 +29,6 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     }
 }
 
-fn no_token(name: &Name) -> Refusal {
-    Refusal::NotFound { what: "token".to_owned(), name: name.to_string() }
-}
-
 fn create(
     change: &mut StateChange<'_>,
     name: &Name,
@@ -45,7 +41,7 @@ fn create(
     }
     let ended = |token: &TokenState| token.has_ended(change.at);
     if change.cluster.tokens.get(name).is_some_and(|token| !ended(token)) {
-        return Err(Refusal::NameTaken { what: "token".to_owned(), name: name.clone() });
+        return Err(Refusal::name_taken("token", name));
     }
     let forgotten = change.at - REMEMBERED;
     let tokens = change.cluster.tokens.iter();
@@ -89,7 +85,7 @@ fn display_name(invited: &Invited) -> String {
 }
 
 fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
-    change.cluster.tokens.remove(name).ok_or_else(|| no_token(name))?;
+    change.cluster.tokens.remove(name).ok_or_else(|| Refusal::not_found("token", name))?;
     change.touch(Key::Token(name.clone()));
     let by = change.by.unwrap_or("the cluster");
     let message = format!("token {name} was revoked by {by}");
@@ -101,7 +97,8 @@ fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal>
 /// Counts an attempt with a wrong secret. This applies only to invitations. Otherwise a client that knows the name of a
 /// user's token could lock out the user.
 fn record_failed_attempt(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
-    let token = change.cluster.tokens.get_mut(name).ok_or_else(|| no_token(name))?;
+    let token =
+        change.cluster.tokens.get_mut(name).ok_or_else(|| Refusal::not_found("token", name))?;
     if token.grant.role != Role::Join {
         return Err(Refusal::out_of_date("failed attempts are counted only for invitations"));
     }

@@ -2,7 +2,6 @@
 
 use scrap_schema::backup::{BackupError, BackupFailure};
 use scrap_schema::id::Name;
-use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
@@ -25,14 +24,6 @@ pub(super) fn count_failure(
     let (error, attempts) = (error.clone(), before.saturating_add(1));
     *failure = Some(BackupFailure { error, since, attempts, retry_at: at + pause });
     before == 0
-}
-
-pub(super) fn no_target(name: &Name) -> Refusal {
-    Refusal::NotFound { what: "target".to_owned(), name: name.to_string() }
-}
-
-pub(super) fn no_backup(id: Guid) -> Refusal {
-    Refusal::NotFound { what: "backup".to_owned(), name: id.to_string() }
 }
 
 /// Returns the refusal of a change that a setting of a target forbids.

@@ -8,7 +8,6 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::spec::{GrainSpec, Labels, Placement};
 use scrap_schema::unit::Bytes;
 
-use super::failures::no_backup;
 use crate::apply::change::StateChange;
 use crate::apply::{grains, operations};
 use crate::cluster::{BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task};
@@ -21,8 +20,9 @@ fn source(
     operation: OperationId,
     id: Guid,
 ) -> Result<(BackupSource, SeriesRecord), Refusal> {
-    let entry = find_backup(cluster, id).ok_or_else(|| no_backup(id))?;
-    let target = cluster.targets.get(entry.target).ok_or_else(|| no_backup(id))?;
+    let entry = find_backup(cluster, id).ok_or_else(|| Refusal::not_found("backup", id))?;
+    let target =
+        cluster.targets.get(entry.target).ok_or_else(|| Refusal::not_found("backup", id))?;
     if let Some(disk) = entry.backup.disk.as_ref().filter(|disk| target.disk_name() != Some(disk)) {
         let node = target.spec.node.as_ref().map_or("", Name::as_str);
         return Err(Refusal::Impossible {
@@ -172,10 +172,7 @@ pub(super) fn adopt(
 ) -> Result<Outcome, Refusal> {
     change.node(node)?;
     if grain_of_series(change.cluster, record.id).is_some() {
-        return Err(Refusal::NameTaken {
-            what: "grain".to_owned(),
-            name: record.definition.name.clone(),
-        });
+        return Err(Refusal::name_taken("grain", &record.definition.name));
     }
     create_successor(change, operation, id, &record.definition, record)?;
     let armed = change.cluster.needs_lease_on(change.grain(id)?, Some(node));

@@ -142,7 +142,7 @@ pub(super) fn import(
     series: &[SeriesRecord],
 ) -> Result<Outcome, Refusal> {
     if change.cluster.targets.contains_key(name) {
-        return Err(Refusal::NameTaken { what: "target".to_owned(), name: name.clone() });
+        return Err(Refusal::name_taken("target", name));
     }
     require_secrets(change, spec.secrets())?;
     require_own_location(change, name, spec)?;
@@ -182,7 +182,7 @@ pub(super) fn delete(
         .or_else(|| is_tested.then(|| "a restore test".to_owned()))
         .or_else(|| restored.map(|grain| format!("the restore of grain {}", grain.name)));
     if let Some(by) = user {
-        return Err(Refusal::InUse { what: "target".to_owned(), name: name.to_string(), by });
+        return Err(Refusal::in_use("target", name, by));
     }
     for id in change.series_ids(name) {
         change.cluster.series.remove(&(name.clone(), id));

@@ -90,9 +90,7 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
     let reused = mutant::is(Mutant::ReusesIds)
         .then(|| free.find(|id| !change.cluster.nodes.contains_key(&NodeId(*id))))
         .flatten();
-    let Some(identity) = change.cluster.identity.as_mut() else {
-        return Err(Refusal::out_of_date("there is no cluster yet"));
-    };
+    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
     let (id, generation) = (NodeId(reused.unwrap_or(identity.next_node)), identity.generation);
     identity.next_node = identity.next_node.saturating_add(1);
     change.touch(Key::Identity);
@@ -142,7 +140,7 @@ fn rename_stale_node(change: &mut StateChange<'_>, old: NodeId) -> Result<(), Re
     let called = format!("{stem}-left-{old}").parse::<Name>();
     let called = called.map_err(|error| Refusal::Invalid { why: error.to_string() })?;
     if change.cluster.node_named(&called).is_some() {
-        return Err(Refusal::NameTaken { what: "node".to_owned(), name: called });
+        return Err(Refusal::name_taken("node", &called));
     }
     let node = change.node_mut(old)?;
     node.name = called.clone();

@@ -16,7 +16,7 @@ pub(super) fn remove(
     if_index: Option<u64>,
     leave_orphans: bool,
 ) -> Result<Outcome, Refusal> {
-    let node = change.cluster.nodes.get(&id).ok_or_else(|| Refusal::no_node(id))?;
+    let node = change.node(id)?;
     unchanged_since("node", &node.name, node.modified, if_index)?;
     let name = node.name.clone();
     if let Some(refusal) = removal_refusals(change.cluster, id, leave_orphans).into_iter().next() {
@@ -76,18 +76,12 @@ pub fn removal_refusals(cluster: &Cluster, id: NodeId, leave_orphans: bool) -> V
         };
         let called: Vec<String> = orphans.iter().map(called).collect();
         let user = format!("{ORPHANS}: {}", called.join(", "));
-        refusals.push(Refusal::InUse {
-            what: "node".to_owned(),
-            name: node.name.to_string(),
-            by: user,
-        });
+        refusals.push(Refusal::in_use("node", &node.name, user));
     }
     if !leave_orphans {
         let datasets = cluster.grains.values().filter_map(|grain| grain.child_datasets.get(&id));
-        refusals.extend(datasets.map(|datasets| Refusal::InUse {
-            what: "node".to_owned(),
-            name: node.name.to_string(),
-            by: format!("{UNCOPIED_DATA}: {datasets}"),
+        refusals.extend(datasets.map(|datasets| {
+            Refusal::in_use("node", &node.name, format!("{UNCOPIED_DATA}: {datasets}"))
         }));
     }
     // The other nodes do not matter if there is none that can vote.
@@ -103,8 +97,7 @@ fn used_by_grain(node: &Node, grain: &Grain) -> Refusal {
     if grain.owner == Some(node.id) && silent && grain.trashed_until.is_none() {
         return Refusal::StillOwns { node: node.name.to_string(), grain: grain.name.clone() };
     }
-    let user = grain.display_name();
-    Refusal::InUse { what: "node".to_owned(), name: node.name.to_string(), by: user }
+    Refusal::in_use("node", &node.name, grain.display_name())
 }
 
 /// The orphans of a node.

@@ -12,7 +12,7 @@ use crate::rules::{awaited_backup, is_owner_confirmed_stopped};
 
 /// Checks whether the state of the grain permits this operation. The leader decides whether there is a node for it.
 pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(), Refusal> {
-    let wrong = |is: &str| Err(Refusal::WrongState { name: grain.name.clone(), is: is.to_owned() });
+    let wrong = |is: &str| Err(Refusal::wrong_state(&grain.name, is));
     let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
     if let Work::Restore { snapshot, .. } = work {
         not_removed(grain, *snapshot)?;
@@ -46,7 +46,7 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
         }
         Work::Restart { .. } if !grain.should_run() => wrong("stopped"),
         Work::Snapshot { name, .. } if has_snapshot(grain, name) => {
-            Err(Refusal::NameTaken { what: "snapshot".to_owned(), name: name.clone() })
+            Err(Refusal::name_taken("snapshot", name))
         }
         Work::Restart { .. } | Work::Restore { .. } | Work::Snapshot { .. } => {
             owner_answers(grain, owner)?;
@@ -109,5 +109,5 @@ pub(super) fn require_stable(grain: &Grain) -> Result<(), Refusal> {
             _,
         ) => "moving",
     };
-    Err(Refusal::WrongState { name: grain.name.clone(), is: is.to_owned() })
+    Err(Refusal::wrong_state(&grain.name, is))
 }
