@@ -2,7 +2,6 @@
 //! its lease.
 
 use scrap_schema::codes::{EventCode, Values};
-use scrap_schema::event::Severity;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
 
@@ -63,7 +62,7 @@ pub(super) fn disarm(
         format!("{name} was disarmed by {by}: its grains do not fail over automatically {end}");
     let code = if node.is_some() { EventCode::NodeDisarmed } else { EventCode::ClusterDisarmed };
     let about = event_subject(node).with(Values { until, ..Values::default() });
-    change.emit_event(code, Severity::Warning, about, message);
+    change.emit_warning(code, about, message);
     Ok(Outcome::Done)
 }
 
@@ -83,7 +82,7 @@ pub(super) fn arm(
         "{name} was armed again {by}: its grains fail over automatically once they run under the lease"
     );
     let code = if node.is_some() { EventCode::NodeArmed } else { EventCode::ClusterArmed };
-    change.emit_event(code, Severity::Info, event_subject(node), message);
+    change.emit_info(code, event_subject(node), message);
     Ok(Outcome::Done)
 }
 

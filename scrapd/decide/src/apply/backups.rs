@@ -10,9 +10,8 @@ mod verification;
 use std::sync::Arc;
 
 use scrap_schema::backup::{Keep, Origin};
-use scrap_schema::codes::{EventCode, Values};
+use scrap_schema::codes::EventCode;
 use scrap_schema::command::BackupCommand;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Span;
@@ -161,20 +160,6 @@ impl StateChange<'_> {
     fn all_run_0_1_6(&self) -> bool {
         self.cluster.all_run(DaemonVersion::V0_1_6)
     }
-
-    /// Records an event about a target, or about the backups of a grain on it.
-    fn emit_backup_event(
-        &mut self,
-        code: EventCode,
-        severity: Severity,
-        (target, grain): (&Name, Option<GrainId>),
-        message: String,
-    ) {
-        let about = grain
-            .map_or_else(|| EventSubject::default().named("targets", target), EventSubject::grain);
-        let values = Values { target: Some(target.clone()), ..Values::default() };
-        self.emit_event(code, severity, about.with(values), message);
-    }
 }
 
 fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcome, Refusal> {
@@ -185,12 +170,7 @@ fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcom
         change.retry_target(&name)?;
     }
     let message = "the recovery key was replaced".to_owned();
-    change.emit_event(
-        EventCode::RecoveryKeyReplaced,
-        Severity::Warning,
-        EventSubject::default(),
-        message,
-    );
+    change.emit_warning(EventCode::RecoveryKeyReplaced, EventSubject::default(), message);
     Ok(Outcome::Done)
 }
 
@@ -322,11 +302,6 @@ fn discard(change: &mut StateChange<'_>, backups: &[Guid]) -> Result<Outcome, Re
         change.target_mut(&target)?.needs_maintenance = true;
     }
     let message = format!("an operator has deleted backups: {}", backups.len());
-    change.emit_event(
-        EventCode::BackupsDeleted,
-        Severity::Warning,
-        EventSubject::default(),
-        message,
-    );
+    change.emit_warning(EventCode::BackupsDeleted, EventSubject::default(), message);
     Ok(Outcome::Done)
 }

@@ -79,12 +79,7 @@ pub(super) fn suspend(change: &mut StateChange<'_>, id: GrainId) -> Result<Outco
     let grain = change.grain_mut(id)?;
     grain.suspended = Some(at);
     let message = format!("grain {} is suspended until mains power is back", grain.name);
-    change.emit_event(
-        EventCode::GrainSuspended,
-        Severity::Warning,
-        EventSubject::grain(id),
-        message,
-    );
+    change.emit_warning(EventCode::GrainSuspended, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 
@@ -95,6 +90,6 @@ pub(super) fn resume(change: &mut StateChange<'_>, id: GrainId) -> Result<Outcom
     let grain = change.grain_mut(id)?;
     grain.suspended = None;
     let message = format!("grain {} is no longer suspended", grain.name);
-    change.emit_event(EventCode::GrainResumed, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::GrainResumed, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

@@ -140,6 +140,18 @@ impl StateChange<'_> {
         }
     }
 
+    pub(crate) fn emit_info(&mut self, code: EventCode, about: EventSubject, message: String) {
+        self.emit_event(code, Severity::Info, about, message);
+    }
+
+    pub(crate) fn emit_warning(&mut self, code: EventCode, about: EventSubject, message: String) {
+        self.emit_event(code, Severity::Warning, about, message);
+    }
+
+    pub(crate) fn emit_critical(&mut self, code: EventCode, about: EventSubject, message: String) {
+        self.emit_event(code, Severity::Critical, about, message);
+    }
+
     pub(super) fn cache_response(
         &mut self,
         key: &IdempotencyKey,
@@ -193,6 +205,16 @@ impl EventSubject {
 
     pub(crate) fn operation(operation: OperationId) -> Self {
         Self { operation: Some(operation), ..Self::default() }
+    }
+
+    pub(crate) fn target(target: &Name) -> Self {
+        Self::backups(target, None)
+    }
+
+    /// Returns the subject for the backups of a grain on a target, or for the target itself.
+    pub(crate) fn backups(target: &Name, grain: Option<GrainId>) -> Self {
+        let about = grain.map_or_else(|| Self::default().named("targets", target), Self::grain);
+        about.with(Values { target: Some(target.clone()), ..Values::default() })
     }
 
     /// Sets the main object. `collection` is its path in the API, such as `policies`.

@@ -176,12 +176,7 @@ fn record_rejection(
         "grain {}: node {owner} does not have the data to continue from; the leader chooses another copy",
         grain.name
     );
-    change.emit_event(
-        EventCode::EpochRejected,
-        Severity::Warning,
-        EventSubject::grain(id),
-        message,
-    );
+    change.emit_warning(EventCode::EpochRejected, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 
@@ -249,7 +244,7 @@ fn record_start(
     let message = format!("grain {name} is running on node {node}, epoch {epoch}");
     let about = EventSubject { node: owner, ..EventSubject::grain(id) };
     let about = about.with(Values { epoch: Some(epoch), ..Values::default() });
-    change.emit_event(EventCode::GrainStarted, Severity::Info, about, message);
+    change.emit_info(EventCode::GrainStarted, about, message);
     Ok(Outcome::Done)
 }
 
@@ -280,7 +275,7 @@ fn record_stop(
         grain.stage = Stage::Stable;
     }
     let message = format!("grain {} is stopped", grain.name);
-    change.emit_event(EventCode::GrainStopped, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::GrainStopped, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 
@@ -397,7 +392,7 @@ fn health(
             health_error.restarted = Some(target.clone());
         }
         grain.health_restart = Some(HealthRestart { at, target, why });
-        change.emit_event(EventCode::GrainRestarting, Severity::Warning, about, message);
+        change.emit_warning(EventCode::GrainRestarting, about, message);
     }
     Ok(Outcome::Done)
 }
@@ -434,11 +429,6 @@ fn record_restore(
     grain.stage = Stage::Stable;
     let message =
         format!("grain {} was restored; its previous data is snapshot {}", grain.name, before.guid);
-    change.emit_event(
-        EventCode::GrainRestored,
-        Severity::Warning,
-        EventSubject::grain(id),
-        message,
-    );
+    change.emit_warning(EventCode::GrainRestored, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

@@ -84,7 +84,7 @@ pub(super) fn insert(
     change.touch(Key::Grain(id));
     claim(change, &definition.name, id)?;
     let message = format!("grain {} was created", definition.name);
-    change.emit_event(EventCode::GrainCreated, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::GrainCreated, EventSubject::grain(id), message);
     Ok(())
 }
 
@@ -228,7 +228,7 @@ pub(super) fn update(
         }
         (false, _) => format!("grain {name} was changed"),
     };
-    change.emit_event(EventCode::GrainChanged, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
     Ok(Outcome::Grain { grain: id, operation: None })
 }
 
@@ -349,7 +349,7 @@ pub(super) fn undelete(change: &mut StateChange<'_>, id: GrainId) -> Result<Outc
     grain.modified = index;
     claim(change, &name, id)?;
     let message = format!("grain {name} is out of the trash");
-    change.emit_event(EventCode::GrainUndeleted, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::GrainUndeleted, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::Command;
-use scrap_schema::event::Severity;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Timestamp;
 
@@ -41,7 +40,7 @@ fn begin(
     );
     change.grain_mut(id)?.maintenance = Some(maintenance);
     let about = EventSubject::grain(id).with(Values { until: Some(until), ..Values::default() });
-    change.emit_event(EventCode::MaintenanceStarted, Severity::Info, about, message);
+    change.emit_info(EventCode::MaintenanceStarted, about, message);
     Ok(Outcome::Done)
 }
 
@@ -56,12 +55,7 @@ fn end(change: &mut StateChange<'_>, id: GrainId, by: Option<&str>) -> Result<Ou
         "the maintenance of grain {} was ended {by}: failed health checks restart it again",
         grain.name
     );
-    change.emit_event(
-        EventCode::MaintenanceEnded,
-        Severity::Info,
-        EventSubject::grain(id),
-        message,
-    );
+    change.emit_info(EventCode::MaintenanceEnded, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

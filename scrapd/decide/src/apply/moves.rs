@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Summary, Work};
 use scrap_schema::time::Timestamp;
@@ -52,12 +51,8 @@ pub(super) fn begin_migration(
     grain.operation = Some(operation);
     grain.stage = Stage::PreCopy { to, operation };
     let message = format!("grain {} moves to node {target}: copying its data", grain.name);
-    change.emit_event(
-        EventCode::MigrationStarted,
-        Severity::Info,
-        EventSubject { node: Some(to), ..EventSubject::grain(id) },
-        message,
-    );
+    let about = EventSubject { node: Some(to), ..EventSubject::grain(id) };
+    change.emit_info(EventCode::MigrationStarted, about, message);
     Ok(Outcome::Done)
 }
 
@@ -143,12 +138,7 @@ pub(super) fn abort(
     grain.stage = Stage::Stable;
     grain.operation = None;
     let message = format!("grain {} stays where it is: {why}", grain.name);
-    change.emit_event(
-        EventCode::MigrationAborted,
-        Severity::Warning,
-        EventSubject::grain(id),
-        message.clone(),
-    );
+    change.emit_warning(EventCode::MigrationAborted, EventSubject::grain(id), message.clone());
     if moves {
         enter(change, operation, Phase::Undo)?;
         let state = match cancelled {
@@ -204,12 +194,7 @@ pub(super) fn roll_back(
     grain.rolled_back_by = Some(operation);
     let message =
         format!("grain {} did not start in time: it moves back to node {target}", grain.name);
-    change.emit_event(
-        EventCode::MigrationRolledBack,
-        Severity::Warning,
-        EventSubject::grain(id),
-        message,
-    );
+    change.emit_warning(EventCode::MigrationRolledBack, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

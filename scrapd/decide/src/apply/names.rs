@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::Command;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::operation::Work;
 
@@ -60,7 +59,7 @@ fn rename_grain(
     let message = format!("grain {from} was renamed to {to}");
     let about =
         EventSubject::grain(id).with(Values { from: Some(from.clone()), ..Values::default() });
-    change.emit_event(EventCode::GrainRenamed, Severity::Info, about, message);
+    change.emit_info(EventCode::GrainRenamed, about, message);
     Ok(Outcome::Done)
 }
 
@@ -108,7 +107,7 @@ fn rename_node(
     let message = format!("node {from} was renamed to {to}");
     let about =
         EventSubject::node(id).with(Values { from: Some(from.clone()), ..Values::default() });
-    change.emit_event(EventCode::NodeRenamed, Severity::Info, about, message);
+    change.emit_info(EventCode::NodeRenamed, about, message);
     Ok(Outcome::Done)
 }
 

@@ -1,7 +1,6 @@
 //! Commands about networks.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::{NetworkSpec, Range};
 
@@ -50,7 +49,7 @@ pub(super) fn put(
     }
     let message = format!("network {name} was {word}");
     let about = EventSubject::default().named("networks", name);
-    change.emit_event(EventCode::NetworkPut, Severity::Info, about, message);
+    change.emit_info(EventCode::NetworkPut, about, message);
     Ok(Outcome::Done)
 }
 
@@ -112,6 +111,6 @@ pub(super) fn delete(
     change.touch(Key::Network(name.clone()));
     let message = format!("network {name} was removed");
     let about = EventSubject::default().named("networks", name);
-    change.emit_event(EventCode::NetworkRemoved, Severity::Info, about, message);
+    change.emit_info(EventCode::NetworkRemoved, about, message);
     Ok(Outcome::Done)
 }

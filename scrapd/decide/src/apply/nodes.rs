@@ -114,7 +114,7 @@ fn register(
         change.mark_leases_changed();
     }
     let message = registration_text(change.cluster, &name, &before, start.again);
-    change.emit_event(EventCode::NodeOnline, Severity::Info, EventSubject::node(id), message);
+    change.emit_info(EventCode::NodeOnline, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -194,7 +194,7 @@ fn cordon(change: &mut StateChange<'_>, id: NodeId, cordoned: bool) -> Result<Ou
         false => (EventCode::NodeUncordoned, "no longer cordoned"),
     };
     let message = format!("node {} is {state}", node.name);
-    change.emit_event(code, Severity::Info, EventSubject::node(id), message);
+    change.emit_info(code, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -216,7 +216,7 @@ pub(super) fn update(
     node.spec = spec.clone();
     node.modified = index;
     let message = format!("node {} was changed", node.name);
-    change.emit_event(EventCode::NodeChanged, Severity::Info, EventSubject::node(id), message);
+    change.emit_info(EventCode::NodeChanged, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -232,7 +232,7 @@ fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal>
     let node = change.node_mut(id)?;
     node.drain = None;
     let message = format!("node {} was undrained", node.name);
-    change.emit_event(EventCode::NodeUndrained, Severity::Info, EventSubject::node(id), message);
+    change.emit_info(EventCode::NodeUndrained, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 

@@ -1,7 +1,6 @@
 //! Commands about objects of the kinds that the cluster only stores.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{ObjectSpec, words_of};
 
@@ -46,7 +45,7 @@ pub(super) fn delete(
 fn record(change: &mut StateChange<'_>, key: ObjectKey, code: EventCode, verb: &str) -> Outcome {
     let ((word, plural), name) = (words_of(&key.0), &key.1);
     let about = EventSubject::default().named(plural, name);
-    change.emit_event(code, Severity::Info, about, format!("{word} {name} was {verb}"));
+    change.emit_info(code, about, format!("{word} {name} was {verb}"));
     change.touch(Key::Object(key));
     Outcome::Done
 }

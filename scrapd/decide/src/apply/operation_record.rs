@@ -42,12 +42,7 @@ pub(super) fn begin(
     change.cluster.operations.insert(id, operation);
     change.touch(Key::Operation(id));
     let message = format!("{word} {target} begins");
-    change.emit_event(
-        EventCode::OperationStarted,
-        Severity::Info,
-        EventSubject::operation(id),
-        message,
-    );
+    change.emit_info(EventCode::OperationStarted, EventSubject::operation(id), message);
 }
 
 pub(super) fn running<'a>(
@@ -141,12 +136,8 @@ pub(super) fn finish(
         }
     };
     let message = format!("{} {target} {state}: {}", work.word(), summary.message);
-    change.emit_event(
-        code,
-        severity,
-        EventSubject { grain: work.grain(), ..EventSubject::operation(id) },
-        message,
-    );
+    let about = EventSubject { grain: work.grain(), ..EventSubject::operation(id) };
+    change.emit_event(code, severity, about, message);
     forget_old(change);
     Ok(Outcome::Done)
 }

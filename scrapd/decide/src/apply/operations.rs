@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::{Command, GrainDefinition};
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase, Summary, Work};
 
@@ -303,12 +302,7 @@ fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refu
         operation.cancel_requested = true;
     }
     change.touch(Key::Operation(id));
-    change.emit_event(
-        EventCode::OperationCancelling,
-        Severity::Info,
-        EventSubject::operation(id),
-        message,
-    );
+    change.emit_info(EventCode::OperationCancelling, EventSubject::operation(id), message);
     Ok(Outcome::Operation { operation: id })
 }
 
@@ -337,7 +331,7 @@ fn record_stalled(
         operation.needs = Some(need.clone());
     }
     change.touch(Key::Operation(id));
-    change.emit_event(EventCode::OperationStalled, Severity::Warning, about, message);
+    change.emit_warning(EventCode::OperationStalled, about, message);
     Ok(Outcome::Done)
 }
 

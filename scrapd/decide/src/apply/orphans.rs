@@ -124,12 +124,7 @@ pub(super) fn created(
         change.cluster.orphans.insert(key, orphan);
     }
     change.touch(Key::Orphan(key));
-    change.emit_event(
-        EventCode::OrphanCreated,
-        Severity::Warning,
-        event_subject(key).with(values),
-        message,
-    );
+    change.emit_warning(EventCode::OrphanCreated, event_subject(key).with(values), message);
     Ok(Outcome::Done)
 }
 
@@ -242,7 +237,7 @@ pub(super) fn discard(
         change.cluster.grain_name(key.grain),
         key.epoch
     );
-    change.emit_event(EventCode::OrphanDiscarded, Severity::Warning, event_subject(key), message);
+    change.emit_warning(EventCode::OrphanDiscarded, event_subject(key), message);
     Ok(())
 }
 
@@ -261,12 +256,7 @@ fn remove_entry(
         "orphan of grain {grain}, epoch {}, was removed from the list, because {why}; its data may still be on the disks of that machine",
         key.epoch
     );
-    change.emit_event(
-        EventCode::OrphanForgotten,
-        Severity::Warning,
-        event_subject(key),
-        message.clone(),
-    );
+    change.emit_warning(EventCode::OrphanForgotten, event_subject(key), message.clone());
     let summary = Summary { message, ..Summary::default() };
     finish(change, operation, OperationState::Succeeded, &summary).map(drop)
 }

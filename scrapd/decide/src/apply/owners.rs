@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Loss, OperationState, Phase, Summary, Work};
@@ -302,12 +301,12 @@ fn emit_assignment_event(
     match cause {
         AssignCause::Place => {
             let message = format!("grain {name} is placed on node {target}, epoch {epoch}");
-            change.emit_event(EventCode::GrainPlaced, Severity::Info, about, message);
+            change.emit_info(EventCode::GrainPlaced, about, message);
         }
         AssignCause::Migrate { .. } => {
             let message =
                 format!("grain {name}: {source} -> {target}, epoch {epoch}, nothing is lost");
-            change.emit_event(EventCode::GrainMoved, Severity::Info, about, message);
+            change.emit_info(EventCode::GrainMoved, about, message);
         }
         AssignCause::Promote { .. } => {
             let written = change.grain(id)?.epoch_history.last().and_then(|it| it.base.as_ref());
@@ -315,7 +314,7 @@ fn emit_assignment_event(
             let message = format!(
                 "grain {name}: the orphan of epoch {written} on {target} becomes its data, epoch {epoch}; its previous data on {source} becomes an orphan"
             );
-            change.emit_event(EventCode::OrphanPromoted, Severity::Warning, about, message);
+            change.emit_warning(EventCode::OrphanPromoted, about, message);
         }
         AssignCause::Failover { loss } => {
             let at = change.at;
@@ -329,7 +328,7 @@ fn emit_assignment_event(
             let left = left.unwrap_or_default();
             let message =
                 format!("grain {name}: {source} -> {target}, epoch {epoch}, {lost}{left}");
-            change.emit_event(EventCode::GrainFailedOver, Severity::Critical, about, message);
+            change.emit_critical(EventCode::GrainFailedOver, about, message);
         }
     }
     Ok(Outcome::Done)
@@ -417,6 +416,6 @@ fn set_standbys(
         true => format!("grain {name} has no copies"),
         false => format!("grain {name} keeps copies on {}", nodes.join(", ")),
     };
-    change.emit_event(EventCode::CopiesChanged, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::CopiesChanged, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

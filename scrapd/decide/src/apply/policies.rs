@@ -1,7 +1,6 @@
 //! Commands about policies.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::Policy;
 
@@ -46,7 +45,7 @@ pub(super) fn put(
     }
     let message = format!("policy {name} was {word}");
     let about = EventSubject::default().named("policies", name);
-    change.emit_event(EventCode::PolicyPut, Severity::Info, about, message);
+    change.emit_info(EventCode::PolicyPut, about, message);
     Ok(Outcome::Done)
 }
 
@@ -77,6 +76,6 @@ pub(super) fn delete(
     change.touch(Key::Policy(name.clone()));
     let message = format!("policy {name} was removed");
     let about = EventSubject::default().named("policies", name);
-    change.emit_event(EventCode::PolicyRemoved, Severity::Info, about, message);
+    change.emit_info(EventCode::PolicyRemoved, about, message);
     Ok(Outcome::Done)
 }

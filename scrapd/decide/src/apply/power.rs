@@ -3,7 +3,6 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::Command;
-use scrap_schema::event::Severity;
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
@@ -57,12 +56,7 @@ fn confirm_off(
     node.liveness = liveness;
     let message = format!("node {} is confirmed off by {by}: no grain runs there", node.name);
     node.off = Some(ConfirmedOff { at, until, by });
-    change.emit_event(
-        EventCode::NodeConfirmedOff,
-        Severity::Critical,
-        EventSubject::node(id),
-        message,
-    );
+    change.emit_critical(EventCode::NodeConfirmedOff, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -97,7 +91,7 @@ fn grant_cold_start_grace(
         "all nodes were off, and node {} is not back yet: its grains wait for it, because it has their newest data",
         node.name
     );
-    change.emit_event(EventCode::NodeAwaited, Severity::Warning, EventSubject::node(id), message);
+    change.emit_warning(EventCode::NodeAwaited, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 

@@ -4,7 +4,6 @@
 //! Nothing fails over before an operator confirms that its owner is off.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Summary};
 
@@ -53,12 +52,7 @@ pub(super) fn apply(
         "the cluster was recovered from node {name} as generation {generation}; excluded nodes: {}",
         templates::several(&names)
     );
-    change.emit_event(
-        EventCode::ClusterRecovered,
-        Severity::Critical,
-        EventSubject::node(node),
-        message,
-    );
+    change.emit_critical(EventCode::ClusterRecovered, EventSubject::node(node), message);
     report_waiting_grains(change, node);
     Ok(Outcome::Done)
 }
@@ -141,10 +135,5 @@ fn report_waiting_grains(change: &mut StateChange<'_>, node: NodeId) {
         "these grains wait for an operator, because their nodes were excluded: {}",
         templates::several(&names)
     );
-    change.emit_event(
-        EventCode::GrainsStranded,
-        Severity::Critical,
-        EventSubject::default(),
-        message,
-    );
+    change.emit_critical(EventCode::GrainsStranded, EventSubject::default(), message);
 }

@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::Command;
-use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 
 use super::change::{EventSubject, StateChange};
@@ -51,7 +50,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     change.touch(Key::Secret(name.clone()));
     let message = format!("secret {name} was {word} by {by}");
     let about = EventSubject::default().named("secrets", name);
-    change.emit_event(EventCode::SecretChanged, Severity::Info, about, message);
+    change.emit_info(EventCode::SecretChanged, about, message);
     Ok(Outcome::Done)
 }
 

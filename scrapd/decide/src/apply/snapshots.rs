@@ -1,7 +1,6 @@
 //! Removes snapshots that otherwise stay as long as their grain.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
@@ -37,7 +36,7 @@ pub(super) fn remove(
         grain.removed_snapshots.remove(0);
     }
     grain.removed_snapshots.push(guid);
-    change.emit_event(EventCode::SnapshotRemoved, Severity::Info, EventSubject::grain(id), message);
+    change.emit_info(EventCode::SnapshotRemoved, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }
 

@@ -103,7 +103,7 @@ fn add(change: &mut StateChange<'_>, template: TemplateState) -> Result<Outcome,
     change.cluster.templates.insert(id, template);
     change.touch(Key::Template(id));
     let about = EventSubject::node(node).named("templates", &name);
-    change.emit_event(EventCode::TemplateImported, Severity::Info, about, message);
+    change.emit_info(EventCode::TemplateImported, about, message);
     Ok(Outcome::Done)
 }
 
@@ -122,7 +122,7 @@ fn template_received(
     change.touch(Key::Template(id));
     let message = format!("node {} has template {name}", change.cluster.node_name(node));
     let about = EventSubject::node(node).named("templates", &name);
-    change.emit_event(EventCode::TemplateCopied, Severity::Info, about, message);
+    change.emit_info(EventCode::TemplateCopied, about, message);
     Ok(Outcome::Done)
 }
 
@@ -183,6 +183,6 @@ fn remove(
         "template {name} was removed: online nodes delete its data now, offline nodes when they are back"
     );
     let about = EventSubject::default().named("templates", &name);
-    change.emit_event(EventCode::TemplateRemoved, Severity::Info, about, message);
+    change.emit_info(EventCode::TemplateRemoved, about, message);
     Ok(Outcome::Done)
 }

@@ -3,7 +3,6 @@
 use scrap_schema::access::{Grant, Invited, Role};
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::{Command, NewNode};
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::unit::Span;
 
@@ -73,7 +72,7 @@ fn create(
         None => format!("token {name} with role {} was created by {by}", grant.role),
     };
     let about = EventSubject::default().named("tokens", name);
-    change.emit_event(EventCode::TokenCreated, Severity::Info, about, message);
+    change.emit_info(EventCode::TokenCreated, about, message);
     Ok(Outcome::Done)
 }
 
@@ -90,7 +89,7 @@ fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal>
     let by = change.by.unwrap_or("the cluster");
     let message = format!("token {name} was revoked by {by}");
     let about = EventSubject::default().named("tokens", name);
-    change.emit_event(EventCode::TokenRevoked, Severity::Info, about, message);
+    change.emit_info(EventCode::TokenRevoked, about, message);
     Ok(Outcome::Done)
 }
 
@@ -113,7 +112,7 @@ fn record_failed_attempt(change: &mut StateChange<'_>, name: &Name) -> Result<Ou
             "invitation {name} was revoked: it was used {WRONG_MAX} times with a wrong secret"
         );
         let about = EventSubject::default().named("tokens", name);
-        change.emit_event(EventCode::InvitationRevoked, Severity::Warning, about, message);
+        change.emit_warning(EventCode::InvitationRevoked, about, message);
     }
     Ok(Outcome::Done)
 }

@@ -10,7 +10,7 @@ use scrap_schema::unit::Span;
 
 use super::failures::{READ_RETRY, RETRY, count_failure};
 use super::{maintenance, restores, verification};
-use crate::apply::change::StateChange;
+use crate::apply::change::{EventSubject, StateChange};
 use crate::cluster::{Job, Outcome, Task};
 use crate::refusal::Refusal;
 use crate::rules::{describe_grain, grain_of_series};
@@ -177,10 +177,9 @@ fn record_failed_backup(
     series.requested.take_if(|requested| *requested < job);
     if count_failure(&mut series.failure, error, at, RETRY) {
         let message = format!("the backup of grain {grain_name} to target {name} failed: {error}");
-        change.emit_backup_event(
+        change.emit_warning(
             EventCode::BackupFailed,
-            Severity::Warning,
-            (name, Some(grain)),
+            EventSubject::backups(name, Some(grain)),
             message,
         );
     }
@@ -211,7 +210,12 @@ fn record_backup(
     series.record = SeriesRecord { backups, ..record };
     message.extend(backup.warning.iter().map(|warning| format!(", but {warning}")));
     let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
-    change.emit_backup_event(EventCode::BackupSucceeded, severity, (name, Some(grain)), message);
+    change.emit_event(
+        EventCode::BackupSucceeded,
+        severity,
+        EventSubject::backups(name, Some(grain)),
+        message,
+    );
 }
 
 fn record_test(
@@ -237,5 +241,5 @@ fn record_test(
             (EventCode::RestoreTestFailed, Severity::Warning, format!("{test} failed: {error}"))
         }
     };
-    change.emit_backup_event(code, severity, (name, grain), message);
+    change.emit_event(code, severity, EventSubject::backups(name, grain), message);
 }

@@ -10,7 +10,7 @@ use scrap_schema::id::Name;
 use scrap_schema::snapshot::Guid;
 
 use super::failures::{RETRY, count_failure};
-use crate::apply::change::StateChange;
+use crate::apply::change::{EventSubject, StateChange};
 use crate::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
 use crate::refusal::Refusal;
 use crate::rules::{find_backup, grain_of_series, policy_for, series_id};
@@ -60,12 +60,7 @@ pub(super) fn update_catalog(
     }
     if lost > 0 {
         let message = format!("target {name} lacks backups that SCRAP has not deleted: {lost}");
-        change.emit_backup_event(
-            EventCode::BackupsMissing,
-            Severity::Warning,
-            (name, None),
-            message,
-        );
+        change.emit_warning(EventCode::BackupsMissing, EventSubject::target(name), message);
     }
     Ok(())
 }
@@ -87,17 +82,18 @@ pub(super) fn record_result(
         (target.maintained, target.failure) = (Some(at), None);
         if let Some(disk) = disk {
             let (severity, message) = describe_disk(change.cluster, name, &disk);
-            change.emit_backup_event(EventCode::DiskReleased, severity, (name, None), message);
+            change.emit_event(
+                EventCode::DiskReleased,
+                severity,
+                EventSubject::target(name),
+                message,
+            );
         }
         return Ok(());
     };
     if count_failure(&mut target.failure, error, at, RETRY) || disk.is_some() {
-        change.emit_backup_event(
-            EventCode::TargetFailed,
-            Severity::Warning,
-            (name, None),
-            format!("target {name}: {error}"),
-        );
+        let message = format!("target {name}: {error}");
+        change.emit_warning(EventCode::TargetFailed, EventSubject::target(name), message);
     }
     Ok(())
 }

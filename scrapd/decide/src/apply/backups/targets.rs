@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::SeriesRecord;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::spec::TargetSpec;
 
 use super::failures::protected;
-use crate::apply::change::{StateChange, unchanged_since};
+use crate::apply::change::{EventSubject, StateChange, unchanged_since};
 use crate::apply::secrets::require_secrets;
 use crate::cluster::{AttachedDisk, Key, Outcome, Series, TargetState, Task};
 use crate::refusal::Refusal;
@@ -71,12 +70,8 @@ pub(in crate::apply) fn put(
         }
     }
     change.retry_target(name)?;
-    change.emit_backup_event(
-        EventCode::TargetPut,
-        Severity::Info,
-        (name, None),
-        format!("target {name} was {word}"),
-    );
+    let message = format!("target {name} was {word}");
+    change.emit_info(EventCode::TargetPut, EventSubject::target(name), message);
     Ok(Outcome::Done)
 }
 
@@ -155,12 +150,8 @@ pub(super) fn import(
         change.cluster.series.insert(key.clone(), Arc::new(Series::new(record.clone())));
         change.touch(Key::Series(key));
     }
-    change.emit_backup_event(
-        EventCode::TargetRecovered,
-        Severity::Info,
-        (name, None),
-        format!("target {name} was recovered"),
-    );
+    let message = format!("target {name} was recovered");
+    change.emit_info(EventCode::TargetRecovered, EventSubject::target(name), message);
     Ok(Outcome::Done)
 }
 
@@ -194,7 +185,7 @@ pub(super) fn delete(
         change.maintain_possible_copies()?;
     }
     let message = format!("target {name} was removed; the backups on it stay");
-    change.emit_backup_event(EventCode::TargetRemoved, Severity::Warning, (name, None), message);
+    change.emit_warning(EventCode::TargetRemoved, EventSubject::target(name), message);
     Ok(Outcome::Done)
 }
 
@@ -222,12 +213,12 @@ pub(super) fn report_disk(
             target.job.take_if(|job| !matches!(job.task, Task::Test { .. }));
         }
         let message = format!("disk {before} of target {name} was unplugged");
-        change.emit_backup_event(EventCode::DiskUnplugged, Severity::Info, (name, None), message);
+        change.emit_info(EventCode::DiskUnplugged, EventSubject::target(name), message);
     }
     if let Some(disk) = disk {
         change.retry_target(name)?;
         let message = format!("disk {disk} of target {name} is plugged in: do not unplug it yet");
-        change.emit_backup_event(EventCode::DiskPluggedIn, Severity::Info, (name, None), message);
+        change.emit_info(EventCode::DiskPluggedIn, EventSubject::target(name), message);
     }
     Ok(Outcome::Done)
 }

@@ -2,11 +2,10 @@
 
 use scrap_schema::backup::{BackupError, Verification};
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 
 use super::failures::{READ_RETRY, count_failure};
-use crate::apply::change::StateChange;
+use crate::apply::change::{EventSubject, StateChange};
 use crate::cluster::{Outcome, TargetState, Task};
 use crate::refusal::Refusal;
 
@@ -83,12 +82,7 @@ pub(super) fn record_result(
         Err(error) => {
             if count_failure(&mut results.failure, error, at, READ_RETRY) {
                 let message = format!("target {name} cannot be verified: {error}");
-                change.emit_backup_event(
-                    EventCode::TargetFailed,
-                    Severity::Warning,
-                    (name, None),
-                    message,
-                );
+                change.emit_warning(EventCode::TargetFailed, EventSubject::target(name), message);
             }
         }
     }
@@ -110,20 +104,12 @@ fn record_damage(
         disk.map_or_else(|| format!("target {name}"), |it| format!("disk {it} of target {name}"));
     match (before, damage) {
         (None, Some(damage)) => {
-            change.emit_backup_event(
-                EventCode::TargetDamaged,
-                Severity::Warning,
-                (name, None),
-                format!("{what} is damaged: {damage}"),
-            );
+            let message = format!("{what} is damaged: {damage}");
+            change.emit_warning(EventCode::TargetDamaged, EventSubject::target(name), message);
         }
         (Some(_), None) => {
-            change.emit_backup_event(
-                EventCode::TargetRepaired,
-                Severity::Info,
-                (name, None),
-                format!("the verification of {what} has found no more damage"),
-            );
+            let message = format!("the verification of {what} has found no more damage");
+            change.emit_info(EventCode::TargetRepaired, EventSubject::target(name), message);
             change.retry_target(name)?;
             for id in change.series_ids(name) {
                 let failure = change.series_mut(name, id).and_then(|it| it.test_failure.as_mut());

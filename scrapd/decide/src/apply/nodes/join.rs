@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::NewNode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{ClusterId, Name, NodeId};
 use scrap_schema::node::NodeFacts;
 use scrap_schema::spec::{NodeSpec, Policy};
@@ -46,7 +45,7 @@ pub(super) fn form(
         change.cluster.policies.insert(name, PolicyState { policy, modified: change.index });
     }
     let message = format!("cluster {name} formed");
-    change.emit_event(EventCode::ClusterFormed, Severity::Info, EventSubject::default(), message);
+    change.emit_info(EventCode::ClusterFormed, EventSubject::default(), message);
     add(change, first)
 }
 
@@ -122,12 +121,8 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
     };
     change.cluster.nodes.insert(id, node);
     change.touch(Key::Node(id));
-    change.emit_event(
-        EventCode::NodeJoined,
-        Severity::Info,
-        EventSubject::node(id),
-        format!("node {} joined the cluster", new.name),
-    );
+    let message = format!("node {} joined the cluster", new.name);
+    change.emit_info(EventCode::NodeJoined, EventSubject::node(id), message);
     Ok(Outcome::Node { node: id })
 }
 
@@ -146,6 +141,6 @@ fn rename_stale_node(change: &mut StateChange<'_>, old: NodeId) -> Result<(), Re
     node.name = called.clone();
     node.joined_as = None;
     let message = format!("node {was} of an earlier generation was renamed to {called}");
-    change.emit_event(EventCode::NodeRenamed, Severity::Info, EventSubject::node(old), message);
+    change.emit_info(EventCode::NodeRenamed, EventSubject::node(old), message);
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! Changes of the liveness of a node: suspicion, fencing countdown, fence, clean shutdown.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 
@@ -26,12 +25,7 @@ pub(super) fn suspect(
         "node {} is unresponsive: its lease is not renewed, the fencing countdown runs",
         node.name
     );
-    change.emit_event(
-        EventCode::NodeUnresponsive,
-        Severity::Warning,
-        EventSubject::node(id),
-        message,
-    );
+    change.emit_warning(EventCode::NodeUnresponsive, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -70,7 +64,7 @@ pub(super) fn fence(
     let node = change.node_mut(id)?;
     node.liveness = Liveness::Fenced { last_contact };
     let message = format!("node {} is fenced: its lease has expired", node.name);
-    change.emit_event(EventCode::NodeFenced, Severity::Critical, EventSubject::node(id), message);
+    change.emit_critical(EventCode::NodeFenced, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -92,7 +86,7 @@ pub(super) fn confirm_stopped(
     node.liveness = Liveness::Fenced { last_contact };
     let message =
         format!("node {} is fenced: no grain runs there under a lease any more", node.name);
-    change.emit_event(EventCode::NodeFenced, Severity::Critical, EventSubject::node(id), message);
+    change.emit_critical(EventCode::NodeFenced, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }
 
@@ -110,6 +104,6 @@ pub(super) fn leave(
     let node = change.node_mut(id)?;
     node.liveness = Liveness::ShutDown { last_contact };
     let message = format!("node {} shut down cleanly: its grains are stopped", node.name);
-    change.emit_event(EventCode::NodeShutDown, Severity::Warning, EventSubject::node(id), message);
+    change.emit_warning(EventCode::NodeShutDown, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }

@@ -1,7 +1,6 @@
 //! Removes a node from the cluster, unless something still needs it.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::NodeId;
 
 use crate::apply::change::{EventSubject, StateChange, unchanged_since};
@@ -50,7 +49,7 @@ pub(super) fn remove(
     change.mark_leases_changed();
     let message = format!("node {name} was removed from the cluster");
     let about = EventSubject::node(id).named("nodes", &name);
-    change.emit_event(EventCode::NodeRemoved, Severity::Warning, about, message);
+    change.emit_warning(EventCode::NodeRemoved, about, message);
     Ok(Outcome::Done)
 }
 
