@@ -7,6 +7,7 @@ use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::IdempotencyKey;
 use scrap_schema::event::{Event, Severity, Topic};
 use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, OperationId};
+use scrap_schema::operation::Operation;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
@@ -101,6 +102,24 @@ impl StateChange<'_> {
         let node = self.cluster.nodes.get_mut(&id).ok_or_else(|| Refusal::no_node(id))?;
         self.changed_rows.insert(Key::Node(id));
         Ok(node)
+    }
+
+    /// Returns an operation.
+    pub(crate) fn operation(&self, id: OperationId) -> Result<&Operation, Refusal> {
+        self.cluster.operations.get(&id).ok_or_else(|| Refusal::not_found("operation", id))
+    }
+
+    /// Returns an operation for a change, and marks its row as changed.
+    pub(crate) fn operation_mut(&mut self, id: OperationId) -> Result<&mut Operation, Refusal> {
+        let operation = self.cluster.operations.get_mut(&id);
+        let operation = operation.ok_or_else(|| Refusal::not_found("operation", id))?;
+        self.changed_rows.insert(Key::Operation(id));
+        Ok(operation)
+    }
+
+    /// Returns the ids of the grains that meet a condition.
+    pub(crate) fn grain_ids(&self, condition: impl Fn(&Grain) -> bool) -> Vec<GrainId> {
+        self.cluster.grains.values().filter(|grain| condition(grain)).map(|it| it.id).collect()
     }
 
     /// Records an event.

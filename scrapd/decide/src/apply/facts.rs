@@ -4,12 +4,12 @@ use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{Command, RestartTarget};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
-use scrap_schema::operation::{OperationState, Phase, Summary, Work};
+use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use super::operation_record::{enter, finish, running};
+use super::operation_record::{enter, finish_with, running};
 use super::{child_datasets, moves, orphans};
 use crate::cluster::{
     DaemonVersion, EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome,
@@ -330,8 +330,8 @@ fn snapshot_taken(
             snapshot.guid.to_string()
         }
     };
-    let summary = Summary { message: format!("snapshot {name} is taken"), ..Summary::default() };
-    finish(change, operation, OperationState::Succeeded, &summary)
+    let message = format!("snapshot {name} is taken");
+    finish_with(change, operation, OperationState::Succeeded, message)
 }
 
 /// Records changes of the health, not every check, and the first restart of each kind that a failure causes.

@@ -6,14 +6,14 @@ use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, OperationId};
-use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
+use scrap_schema::operation::{Operation, OperationState, Phase, Work};
 use scrap_schema::spec::{GrainSpec, Labels};
 use scrap_schema::time::Timestamp;
 
 use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
-use super::operation_record::{begin, finish};
+use super::operation_record::{begin, finish_with};
 use super::policies::shortens_limit_of_copies;
 use super::secrets;
 use crate::cluster::{
@@ -119,12 +119,11 @@ pub(super) fn cancel_replaced_operation(
         return not_busy(grain);
     }
     let message = "replaced by a newer request".to_owned();
-    let summary = Summary { message, ..Summary::default() };
     let operation = running.id;
     if let Stage::Restarting { operation } = &mut change.grain_mut(id)?.stage {
         *operation = None;
     }
-    finish(change, operation, OperationState::Cancelled, &summary)?;
+    finish_with(change, operation, OperationState::Cancelled, message)?;
     Ok(())
 }
 
@@ -279,8 +278,8 @@ fn running_create_operation(change: &StateChange<'_>, grain: &Grain) -> Option<O
 }
 
 fn abort_creation(change: &mut StateChange<'_>, operation: OperationId) -> Result<(), Refusal> {
-    let summary = Summary { message: "the grain was removed".to_owned(), ..Summary::default() };
-    finish(change, operation, OperationState::Cancelled, &summary).map(|_| ())
+    let message = "the grain was removed".to_owned();
+    finish_with(change, operation, OperationState::Cancelled, message).map(|_| ())
 }
 
 /// Removes a clone that has no data yet. There is nothing to keep in the trash.

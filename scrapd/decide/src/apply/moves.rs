@@ -9,7 +9,7 @@ use scrap_schema::operation::{OperationState, Phase, Summary, Work};
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use super::operation_record::{enter, finish};
+use super::operation_record::{enter, finish, finish_with};
 use crate::cluster::{Cluster, DaemonVersion, Outcome, Stage};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
@@ -145,7 +145,7 @@ pub(super) fn abort(
             true => OperationState::Cancelled,
             false => OperationState::Failed,
         };
-        finish(change, operation, state, &Summary { message, ..Summary::default() })?;
+        finish_with(change, operation, state, message)?;
     }
     Ok(Outcome::Done)
 }

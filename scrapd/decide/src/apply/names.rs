@@ -7,7 +7,7 @@ use scrap_schema::operation::Work;
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::rename_targets;
-use crate::cluster::{Cluster, Node, Outcome};
+use crate::cluster::{Node, Outcome};
 use crate::refusal::Refusal;
 
 #[expect(
@@ -66,9 +66,7 @@ fn rename_grain(
 /// Records that a grain outside the trash has this name. From now on, the name does not stand for a renamed grain any
 /// more.
 pub(super) fn claim(change: &mut StateChange<'_>, name: &Name, id: GrainId) -> Result<(), Refusal> {
-    let grains = change.cluster.grains.values();
-    let former = grains.filter(|grain| grain.former_names.contains(name)).map(|grain| grain.id);
-    for grain in former.collect::<Vec<_>>() {
+    for grain in change.grain_ids(|grain| grain.former_names.contains(name)) {
         change.grain_mut(grain)?.former_names.remove(name);
     }
     change.cluster.names.insert(name.clone(), id);
@@ -97,7 +95,7 @@ fn rename_node(
     node.name = to.clone();
     node.joined_as = (joined != *to).then_some(joined);
     node.modified = index;
-    for grain in grains_that_prefer(change.cluster, from) {
+    for grain in change.grain_ids(|grain| grain.spec.placement.prefer.as_ref() == Some(from)) {
         let grain = change.grain_mut(grain)?;
         grain.spec.placement.prefer = Some(to.clone());
         grain.generation = grain.generation.saturating_add(1);
@@ -109,12 +107,6 @@ fn rename_node(
         EventSubject::node(id).with(Values { from: Some(from.clone()), ..Values::default() });
     change.emit_info(EventCode::NodeRenamed, about, message);
     Ok(Outcome::Done)
-}
-
-fn grains_that_prefer(cluster: &Cluster, node: &Name) -> Vec<GrainId> {
-    let grains = cluster.grains.values();
-    let prefers = grains.filter(|grain| grain.spec.placement.prefer.as_ref() == Some(node));
-    prefers.map(|grain| grain.id).collect()
 }
 
 /// Returns the refusal for a name that a node has, or with which it has joined.

@@ -7,7 +7,7 @@ use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Sum
 use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{DaemonVersion, Key, OrphanKey, Outcome};
+use crate::cluster::{DaemonVersion, Key, Outcome};
 use crate::refusal::Refusal;
 
 /// Number of finished operations that are kept however old they are.
@@ -49,8 +49,7 @@ pub(super) fn running<'a>(
     change: &'a StateChange<'_>,
     id: OperationId,
 ) -> Result<&'a Operation, Refusal> {
-    let missing = || Refusal::not_found("operation", id);
-    let operation = change.cluster.operations.get(&id).ok_or_else(missing)?;
+    let operation = change.operation(id)?;
     if operation.state.is_final() {
         return Err(Refusal::out_of_date(format!("operation {id} has ended")));
     }
@@ -67,11 +66,9 @@ pub(super) fn enter(
         return Ok(Outcome::Unchanged);
     }
     let began = change.at;
-    if let Some(operation) = change.cluster.operations.get_mut(&id) {
-        operation.phases.push(PhaseRecord { phase, began });
-        operation.needs = None;
-    }
-    change.touch(Key::Operation(id));
+    let operation = change.operation_mut(id)?;
+    operation.phases.push(PhaseRecord { phase, began });
+    operation.needs = None;
     Ok(Outcome::Done)
 }
 
@@ -81,14 +78,20 @@ pub(super) fn rename_targets(
     concerns: impl Fn(&Work) -> bool,
     name: &Name,
 ) {
-    let mut renamed = Vec::new();
     for operation in change.cluster.operations.values_mut().filter(|it| concerns(&it.work)) {
         operation.target = name.clone();
-        renamed.push(operation.id);
+        change.changed_rows.insert(Key::Operation(operation.id));
     }
-    for id in renamed {
-        change.touch(Key::Operation(id));
-    }
+}
+
+/// Ends an operation with a summary that has only a message.
+pub(super) fn finish_with(
+    change: &mut StateChange<'_>,
+    id: OperationId,
+    state: OperationState,
+    message: String,
+) -> Result<Outcome, Refusal> {
+    finish(change, id, state, &Summary { message, ..Summary::default() })
 }
 
 /// Ends an operation and releases its grain or node.
@@ -101,21 +104,12 @@ pub(super) fn finish(
     let operation = running(change, id)?;
     let (work, target) = (operation.work.clone(), operation.target.clone());
     let at = change.at;
-    if let Some(operation) = change.cluster.operations.get_mut(&id) {
-        operation.state = state;
-        operation.finished = Some(at);
-        operation.summary = summary.clone();
-        operation.needs = None;
-    }
-    change.touch(Key::Operation(id));
-    let held: Vec<_> = change
-        .cluster
-        .grains
-        .values()
-        .filter(|grain| grain.operation == Some(id))
-        .map(|grain| grain.id)
-        .collect();
-    for grain in held {
+    let operation = change.operation_mut(id)?;
+    operation.state = state;
+    operation.finished = Some(at);
+    operation.summary = summary.clone();
+    operation.needs = None;
+    for grain in change.grain_ids(|grain| grain.operation == Some(id)) {
         let grain = change.grain_mut(grain)?;
         grain.operation = None;
         // A new grain continues to wait for its backup.
@@ -144,15 +138,9 @@ pub(super) fn finish(
 
 /// Withdraws the removal that a finished operation has ordered, if it has not happened.
 fn withdraw_discard(change: &mut StateChange<'_>, operation: OperationId) {
-    let withdrawn = change.cluster.orphans.values_mut().filter(|it| it.discard == Some(operation));
-    let keys: Vec<OrphanKey> = withdrawn
-        .map(|orphan| {
-            orphan.discard = None;
-            orphan.key
-        })
-        .collect();
-    for key in keys {
-        change.touch(Key::Orphan(key));
+    for orphan in change.cluster.orphans.values_mut().filter(|it| it.discard == Some(operation)) {
+        orphan.discard = None;
+        change.changed_rows.insert(Key::Orphan(orphan.key));
     }
 }
 

@@ -8,10 +8,10 @@ use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase
 use self::allowed::{allowed, require_stable};
 use super::change::{EventSubject, StateChange};
 use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed, remove_permanently};
-use super::operation_record::{begin, enter, finish, running};
+use super::operation_record::{begin, enter, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
-use crate::cluster::{Cluster, DaemonVersion, Grain, Key, Outcome, Stage};
+use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
 use crate::refusal::Refusal;
 use crate::rules::cancellable;
 
@@ -225,8 +225,7 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
     (grain.stage, grain.operation) = (Stage::Stable, None);
     // The grain has left the drained node, and the drain continues with the other grains.
     if !drains {
-        let summary = Summary { message, ..Summary::default() };
-        finish(change, operation, OperationState::Failed, &summary)?;
+        finish_with(change, operation, OperationState::Failed, message)?;
     }
     Ok(())
 }
@@ -285,8 +284,7 @@ fn clone(
 }
 
 fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refusal> {
-    let missing = || Refusal::not_found("operation", id);
-    let operation = change.cluster.operations.get(&id).ok_or_else(missing)?;
+    let operation = change.operation(id)?;
     if operation.state == OperationState::Cancelled {
         return Ok(Outcome::Unchanged);
     }
@@ -298,10 +296,7 @@ fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refu
         return Ok(Outcome::Unchanged);
     }
     let message = format!("{} {}: cancellation requested", operation.work.word(), operation.target);
-    if let Some(operation) = change.cluster.operations.get_mut(&id) {
-        operation.cancel_requested = true;
-    }
-    change.touch(Key::Operation(id));
+    change.operation_mut(id)?.cancel_requested = true;
     change.emit_info(EventCode::OperationCancelling, EventSubject::operation(id), message);
     Ok(Outcome::Operation { operation: id })
 }
@@ -327,10 +322,7 @@ fn record_stalled(
         message.push_str(&format!("; to cancel it: {cancel}"));
     }
     let about = EventSubject { grain: operation.work.grain(), ..EventSubject::operation(id) };
-    if let Some(operation) = change.cluster.operations.get_mut(&id) {
-        operation.needs = Some(need.clone());
-    }
-    change.touch(Key::Operation(id));
+    change.operation_mut(id)?.needs = Some(need.clone());
     change.emit_warning(EventCode::OperationStalled, about, message);
     Ok(Outcome::Done)
 }

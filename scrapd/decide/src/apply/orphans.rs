@@ -5,12 +5,12 @@ use scrap_schema::command::GrainDefinition;
 use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::operation::{OperationState, Phase, Summary, Work};
+use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::Snapshot;
 
 use super::change::{EventSubject, StateChange};
 use super::grains::insert;
-use super::operation_record::{begin, finish};
+use super::operation_record::{begin, finish_with};
 use crate::cluster::{
     Cluster, DaemonVersion, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, OwnerEpoch,
     Stage,
@@ -104,8 +104,7 @@ pub(super) fn created(
     );
     if let Some(operation) = discard {
         let message = "the orphan was replaced by other data".to_owned();
-        let summary = Summary { message, ..Summary::default() };
-        finish(change, operation, OperationState::Failed, &summary)?;
+        finish_with(change, operation, OperationState::Failed, message)?;
     }
     // The same orphan is listed under a former node of this machine. It is available again under the present one.
     let orphans = change.cluster.orphans.values();
@@ -173,7 +172,7 @@ pub(super) fn removed(
             true => OperationState::Failed,
             false => OperationState::Succeeded,
         };
-        finish(change, operation, state, &Summary { message, ..Summary::default() })?;
+        finish_with(change, operation, state, message)?;
     }
     Ok(Outcome::Done)
 }
@@ -257,8 +256,7 @@ fn remove_entry(
         key.epoch
     );
     change.emit_warning(EventCode::OrphanForgotten, event_subject(key), message.clone());
-    let summary = Summary { message, ..Summary::default() };
-    finish(change, operation, OperationState::Succeeded, &summary).map(drop)
+    finish_with(change, operation, OperationState::Succeeded, message).map(drop)
 }
 
 /// Checks whether an orphan can be promoted. The caller checks the state of the grain.

@@ -7,11 +7,11 @@ use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::operation::{Loss, OperationState, Phase, Summary, Work};
+use scrap_schema::operation::{Loss, OperationState, Phase, Work};
 use scrap_schema::snapshot::{Guid, Snapshot};
 
 use super::change::{EventSubject, StateChange};
-use super::operation_record::{enter, finish};
+use super::operation_record::{enter, finish_with};
 use super::{moves, orphans};
 use crate::cluster::{
     Cluster, DaemonVersion, EPOCH_HISTORY_MAX, EpochRejection, FailoverRecord, Grain, Outcome,
@@ -155,12 +155,7 @@ fn interrupt(
         let from = from.map_or_else(String::new, |from| change.cluster.node_name(from));
         let name = change.grain(id)?.name.clone();
         let message = format!("node {from} did not finish it; grain {name} continues from a copy");
-        finish(
-            change,
-            operation,
-            OperationState::Failed,
-            &Summary { message, ..Summary::default() },
-        )?;
+        finish_with(change, operation, OperationState::Failed, message)?;
     }
     Ok(())
 }

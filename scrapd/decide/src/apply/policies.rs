@@ -1,11 +1,11 @@
 //! Commands about policies.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::id::{GrainId, Name};
+use scrap_schema::id::Name;
 use scrap_schema::spec::Policy;
 
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Cluster, DaemonVersion, Grain, Key, Outcome, PolicyState};
+use crate::cluster::{Cluster, DaemonVersion, Key, Outcome, PolicyState};
 use crate::refusal::Refusal;
 
 pub(super) fn put(
@@ -36,9 +36,7 @@ pub(super) fn put(
         change.mark_leases_changed();
     }
     if shortens {
-        let of_policy = |grain: &&Grain| grain.spec.policy == *name;
-        let grains = change.cluster.grains.values().filter(of_policy).map(|grain| grain.id);
-        for id in grains.collect::<Vec<GrainId>>() {
+        for id in change.grain_ids(|grain| grain.spec.policy == *name) {
             let grain = change.grain_mut(id)?;
             grain.mark_as_behind(&grain.receivers());
         }

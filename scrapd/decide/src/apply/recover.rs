@@ -5,10 +5,10 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::operation::{OperationState, Summary};
+use scrap_schema::operation::OperationState;
 
 use super::change::{EventSubject, StateChange};
-use super::operation_record::finish;
+use super::operation_record::finish_with;
 use super::{grains, templates};
 use crate::cluster::{EPOCH_HISTORY_MAX, EpochRejection, Liveness, Outcome, OwnerEpoch, Stage};
 use crate::refusal::Refusal;
@@ -68,8 +68,7 @@ fn end_operations(change: &mut StateChange<'_>, from: &str) -> Result<(), Refusa
         // The new grain has no data yet.
         let never_was = held.map(|grain| grain.id);
         let message = format!("the cluster was recovered from node {from}");
-        let summary = Summary { message, ..Summary::default() };
-        finish(change, operation, OperationState::Failed, &summary)?;
+        finish_with(change, operation, OperationState::Failed, message)?;
         if let Some(grain) = never_was {
             grains::remove_permanently(change, grain)?;
         }

@@ -22,15 +22,10 @@ pub(super) fn remove(
         return Err(refusal);
     }
     let OrphansOfNode { elsewhere, only_here: orphans } = OrphansOfNode::of(change.cluster, id);
-    let grains = change.cluster.grains.values();
-    let replicated = grains.filter(|grain| grain.standbys.contains(&id)).map(|grain| grain.id);
-    let replicated: Vec<_> = replicated.collect();
-    for grain in replicated {
+    for grain in change.grain_ids(|grain| grain.standbys.contains(&id)) {
         change.grain_mut(grain)?.standbys.remove(&id);
     }
-    let grains = change.cluster.grains.values();
-    let with_children = grains.filter(|grain| grain.child_datasets.contains_key(&id));
-    for grain in with_children.map(|grain| grain.id).collect::<Vec<_>>() {
+    for grain in change.grain_ids(|grain| grain.child_datasets.contains_key(&id)) {
         change.grain_mut(grain)?.child_datasets.remove(&id);
     }
     templates::forget_holder(change, id);
