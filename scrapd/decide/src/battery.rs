@@ -120,7 +120,7 @@ fn plan_return(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     let first = starting.next().filter(|_| elapsed(TimerKey::NextToResume(order)) < STARTS_WITHIN);
     let left = OWNER_RETURNS_WITHIN.ms().saturating_sub(elapsed(TimerKey::PowerBack).ms());
     for grain in view.cluster.grains.values().filter(|grain| grain.suspended.is_some()) {
-        let owner = grain.owner.and_then(|owner| view.cluster.nodes.get(&owner));
+        let owner = view.cluster.owner_of(grain);
         let absent = owner.filter(|owner| !is_on_mains(owner) && left > 0);
         let is_next = grain.spec.stop.order == order && first.is_none();
         if !grain.is_wanted() || is_next && absent.is_none() {

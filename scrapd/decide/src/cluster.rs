@@ -175,6 +175,26 @@ impl Cluster {
         self.grains.values().find(|grain| grain.operation == Some(id))
     }
 
+    /// Returns the operation that works on a grain.
+    pub(crate) fn operation_of(&self, grain: &Grain) -> Option<&Operation> {
+        self.operations.get(&grain.operation?)
+    }
+
+    /// Returns the owner of a grain, if it is a member.
+    pub(crate) fn owner_of(&self, grain: &Grain) -> Option<&Node> {
+        self.nodes.get(&grain.owner?)
+    }
+
+    /// Returns the name of the owner of a grain. It is empty if the grain has no owner.
+    pub(crate) fn owner_name(&self, grain: &Grain) -> String {
+        grain.owner.map_or_else(String::new, |owner| self.node_name(owner))
+    }
+
+    /// Returns whether a node is a member whose lease is renewed.
+    pub(crate) fn is_online(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
+    }
+
     /// Returns the lease timeouts.
     #[must_use]
     pub fn timing(&self) -> Timing {

@@ -60,6 +60,6 @@ pub(crate) struct PlannerInput<'a> {
 
 impl PlannerInput<'_> {
     pub(crate) fn is_online(self, node: NodeId) -> bool {
-        self.cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
+        self.cluster.is_online(node)
     }
 }

@@ -49,21 +49,14 @@ pub(crate) fn begin(
 ) -> bool {
     let Some((operation, to)) = requested_migration(view, grain) else { return false };
     let give_up = |plan: &mut ClusterPlan, cancelled: bool, message: String| {
-        let summary = Summary { message, ..Summary::default() };
-        let operation = operation.id;
-        plan.commands.push(Command::FinishOperation {
-            operation,
-            failed: !cancelled,
-            cancelled,
-            summary,
-        });
+        plan.commands.push(orphans::give_up(operation.id, cancelled, message));
     };
     if operation.cancel_requested {
         give_up(plan, true, "nothing was changed".to_owned());
         return true;
     }
     if to.is_some() && to == grain.owner {
-        let owner = grain.owner.map_or_else(String::new, |owner| view.cluster.node_name(owner));
+        let owner = view.cluster.owner_name(grain);
         let message = format!("grain {} is on node {owner} already", grain.name);
         let summary = Summary { message, ..Summary::default() };
         let (operation, failed, cancelled) = (operation.id, false, false);
@@ -99,7 +92,7 @@ fn requested_migration<'a>(
     view: PlannerInput<'a>,
     grain: &Grain,
 ) -> Option<(&'a Operation, Option<NodeId>)> {
-    let operation = grain.operation.and_then(|id| view.cluster.operations.get(&id))?;
+    let operation = view.cluster.operation_of(grain)?;
     let Work::Migrate { to, .. } = &operation.work else { return None };
     (!operation.state.is_final()).then_some((operation, *to))
 }
@@ -251,7 +244,7 @@ fn stop(
     match obstacle(view, grain, to, operation) {
         Some(why) => abort(grain, operation, why, plan),
         None => {
-            let owner = grain.owner.map_or_else(String::new, |owner| view.cluster.node_name(owner));
+            let owner = view.cluster.owner_name(grain);
             report_blocked(grain, operation, BlockedReason::Stopping { owner }, plan);
         }
     }

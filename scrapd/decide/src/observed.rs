@@ -290,7 +290,7 @@ impl Observed {
             if matches!(grain.stage, Stage::Starting { .. }) {
                 keep(TimerKey::Starting(grain.id));
             }
-            let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+            let owner = cluster.owner_of(grain);
             if owner.is_some_and(|owner| !owner.liveness.is_online()) {
                 keep(TimerKey::Ownerless(grain.id));
             }
@@ -326,7 +326,7 @@ impl Observed {
         node: NodeId,
         now: BootTime,
     ) -> bool {
-        let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+        let owner = cluster.owner_of(grain);
         let is_there = owner.is_some_and(|owner| {
             let online = owner.boot.map(|boot| TimerKey::Online(owner.id, boot));
             online.is_some_and(|mark| self.elapsed(mark, now) >= REPORTS_CURRENT_AFTER)

@@ -66,7 +66,7 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
 }
 
 fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
-    let owner = grain.owner.map_or_else(String::new, |owner| view.cluster.node_name(owner));
+    let owner = view.cluster.owner_name(grain);
     let waits = |reason: BlockedReason| End::Waits(Some(reason));
     let begun = grain.stage != Stage::Stable;
     if matches!(operation.work, Work::Migrate { .. }) && operation.cancel_requested && !begun {
@@ -154,7 +154,7 @@ pub(crate) fn fail_without_place(
     grain: &Grain,
     reason: &BlockedReason,
 ) -> Option<Command> {
-    let operation = grain.operation.and_then(|id| view.cluster.operations.get(&id))?;
+    let operation = view.cluster.operation_of(grain)?;
     let waits = match operation.work {
         Work::Create { .. } => true,
         Work::Start { .. } => grain.should_run(),

@@ -18,7 +18,8 @@ use crate::cluster::{EpochRejection, Grain, Orphan, OrphanKey, Stage};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::rules::{is_owner_confirmed_stopped, orphan_gone_with, orphan_of, promotion};
 
-fn give_up(operation: OperationId, cancelled: bool, message: String) -> Command {
+/// Returns the command that ends an operation as cancelled or as failed.
+pub(crate) fn give_up(operation: OperationId, cancelled: bool, message: String) -> Command {
     let summary = Summary { message, ..Summary::default() };
     Command::FinishOperation { operation, failed: !cancelled, cancelled, summary }
 }
@@ -67,7 +68,7 @@ pub(crate) fn begin(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPla
         plan.commands.push(give_up(operation, cancelled, message.to_owned()));
         return true;
     };
-    let owner = grain.owner.and_then(|owner| view.cluster.nodes.get(&owner));
+    let owner = view.cluster.owner_of(grain);
     // An owner that has rejected the epoch runs nothing of the grain.
     let is_rejected = grain.epoch_rejection == EpochRejection::Confirmed;
     let owner_lives = owner.is_some_and(|owner| owner.liveness.is_online()) && !is_rejected;

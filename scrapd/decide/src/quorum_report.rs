@@ -31,7 +31,7 @@ impl Quorum {
     /// Counts the votes. A voter answers while its lease is renewed.
     #[must_use]
     pub fn of(cluster: &Cluster, voters: &BTreeSet<NodeId>) -> Self {
-        let answers = |node: &&NodeId| is_online(cluster, **node);
+        let answers = |node: &&NodeId| cluster.is_online(**node);
         Self { voters: voters.len(), answering: voters.iter().filter(answers).count() }
     }
 
@@ -230,7 +230,7 @@ fn join_names(names: &[Name]) -> String {
 /// Returns how an operator could reduce the effects of a failure, if that is possible.
 #[must_use]
 pub fn advice(cluster: &Cluster, voters: &BTreeSet<NodeId>) -> Option<String> {
-    let silent = voters.iter().filter(|voter| !is_online(cluster, **voter));
+    let silent = voters.iter().filter(|voter| !cluster.is_online(**voter));
     let silent: Vec<String> = silent.map(|voter| cluster.node_name(*voter)).collect();
     if !Quorum::of(cluster, voters).holds() {
         let silent = silent.join(", ");
@@ -265,10 +265,6 @@ pub fn voters_missing_for_failover(cluster: &Cluster) -> Option<usize> {
     let may_vote = cluster.members().filter(|node| !node.worker).count();
     let missing = LEASE_VOTERS.saturating_sub(may_vote);
     (missing > 0 && cluster.members().count() >= 2).then_some(missing)
-}
-
-fn is_online(cluster: &Cluster, node: NodeId) -> bool {
-    cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
 }
 
 /// Formats a number with its noun: `1 voter`, `2 voters`.

@@ -139,7 +139,7 @@ fn record_rejection(
     verified: bool,
 ) -> Result<Outcome, Refusal> {
     let grain = owned_in(change, id, epoch)?;
-    let owner = grain.owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
+    let owner = change.cluster.owner_name(grain);
     match (grain.epoch_rejection, verified) {
         (EpochRejection::Reported, false) | (EpochRejection::Confirmed, _) => {
             return Ok(Outcome::Unchanged);

@@ -112,8 +112,7 @@ pub(super) fn cancel_replaced_operation(
     id: GrainId,
 ) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
-    let running = grain.operation.and_then(|id| change.cluster.operations.get(&id));
-    let Some(running) = running else { return Ok(()) };
+    let Some(running) = change.cluster.operation_of(grain) else { return Ok(()) };
     if !running.work.only_starts_or_stops() && !only_waits_for_start(change.cluster, grain, running)
     {
         return not_busy(grain);

@@ -152,9 +152,9 @@ pub(super) fn follow_start(
     if !grain.should_run() || !is_supported || change.cluster.operations.contains_key(&new) {
         return Ok(None);
     }
-    let owner = grain.owner.and_then(|owner| change.cluster.nodes.get(&owner));
+    let owner = change.cluster.owner_of(grain);
     let is_online = owner.is_some_and(|owner| owner.liveness.is_online());
-    if let Some(running) = grain.operation.and_then(|id| change.cluster.operations.get(&id)) {
+    if let Some(running) = change.cluster.operation_of(grain) {
         let starts =
             matches!(running.work, Work::Create { .. } | Work::Start { .. } | Work::Restart { .. });
         // The present start uses the previous manifest, so its result does not count for the new one.
@@ -187,8 +187,7 @@ pub(super) fn follow_start(
 /// owner, which ends only when the grain answers.
 fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
-    let running = grain.operation.and_then(|id| change.cluster.operations.get(&id));
-    let Some(running) = running else { return Ok(()) };
+    let Some(running) = change.cluster.operation_of(grain) else { return Ok(()) };
     let is_free = match &grain.stage {
         Stage::Stable | Stage::Restarting { .. } | Stage::Restoring { .. } => match &running.work {
             Work::Create { .. }
@@ -215,7 +214,7 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
         return not_busy(grain);
     }
     let (operation, drains) = (running.id, matches!(running.work, Work::Drain { .. }));
-    let owner = grain.owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
+    let owner = change.cluster.owner_name(grain);
     let message = if matches!(running.work, Work::Failover { .. }) {
         "replaced by a newer failover request".to_owned()
     } else {

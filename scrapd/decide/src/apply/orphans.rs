@@ -280,7 +280,7 @@ pub(super) fn can_be_replaced_by_orphan(
     if orphan.is_none_or(|orphan| Some(orphan.head.guid) != base.map(|base| base.guid)) {
         return Err(Refusal::out_of_date("no operator requested this promotion"));
     }
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+    let owner = cluster.owner_of(grain);
     let has_stopped = match &grain.stage {
         Stage::Released { operation: of, to: promised, .. } => *of == operation && *promised == to,
         Stage::Stable => {

@@ -253,8 +253,7 @@ fn check_failover(
     grain: &Grain,
     base: Option<&Snapshot>,
 ) -> Result<(), Refusal> {
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
-    let Some(owner) = owner else {
+    let Some(owner) = cluster.owner_of(grain) else {
         return Err(Refusal::out_of_date("the grain has no owner"));
     };
     let is_rejected = grain.epoch_rejection == EpochRejection::Confirmed;

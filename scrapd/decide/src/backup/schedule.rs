@@ -60,7 +60,7 @@ fn is_due(last: Option<Timestamp>, every: Span, now: Timestamp) -> bool {
 /// Returns the targets from which grains are being restored, until these grains run or their operations stall.
 fn restore_sources(cluster: &Cluster) -> Vec<&Name> {
     let is_advancing = |grain: &&Grain| {
-        let operation = grain.operation.and_then(|id| cluster.operations.get(&id));
+        let operation = cluster.operation_of(grain);
         !grain.backups.is_test && operation.is_some_and(|operation| operation.needs.is_none())
     };
     let restored = cluster.grains.values().filter(|grain| grain.backups.source.is_some());

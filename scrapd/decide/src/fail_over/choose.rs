@@ -192,7 +192,7 @@ fn all_copies_reported(view: PlannerInput<'_>, grain: &Grain) -> bool {
     let mut standbys = grain.standbys.iter().filter(|node| view.is_online(**node));
     // An owner that shuts down cleanly sends its last snapshots shortly before, so earlier reports of the copies are
     // outdated.
-    let owner = grain.owner.and_then(|owner| view.cluster.nodes.get(&owner));
+    let owner = view.cluster.owner_of(grain);
     let has_left = owner.is_some_and(|owner| matches!(owner.liveness, Liveness::ShutDown { .. }));
     let is_outdated = |node: &NodeId| {
         let report = view.observed.nodes.get(node);

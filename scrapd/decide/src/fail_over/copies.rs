@@ -139,7 +139,7 @@ pub(crate) fn has_copy(view: PlannerInput<'_>, grain: &Grain, owner: &Node) -> b
 /// the owner is offline, the time in which it has verifiably stopped the grain does not count. `None`: there is no
 /// copy.
 pub(crate) fn lag(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> Option<Span> {
-    let owner = grain.owner.and_then(|owner| view.cluster.nodes.get(&owner));
+    let owner = view.cluster.owner_of(grain);
     let promotable = owner.filter(|owner| !owner.liveness.is_online()).and_then(|owner| {
         let copies = copies(view, grain, last_possible_write(view, grain, owner));
         copies.into_iter().find(|copy| copy.node == node)

@@ -69,7 +69,7 @@ pub(super) fn requested_failover<'a>(
     view: PlannerInput<'a>,
     grain: &Grain,
 ) -> Option<(&'a Operation, Option<NodeId>, Option<Span>)> {
-    let operation = grain.operation.and_then(|id| view.cluster.operations.get(&id))?;
+    let operation = view.cluster.operation_of(grain)?;
     let Work::Failover { to, accept_loss, .. } = &operation.work else { return None };
     Some((operation, *to, *accept_loss))
 }

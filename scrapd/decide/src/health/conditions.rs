@@ -191,8 +191,9 @@ pub(super) fn moving(input: &ViewInput<'_>, grain: &Grain) -> String {
 
 /// Describes the owner of a grain if it is not online.
 fn offline_owner(input: &ViewInput<'_>, grain: &Grain) -> String {
-    let owner = grain.owner.and_then(|owner| input.cluster.nodes.get(&owner));
-    let Some(owner) = owner else { return "its node is no longer a member".to_owned() };
+    let Some(owner) = input.cluster.owner_of(grain) else {
+        return "its node is no longer a member".to_owned();
+    };
     let name = &owner.name;
     match &owner.liveness {
         Liveness::Online | Liveness::Joining => format!("{name} has not registered yet"),

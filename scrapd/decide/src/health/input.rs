@@ -164,7 +164,7 @@ impl<'a> ViewInput<'a> {
     /// Returns whether a node is a member whose lease is renewed.
     #[must_use]
     pub fn is_online(&self, node: NodeId) -> bool {
-        self.cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
+        self.cluster.is_online(node)
     }
 
     /// Returns whether this node has a complete report of another node.
@@ -190,7 +190,7 @@ impl<'a> ViewInput<'a> {
     /// has just started has no record of when its grain stopped. It checks the copies within their usual age.
     fn includes_downtime(&self, grain: &Grain, lag: Span) -> bool {
         let usual = behind_after(&self.cluster.policy_of(grain), self.cluster.timing());
-        let owner = grain.owner.and_then(|owner| self.cluster.nodes.get(&owner));
+        let owner = self.cluster.owner_of(grain);
         let has_just_started = owner.is_some_and(|owner| {
             // Daemons that were there before this leader have checked their copies.
             let is_new = self.observed.began.is_some_and(|began| owner.registered > began);

@@ -74,7 +74,7 @@ fn no_automatic_failover(input: &ViewInput<'_>) -> Option<String> {
     input.raft.leader?;
     let missing = voters_missing_for_failover(input.cluster)?;
     let is_affected = |grain: &Grain| {
-        let owner = grain.owner.and_then(|owner| input.cluster.nodes.get(&owner));
+        let owner = input.cluster.owner_of(grain);
         // The remaining voter can cut the power of the owner. That replaces the lease.
         let has_power_fencing = owner.is_some_and(|owner| {
             owner.spec.fence.is_some() && !input.raft.voters.contains(&owner.id)

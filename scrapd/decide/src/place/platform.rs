@@ -92,7 +92,7 @@ pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
 
 /// Returns a remedy if a grain has nowhere to go because of the platforms of the other nodes.
 pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+    let owner = cluster.owner_of(grain);
     if let Some(owner) = owner.filter(|owner| !owner.liveness.is_online()) {
         let is_data = |node: &&Node| node.role == NodeRole::Data;
         let copies = grain.standbys.iter().filter_map(|node| cluster.nodes.get(node));

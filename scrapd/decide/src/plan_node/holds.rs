@@ -161,8 +161,7 @@ fn copy_state_pending(context: GrainContext<'_>) -> bool {
         && grain.each_receiver().any(|node| {
             let known = context.host.copies.get(&(grain.id, node));
             let failure = context.host.failed.get(&ActionLock::Copy(grain.id, node));
-            let answers =
-                context.cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online());
+            let answers = context.cluster.is_online(node);
             // For an offline copy the leader commits its state, or that the state is unknown. A copy that is back is
             // queried, because the recorded state may be wrong.
             let waited_enough = match answers {

@@ -28,7 +28,7 @@ pub fn last_states(me: NodeId, cluster: &Cluster, host: &HostFacts) -> Vec<HostA
 pub fn unsaved(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Timestamp) -> Vec<GrainId> {
     let lacks = |(grain, data): &(&Grain, &DataFacts)| {
         let newest = data.snapshots.last().map(|snapshot| snapshot.guid);
-        let online = grain.receivers().into_iter().filter(|node| is_online(cluster, *node));
+        let online = grain.receivers().into_iter().filter(|node| cluster.is_online(*node));
         let copies: Vec<CopyFacts> = online
             .map(|node| host.copies.get(&(grain.id, node)).cloned().unwrap_or_default())
             .collect();
@@ -84,8 +84,4 @@ fn owned_data<'a>(
             matches!(grain.stage, Stage::Stable | Stage::PreCopy { .. } | Stage::Restarting { .. });
         (grain.owner == Some(me) && is_head && at_rest).then_some((grain, data))
     })
-}
-
-fn is_online(cluster: &Cluster, node: NodeId) -> bool {
-    cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
 }

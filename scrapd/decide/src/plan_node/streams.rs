@@ -40,7 +40,7 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     }
     if context.holds_head() {
         let (receivers, offline): (Vec<NodeId>, Vec<NodeId>) =
-            context.grain.each_receiver().partition(|node| is_online(context, *node));
+            context.grain.each_receiver().partition(|node| context.cluster.is_online(*node));
         if !receivers.is_empty() && ends_with_orphan_snapshot(context, data) {
             let name = data.next_name(context.grain.epoch, Purpose::Replication);
             return actions.push(HostAction::Snapshot { grain: context.grain.id, name });
@@ -86,10 +86,6 @@ fn maintain_copy(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<
         release(context, data, needs_hold, actions);
     }
     prune(context, data, actions);
-}
-
-fn is_online(context: GrainContext<'_>, node: NodeId) -> bool {
-    context.cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
 }
 
 /// Returns whether a copy gets streams now. While a migrating grain is stopped, only the target does. While the new

@@ -34,7 +34,7 @@ pub fn too_many_nodes_silent(cluster: &Cluster) -> Option<(usize, usize)> {
 
 /// Returns the failover in progress that an operator has requested.
 pub(crate) fn failover_of<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a Work> {
-    let operation = grain.operation.and_then(|id| cluster.operations.get(&id))?;
+    let operation = cluster.operation_of(grain)?;
     let is_one = matches!(operation.work, Work::Failover { .. }) && !operation.state.is_final();
     is_one.then_some(&operation.work)
 }
@@ -42,11 +42,11 @@ pub(crate) fn failover_of<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a
 /// Returns whether it is certain that a grain does not run on its owner any more. The owner has shut down cleanly, is
 /// confirmed off, or is fenced and the grain is armed. Or the operator has confirmed this for the requested failover.
 pub(crate) fn is_owner_confirmed_stopped(cluster: &Cluster, grain: &Grain) -> bool {
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+    let owner = cluster.owner_of(grain);
     if owner.is_some_and(|it| it.off.is_some() || grain.is_verified_stopped_on(&it.liveness)) {
         return true;
     }
-    let running = grain.operation.and_then(|id| cluster.operations.get(&id));
+    let running = cluster.operation_of(grain);
     running.is_some_and(|operation| {
         matches!(operation.work, Work::Failover { owner_is_off: true, .. })
             && !operation.state.is_final()
@@ -61,7 +61,7 @@ pub(crate) fn has_changed_owner(failover: &Operation) -> bool {
 
 /// Returns whether the grain may still run on a node that would learn too late that the data is removed.
 pub(crate) fn may_run(cluster: &Cluster, grain: &Grain) -> bool {
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+    let owner = cluster.owner_of(grain);
     let surely_stopped = owner.is_none_or(|owner| owner.liveness.is_surely_stopped());
     grain.started.is_some() && !surely_stopped
 }

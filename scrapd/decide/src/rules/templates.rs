@@ -12,8 +12,7 @@ pub(crate) fn template_source(
     to: NodeId,
     failed: u32,
 ) -> Option<NodeId> {
-    let online =
-        |node: &NodeId| cluster.nodes.get(node).is_some_and(|node| node.liveness.is_online());
+    let online = |node: &NodeId| cluster.is_online(*node);
     let can = template.holders.iter().copied().filter(|node| *node != to && online(node));
     let mut can: Vec<NodeId> = can.collect();
     can.sort_by_key(|node| cluster.nodes.get(node).is_some_and(|node| node.worker));

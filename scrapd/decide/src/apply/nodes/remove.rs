@@ -115,8 +115,7 @@ impl OrphansOfNode {
 
 /// Returns why the other nodes cannot continue without a node.
 fn reasons_to_keep(cluster: &Cluster, id: NodeId) -> Vec<String> {
-    let is_online =
-        |node: NodeId| cluster.nodes.get(&node).is_some_and(|it| it.liveness.is_online());
+    let is_online = |node: NodeId| cluster.is_online(node);
     if !is_online(id) {
         return Vec::new();
     }

@@ -13,7 +13,7 @@ use crate::rules::{awaited_backup, is_owner_confirmed_stopped};
 /// Checks whether the state of the grain permits this operation. The leader decides whether there is a node for it.
 pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(), Refusal> {
     let wrong = |is: &str| Err(Refusal::wrong_state(&grain.name, is));
-    let owner = grain.owner.and_then(|owner| cluster.nodes.get(&owner));
+    let owner = cluster.owner_of(grain);
     if let Work::Restore { snapshot, .. } = work {
         not_removed(grain, *snapshot)?;
     }

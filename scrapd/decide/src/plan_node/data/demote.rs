@@ -62,7 +62,7 @@ fn awaits_start(context: GrainContext<'_>) -> bool {
 /// Returns whether a writable dataset may be the newest data that is left. Either its owner is stale, or the owner is
 /// offline and this is its own data: the machine has joined again as this node.
 fn may_be_newest_data(context: GrainContext<'_>, data: &DataFacts) -> bool {
-    let owner = context.grain.owner.and_then(|owner| context.cluster.nodes.get(&owner));
+    let owner = context.cluster.owner_of(context.grain);
     owner.is_some_and(|owner| {
         let gone = !owner.liveness.is_online();
         context.cluster.is_stale_generation(owner) || gone && data.epoch == context.grain.epoch
@@ -98,7 +98,7 @@ pub(super) fn convert_head_to_copy(
 /// After a power failure the log still lists an owner as online although its machine is off. An owner that has just
 /// started may have a new disk. The log contains that within [`LOSS_KNOWN_AFTER`].
 fn is_surplus(context: GrainContext<'_>) -> bool {
-    let owner = context.grain.owner.and_then(|owner| context.cluster.nodes.get(&owner));
+    let owner = context.cluster.owner_of(context.grain);
     let start = owner.and_then(|owner| context.host.node_starts.get(&owner.id));
     let knows_losses = [context.host.leased_since, start.map(|(_, since)| *since)]
         .into_iter()
