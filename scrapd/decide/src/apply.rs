@@ -115,23 +115,47 @@ fn repeat(answer: &IdempotentResponse, key: &IdempotencyKey) -> Applied {
 
 fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     match command {
-        Command::FormCluster { .. }
-        | Command::AddNode { .. }
-        | Command::RegisterNode { .. }
-        | Command::SuspectNode { .. }
-        | Command::AdvanceFenceCountdown { .. }
-        | Command::FenceNode { .. }
-        | Command::ConfirmNodeStopped { .. }
-        | Command::LeaveNode { .. }
-        | Command::ReportHostAlert { .. }
-        | Command::SetCordon { .. }
-        | Command::UpdateNode { .. }
-        | Command::UndrainNode { .. }
-        | Command::RemoveNode { .. } => nodes::apply(change, command),
-        Command::ConfirmNodeOff { .. }
-        | Command::GrantColdStartGrace { .. }
-        | Command::Disarm { .. }
-        | Command::Arm { .. } => power::apply(change, command),
+        Command::FormCluster { cluster, name, timing, node, first_id } => {
+            nodes::form(change, *cluster, name, *timing, node, *first_id)
+        }
+        Command::AddNode { node, token } => nodes::join(change, node, token.as_ref()),
+        Command::RegisterNode { node, boot, addresses, facts, seal, again, seen } => {
+            let start = nodes::DaemonRegistration {
+                boot: *boot,
+                seal: seal.as_ref(),
+                again: *again,
+                seen: *seen,
+            };
+            nodes::register(change, *node, &start, addresses, facts)
+        }
+        Command::SuspectNode { node, boot, last_contact } => {
+            nodes::suspect(change, *node, *boot, *last_contact)
+        }
+        Command::AdvanceFenceCountdown { node, boot, tick } => {
+            nodes::advance_countdown(change, *node, *boot, *tick)
+        }
+        Command::FenceNode { node, boot } => nodes::fence(change, *node, *boot),
+        Command::ConfirmNodeStopped { node, boot } => nodes::confirm_stopped(change, *node, *boot),
+        Command::LeaveNode { node, boot } => nodes::leave(change, *node, *boot),
+        Command::ReportHostAlert { node, boot, what, harmless, crash } => {
+            nodes::report_host_alert(change, *node, *boot, what, *harmless, crash.as_ref())
+        }
+        Command::SetCordon { node, cordoned } => nodes::cordon(change, *node, *cordoned),
+        Command::UpdateNode { node, if_index, labels, spec } => {
+            nodes::update(change, *node, *if_index, labels, spec)
+        }
+        Command::UndrainNode { node } => nodes::undrain(change, *node),
+        Command::RemoveNode { node, if_index, leave_orphans } => {
+            nodes::remove(change, *node, *if_index, *leave_orphans)
+        }
+        Command::ConfirmNodeOff { node, boot, until, by } => {
+            power::confirm_off(change, *node, *boot, *until, by)
+        }
+        Command::GrantColdStartGrace { node, boot, renewed_until } => {
+            power::grant_cold_start_grace(change, *node, *boot, *renewed_until)
+        }
+        Command::Disarm { node, until, by } => arm::disarm(change, *node, *until, by),
+        Command::Arm { node, by } => arm::arm(change, *node, by.as_deref()),
         Command::ReportPower { node, supply, runtime, drain } => {
             battery::report(change, *node, *supply, *runtime, *drain)
         }
@@ -140,40 +164,86 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::RecoverCluster { generation, node } => recover::apply(change, *generation, *node),
         Command::PutSecret { .. } | Command::DeleteSecret { .. } => secrets::apply(change, command),
         Command::AppendAuditEntries { node, notes } => Ok(audit::note(change, *node, notes)),
-        Command::CreateToken { .. }
-        | Command::RevokeToken { .. }
-        | Command::RecordFailedInvitation { .. }
-        | Command::PutPolicy { .. }
-        | Command::DeletePolicy { .. }
-        | Command::PutNetwork { .. }
-        | Command::DeleteNetwork { .. }
-        | Command::PutObject { .. }
-        | Command::DeleteObject { .. } => apply_to_object(change, command),
-        Command::CreateGrain { .. }
-        | Command::UpdateGrain { .. }
-        | Command::TrashGrain { .. }
-        | Command::UndeleteGrain { .. }
-        | Command::PurgeGrain { .. } => grains::apply(change, command),
-        Command::RenameNode { .. } | Command::RenameGrain { .. } => names::apply(change, command),
+        Command::CreateToken { name, digest, grant } => tokens::create(change, name, digest, grant),
+        Command::RevokeToken { name } => tokens::revoke(change, name),
+        Command::RecordFailedInvitation { name } => tokens::record_failed_attempt(change, name),
+        Command::PutPolicy { name, if_index, policy } => {
+            policies::put(change, name, *if_index, policy)
+        }
+        Command::DeletePolicy { name, if_index } => policies::delete(change, name, *if_index),
+        Command::PutNetwork { name, if_index, network } => {
+            networks::put(change, name, *if_index, network)
+        }
+        Command::DeleteNetwork { name, if_index } => networks::delete(change, name, *if_index),
+        Command::PutObject { name, if_index, object } => {
+            objects::put(change, name, *if_index, object)
+        }
+        Command::DeleteObject { kind, name, if_index } => {
+            objects::delete(change, kind, name, *if_index)
+        }
+        Command::CreateGrain { grain, operation, definition } => {
+            grains::create(change, *grain, *operation, definition)
+        }
+        Command::UpdateGrain { grain, if_index, labels, annotations, spec } => {
+            grains::update(change, *grain, *if_index, labels, annotations, spec)
+        }
+        Command::TrashGrain { grain, if_index, keep_until } => {
+            grains::trash(change, *grain, *if_index, *keep_until)
+        }
+        Command::UndeleteGrain { grain } => grains::undelete(change, *grain),
+        Command::PurgeGrain { grain, if_index } => grains::purge(change, *grain, *if_index),
+        Command::RenameGrain { grain, from, to } => names::rename_grain(change, *grain, from, to),
+        Command::RenameNode { node, from, to } => names::rename_node(change, *node, from, to),
         Command::RemoveSnapshot { grain, snapshot } => snapshots::remove(change, *grain, *snapshot),
-        Command::SetMaintenance { .. } => maintenance::apply(change, command),
+        Command::SetMaintenance { grain, until, by } => match until {
+            Some(until) => maintenance::begin(change, *grain, *until, by.as_deref()),
+            None => maintenance::end(change, *grain, by.as_deref()),
+        },
         Command::Backup(command) => backups::apply(change, command),
         Command::Apply { .. } => items::apply(change, command),
-        Command::StartOperation { .. }
-        | Command::CancelOperation { .. }
-        | Command::EnterPhase { .. }
-        | Command::FinishOperation { .. }
-        | Command::OperationStalled { .. }
-        | Command::OperationStuck { .. } => operations::apply(change, command),
-        Command::AssignGrain { .. }
-        | Command::DisableGrainLease { .. }
-        | Command::SetStandbys { .. }
-        | Command::PinCopyBase { .. }
-        | Command::BeginMigration { .. }
-        | Command::QuiesceGrain { .. }
-        | Command::AbortMigration { .. }
-        | Command::RollBackMigration { .. }
-        | Command::EndMigration { .. } => owners::apply(change, command),
+        Command::StartOperation { operation, work, definition } => {
+            operations::start(change, *operation, work, definition.as_ref())
+        }
+        Command::CancelOperation { operation } => operations::cancel(change, *operation),
+        Command::EnterPhase { operation, phase } => {
+            operation_record::enter(change, *operation, *phase)
+        }
+        Command::FinishOperation { operation, failed, cancelled, summary } => {
+            operations::end(change, *operation, *failed, *cancelled, summary)
+        }
+        Command::OperationStalled { operation, phase, need } => {
+            operations::record_stalled(change, *operation, *phase, need)
+        }
+        Command::OperationStuck { operation, node, why, .. } => {
+            operations::fail_stuck_operation(change, *operation, *node, why)
+        }
+        Command::AssignGrain { grain, epoch, to, base, cause } => {
+            owners::assign(change, *grain, *epoch, *to, base.as_ref(), cause)
+        }
+        Command::DisableGrainLease { grain, epoch } => {
+            owners::disable_grain_lease(change, *grain, *epoch)
+        }
+        Command::SetStandbys { grain, epoch, standbys } => {
+            owners::set_standbys(change, *grain, *epoch, standbys)
+        }
+        Command::PinCopyBase { grain, epoch, node, snapshot, silent } => {
+            owners::pin_copy_base(change, *grain, *epoch, *node, *snapshot, *silent)
+        }
+        Command::BeginMigration { grain, epoch, operation, to } => {
+            moves::begin_migration(change, *grain, *epoch, *operation, *to)
+        }
+        Command::QuiesceGrain { grain, epoch, operation } => {
+            moves::quiesce(change, *grain, *epoch, *operation)
+        }
+        Command::AbortMigration { grain, epoch, operation, why } => {
+            moves::abort(change, *grain, *epoch, *operation, why)
+        }
+        Command::RollBackMigration { grain, epoch, operation, why } => {
+            moves::roll_back(change, *grain, *epoch, *operation, why.as_deref())
+        }
+        Command::EndMigration { grain, epoch, operation } => {
+            moves::end(change, *grain, *epoch, *operation)
+        }
         Command::DatasetCreated { .. }
         | Command::GrainLeaseEnabled { .. }
         | Command::GrainStarted { .. }
@@ -190,30 +260,6 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         | Command::TemplateReplicaAdded { .. }
         | Command::TemplateReplicaRemoved { .. }
         | Command::RemoveTemplate { .. } => templates::apply(change, command),
-    }
-}
-
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only policies, networks, tokens and other objects here"
-)]
-fn apply_to_object(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::PutPolicy { name, if_index, policy } => {
-            policies::put(change, name, *if_index, policy)
-        }
-        Command::DeletePolicy { name, if_index } => policies::delete(change, name, *if_index),
-        Command::PutNetwork { name, if_index, network } => {
-            networks::put(change, name, *if_index, network)
-        }
-        Command::DeleteNetwork { name, if_index } => networks::delete(change, name, *if_index),
-        Command::PutObject { name, if_index, object } => {
-            objects::put(change, name, *if_index, object)
-        }
-        Command::DeleteObject { kind, name, if_index } => {
-            objects::delete(change, kind, name, *if_index)
-        }
-        _ => tokens::apply(change, command),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::codes::{EventCode, Values};
-use scrap_schema::command::{Command, GrainDefinition};
+use scrap_schema::command::GrainDefinition;
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, Work};
@@ -145,27 +145,6 @@ pub(super) fn not_trashed(grain: &Grain) -> Result<(), Refusal> {
     match grain.trashed_until {
         None => Ok(()),
         Some(_) => Err(Refusal::wrong_state(&grain.name, "in the trash")),
-    }
-}
-
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands of users about grains here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::CreateGrain { grain, operation, definition } => {
-            create(change, *grain, *operation, definition)
-        }
-        Command::UpdateGrain { grain, if_index, labels, annotations, spec } => {
-            update(change, *grain, *if_index, labels, annotations, spec)
-        }
-        Command::TrashGrain { grain, if_index, keep_until } => {
-            trash(change, *grain, *if_index, *keep_until)
-        }
-        Command::UndeleteGrain { grain } => undelete(change, *grain),
-        Command::PurgeGrain { grain, if_index } => purge(change, *grain, *if_index),
-        _ => Err(Refusal::out_of_date("not a command about a grain")),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Maintenance of one grain: meanwhile, failed health checks restart nothing. Failovers are not affected.
 
 use scrap_schema::codes::{EventCode, Values};
-use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Timestamp;
 
@@ -10,17 +9,7 @@ use super::grains::not_trashed;
 use crate::cluster::{Maintenance, Outcome};
 use crate::refusal::Refusal;
 
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    let Command::SetMaintenance { grain, until, by } = command else {
-        return Err(Refusal::out_of_date("not a command about maintenance"));
-    };
-    match until {
-        Some(until) => begin(change, *grain, *until, by.as_deref()),
-        None => end(change, *grain, by.as_deref()),
-    }
-}
-
-fn begin(
+pub(super) fn begin(
     change: &mut StateChange<'_>,
     id: GrainId,
     until: Timestamp,
@@ -44,7 +33,11 @@ fn begin(
     Ok(Outcome::Done)
 }
 
-fn end(change: &mut StateChange<'_>, id: GrainId, by: Option<&str>) -> Result<Outcome, Refusal> {
+pub(super) fn end(
+    change: &mut StateChange<'_>,
+    id: GrainId,
+    by: Option<&str>,
+) -> Result<Outcome, Refusal> {
     if change.grain(id)?.maintenance.is_none() {
         return Ok(Outcome::Unchanged);
     }

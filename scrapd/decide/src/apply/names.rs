@@ -1,7 +1,6 @@
 //! Gives grains and nodes other names. Ids stay the same, so data, copies and running programs are not affected.
 
 use scrap_schema::codes::{EventCode, Values};
-use scrap_schema::command::Command;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::operation::Work;
 
@@ -10,19 +9,7 @@ use super::operation_record::rename_targets;
 use crate::cluster::{Node, Outcome};
 use crate::refusal::Refusal;
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands about names here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::RenameGrain { grain, from, to } => rename_grain(change, *grain, from, to),
-        Command::RenameNode { node, from, to } => rename_node(change, *node, from, to),
-        _ => Err(Refusal::out_of_date("not a command about names")),
-    }
-}
-
-fn rename_grain(
+pub(super) fn rename_grain(
     change: &mut StateChange<'_>,
     id: GrainId,
     from: &Name,
@@ -73,7 +60,7 @@ pub(super) fn claim(change: &mut StateChange<'_>, name: &Name, id: GrainId) -> R
     Ok(())
 }
 
-fn rename_node(
+pub(super) fn rename_node(
     change: &mut StateChange<'_>,
     id: NodeId,
     from: &Name,

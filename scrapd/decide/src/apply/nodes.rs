@@ -1,17 +1,17 @@
 //! Commands about nodes: join, register, fencing countdown, drain, removal.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::command::{Command, Crash};
+use scrap_schema::command::Crash;
 use scrap_schema::event::Severity;
 use scrap_schema::id::{BootId, Name, NodeId};
 use scrap_schema::node::{Addresses, NodeFacts};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::unit::Span;
 
-use self::join::{form, join};
-use self::liveness::{advance_countdown, confirm_stopped, fence, leave, suspect};
+pub(super) use self::join::{form, join};
+pub(super) use self::liveness::{advance_countdown, confirm_stopped, fence, leave, suspect};
 pub use self::remove::removal_refusals;
-use self::remove::remove;
+pub(super) use self::remove::remove;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use crate::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
 use crate::mutant::{self, Mutant};
@@ -21,54 +21,15 @@ mod join;
 mod liveness;
 mod remove;
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands about nodes here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::FormCluster { cluster, name, timing, node, first_id } => {
-            form(change, *cluster, name, *timing, node, *first_id)
-        }
-        Command::AddNode { node, token } => join(change, node, token.as_ref()),
-        Command::RegisterNode { node, boot, addresses, facts, seal, again, seen } => {
-            let start =
-                DaemonRegistration { boot: *boot, seal: seal.as_ref(), again: *again, seen: *seen };
-            register(change, *node, &start, addresses, facts)
-        }
-        Command::SuspectNode { node, boot, last_contact } => {
-            suspect(change, *node, *boot, *last_contact)
-        }
-        Command::AdvanceFenceCountdown { node, boot, tick } => {
-            advance_countdown(change, *node, *boot, *tick)
-        }
-        Command::FenceNode { node, boot } => fence(change, *node, *boot),
-        Command::ConfirmNodeStopped { node, boot } => confirm_stopped(change, *node, *boot),
-        Command::LeaveNode { node, boot } => leave(change, *node, *boot),
-        Command::ReportHostAlert { node, boot, what, harmless, crash } => {
-            report_host_alert(change, *node, *boot, what, *harmless, crash.as_ref())
-        }
-        Command::SetCordon { node, cordoned } => cordon(change, *node, *cordoned),
-        Command::UpdateNode { node, if_index, labels, spec } => {
-            update(change, *node, *if_index, labels, spec)
-        }
-        Command::UndrainNode { node } => undrain(change, *node),
-        Command::RemoveNode { node, if_index, leave_orphans } => {
-            remove(change, *node, *if_index, *leave_orphans)
-        }
-        _ => Err(Refusal::out_of_date("not a command about nodes")),
-    }
-}
-
 /// The registration of a daemon.
-struct DaemonRegistration<'a> {
-    boot: BootId,
-    seal: Option<&'a String>,
-    again: bool,
-    seen: Option<u64>,
+pub(super) struct DaemonRegistration<'a> {
+    pub(super) boot: BootId,
+    pub(super) seal: Option<&'a String>,
+    pub(super) again: bool,
+    pub(super) seen: Option<u64>,
 }
 
-fn register(
+pub(super) fn register(
     change: &mut StateChange<'_>,
     id: NodeId,
     start: &DaemonRegistration<'_>,
@@ -155,7 +116,7 @@ fn complete_facts(
     Ok(Outcome::Done)
 }
 
-fn report_host_alert(
+pub(super) fn report_host_alert(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -180,7 +141,11 @@ fn report_host_alert(
     Ok(Outcome::Done)
 }
 
-fn cordon(change: &mut StateChange<'_>, id: NodeId, cordoned: bool) -> Result<Outcome, Refusal> {
+pub(super) fn cordon(
+    change: &mut StateChange<'_>,
+    id: NodeId,
+    cordoned: bool,
+) -> Result<Outcome, Refusal> {
     let index = change.index;
     let node = change.node(id)?;
     if node.spec.cordoned == cordoned {
@@ -220,7 +185,7 @@ pub(super) fn update(
     Ok(Outcome::Done)
 }
 
-fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal> {
+pub(super) fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal> {
     let node = change.node(id)?;
     let Some(operation) = node.drain else {
         return Ok(Outcome::Unchanged);
@@ -238,6 +203,8 @@ fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal>
 
 #[cfg(test)]
 mod tests {
+    use scrap_schema::command::Command;
+
     use super::*;
     use crate::fixture::{TestCluster, registration};
 

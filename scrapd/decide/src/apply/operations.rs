@@ -1,14 +1,14 @@
 //! Commands about operations: start, phases, cancel, end.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::command::{Command, GrainDefinition};
+use scrap_schema::command::GrainDefinition;
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase, Summary, Work};
 
 use self::allowed::{allowed, require_stable};
 use super::change::{EventSubject, StateChange};
 use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed, remove_permanently};
-use super::operation_record::{begin, enter, finish, finish_with, running};
+use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
 use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
@@ -16,36 +16,6 @@ use crate::refusal::Refusal;
 use crate::rules::cancellable;
 
 mod allowed;
-
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands about operations here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::StartOperation { operation, work, definition } => {
-            start(change, *operation, work, definition.as_ref())
-        }
-        Command::CancelOperation { operation } => cancel(change, *operation),
-        Command::EnterPhase { operation, phase } => enter(change, *operation, *phase),
-        Command::FinishOperation { operation, failed, cancelled, summary } => {
-            let state = match (failed, cancelled) {
-                (true, _) => OperationState::Failed,
-                (false, true) => OperationState::Cancelled,
-                (false, false) => OperationState::Succeeded,
-            };
-            require_no_active_stage(change.cluster, *operation)?;
-            finish(change, *operation, state, summary)
-        }
-        Command::OperationStalled { operation, phase, need } => {
-            record_stalled(change, *operation, *phase, need)
-        }
-        Command::OperationStuck { operation, node, why, .. } => {
-            fail_stuck_operation(change, *operation, *node, why)
-        }
-        _ => Err(Refusal::out_of_date("not a command about operations")),
-    }
-}
 
 pub(super) fn start(
     change: &mut StateChange<'_>,
@@ -282,7 +252,23 @@ fn clone(
     Ok(())
 }
 
-fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refusal> {
+pub(super) fn end(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    failed: bool,
+    cancelled: bool,
+    summary: &Summary,
+) -> Result<Outcome, Refusal> {
+    let state = match (failed, cancelled) {
+        (true, _) => OperationState::Failed,
+        (false, true) => OperationState::Cancelled,
+        (false, false) => OperationState::Succeeded,
+    };
+    require_no_active_stage(change.cluster, operation)?;
+    finish(change, operation, state, summary)
+}
+
+pub(super) fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refusal> {
     let operation = change.operation(id)?;
     if operation.state == OperationState::Cancelled {
         return Ok(Outcome::Unchanged);
@@ -301,7 +287,7 @@ fn cancel(change: &mut StateChange<'_>, id: OperationId) -> Result<Outcome, Refu
 }
 
 /// Records what a stalled operation needs. This is reported once, and again only if the need changes.
-fn record_stalled(
+pub(super) fn record_stalled(
     change: &mut StateChange<'_>,
     id: OperationId,
     phase: Phase,
@@ -338,7 +324,7 @@ fn require_no_active_stage(cluster: &Cluster, id: OperationId) -> Result<(), Ref
 }
 
 /// Ends an operation as failed, because a node cannot do its part. The grain returns to its previous stage.
-fn fail_stuck_operation(
+pub(super) fn fail_stuck_operation(
     change: &mut StateChange<'_>,
     id: OperationId,
     node: NodeId,

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::codes::{EventCode, Values};
-use scrap_schema::command::{AssignCause, Command};
+use scrap_schema::command::AssignCause;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Loss, OperationState, Phase, Work};
@@ -21,43 +21,7 @@ use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 use crate::rules::{failover_of, is_owner_confirmed_stopped, too_many_nodes_silent, uncopied_data};
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the leader's decisions here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::AssignGrain { grain, epoch, to, base, cause } => {
-            assign(change, *grain, *epoch, *to, base.as_ref(), cause)
-        }
-        Command::DisableGrainLease { grain, epoch } => disable_grain_lease(change, *grain, *epoch),
-        Command::SetStandbys { grain, epoch, standbys } => {
-            set_standbys(change, *grain, *epoch, standbys)
-        }
-        Command::PinCopyBase { grain, epoch, node, snapshot, silent } => {
-            let base = if *silent { Some(*snapshot) } else { snapshot.map(Some) };
-            pin_copy_base(change, *grain, *epoch, *node, base)
-        }
-        Command::BeginMigration { grain, epoch, operation, to } => {
-            moves::begin_migration(change, *grain, *epoch, *operation, *to)
-        }
-        Command::QuiesceGrain { grain, epoch, operation } => {
-            moves::quiesce(change, *grain, *epoch, *operation)
-        }
-        Command::AbortMigration { grain, epoch, operation, why } => {
-            moves::abort(change, *grain, *epoch, *operation, why)
-        }
-        Command::RollBackMigration { grain, epoch, operation, why } => {
-            moves::roll_back(change, *grain, *epoch, *operation, why.as_deref())
-        }
-        Command::EndMigration { grain, epoch, operation } => {
-            moves::end(change, *grain, *epoch, *operation)
-        }
-        _ => Err(Refusal::out_of_date("not a decision of the leader")),
-    }
-}
-
-fn assign(
+pub(super) fn assign(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
@@ -340,13 +304,15 @@ fn loss_text(loss: Option<&Loss>) -> String {
     }
 }
 
-fn pin_copy_base(
+pub(super) fn pin_copy_base(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
     node: NodeId,
-    base: Option<Option<Guid>>,
+    snapshot: Option<Guid>,
+    silent: bool,
 ) -> Result<Outcome, Refusal> {
+    let base = if silent { Some(snapshot) } else { snapshot.map(Some) };
     let grain = change.grain_in_epoch(id, epoch)?;
     if grain.pinned_copy_bases.get(&node) == base.as_ref() {
         return Ok(Outcome::Unchanged);
@@ -363,7 +329,7 @@ fn pin_copy_base(
 }
 
 /// Records that the grain does not fail over automatically any more. Only after that may its owner remove the deadline.
-fn disable_grain_lease(
+pub(super) fn disable_grain_lease(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
@@ -379,7 +345,7 @@ fn disable_grain_lease(
     Ok(Outcome::Done)
 }
 
-fn set_standbys(
+pub(super) fn set_standbys(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,

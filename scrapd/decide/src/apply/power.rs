@@ -1,34 +1,16 @@
-//! Commands about the power of nodes: one is confirmed off, or all of them were off. Also passes on the commands for
-//! maintenance.
+//! Commands about the power of nodes: one is confirmed off, or all of them were off.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::command::Command;
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 
-use super::arm;
 use super::change::{EventSubject, StateChange};
 use crate::cluster::{ConfirmedOff, DaemonVersion, Liveness, Outcome};
 use crate::refusal::Refusal;
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the dispatcher sends only these commands here")]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::ConfirmNodeOff { node, boot, until, by } => {
-            confirm_off(change, *node, *boot, *until, by)
-        }
-        Command::GrantColdStartGrace { node, boot, renewed_until } => {
-            grant_cold_start_grace(change, *node, *boot, *renewed_until)
-        }
-        Command::Disarm { node, until, by } => arm::disarm(change, *node, *until, by),
-        Command::Arm { node, by } => arm::arm(change, *node, by.as_deref()),
-        _ => Err(Refusal::out_of_date("not a command about power")),
-    }
-}
-
 /// Records that an unresponsive node is confirmed off. The rest of its countdown is not needed any more.
-fn confirm_off(
+pub(super) fn confirm_off(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -62,7 +44,7 @@ fn confirm_off(
 
 /// Records that the cluster waits for a node after all nodes were off, because this node has the newest data. Lowers
 /// the time of its last renewal to `renewed_until`.
-fn grant_cold_start_grace(
+pub(super) fn grant_cold_start_grace(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,

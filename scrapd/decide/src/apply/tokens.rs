@@ -2,7 +2,7 @@
 
 use scrap_schema::access::{Grant, Invited, Role};
 use scrap_schema::codes::EventCode;
-use scrap_schema::command::{Command, NewNode};
+use scrap_schema::command::NewNode;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::unit::Span;
 
@@ -15,20 +15,7 @@ const WRONG_MAX: u32 = 5;
 /// How long an expired token is still listed.
 const REMEMBERED: Span = Span::from_secs(7 * 24 * 3_600);
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands about tokens here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    match command {
-        Command::CreateToken { name, digest, grant } => create(change, name, digest, grant),
-        Command::RevokeToken { name } => revoke(change, name),
-        Command::RecordFailedInvitation { name } => record_failed_attempt(change, name),
-        _ => Err(Refusal::out_of_date("not a command about tokens")),
-    }
-}
-
-fn create(
+pub(super) fn create(
     change: &mut StateChange<'_>,
     name: &Name,
     digest: &str,
@@ -83,7 +70,7 @@ fn display_name(invited: &Invited) -> String {
     }
 }
 
-fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
+pub(super) fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
     change.cluster.tokens.remove(name).ok_or_else(|| Refusal::not_found("token", name))?;
     change.touch(Key::Token(name.clone()));
     let by = change.by.unwrap_or("the cluster");
@@ -95,7 +82,10 @@ fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal>
 
 /// Counts an attempt with a wrong secret. This applies only to invitations. Otherwise a client that knows the name of a
 /// user's token could lock out the user.
-fn record_failed_attempt(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
+pub(super) fn record_failed_attempt(
+    change: &mut StateChange<'_>,
+    name: &Name,
+) -> Result<Outcome, Refusal> {
     let token =
         change.cluster.tokens.get_mut(name).ok_or_else(|| Refusal::not_found("token", name))?;
     if token.grant.role != Role::Join {
@@ -157,6 +147,7 @@ pub(super) fn used(change: &mut StateChange<'_>, name: &Name, node: NodeId) {
 
 #[cfg(test)]
 mod tests {
+    use scrap_schema::command::Command;
     use scrap_schema::node::NodeRole;
     use scrap_schema::spec::Labels;
     use scrap_schema::time::Timestamp;

@@ -14,7 +14,7 @@ use crate::cluster::{Identity, Key, Liveness, Node, Outcome, PolicyState};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
-pub(super) fn form(
+pub(in crate::apply) fn form(
     change: &mut StateChange<'_>,
     id: ClusterId,
     name: &Name,
@@ -50,7 +50,7 @@ pub(super) fn form(
 }
 
 /// Adds a machine as a node, and uses up its invitation.
-pub(super) fn join(
+pub(in crate::apply) fn join(
     change: &mut StateChange<'_>,
     new: &NewNode,
     token: Option<&Name>,

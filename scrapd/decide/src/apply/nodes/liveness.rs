@@ -9,7 +9,7 @@ use crate::cluster::{Liveness, Outcome};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
-pub(super) fn suspect(
+pub(in crate::apply) fn suspect(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -29,7 +29,7 @@ pub(super) fn suspect(
     Ok(Outcome::Done)
 }
 
-pub(super) fn advance_countdown(
+pub(in crate::apply) fn advance_countdown(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -47,7 +47,7 @@ pub(super) fn advance_countdown(
     Ok(Outcome::Done)
 }
 
-pub(super) fn fence(
+pub(in crate::apply) fn fence(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -70,7 +70,7 @@ pub(super) fn fence(
 
 /// Records that the node's guard has stopped everything that needs the lease, and that nothing more can start under
 /// this registration.
-pub(super) fn confirm_stopped(
+pub(in crate::apply) fn confirm_stopped(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,
@@ -90,7 +90,7 @@ pub(super) fn confirm_stopped(
     Ok(Outcome::Done)
 }
 
-pub(super) fn leave(
+pub(in crate::apply) fn leave(
     change: &mut StateChange<'_>,
     id: NodeId,
     boot: BootId,

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Grain, Key, Node, Orphan, OrphanKey, Outcome};
 use crate::refusal::{ORPHANS, Refusal, UNCOPIED_DATA};
 use crate::rules::orphan_is_elsewhere;
 
-pub(super) fn remove(
+pub(in crate::apply) fn remove(
     change: &mut StateChange<'_>,
     id: NodeId,
     if_index: Option<u64>,
