@@ -175,6 +175,11 @@ impl Cluster {
         self.grains.values().find(|grain| grain.operation == Some(id))
     }
 
+    /// Returns the operations that have not ended.
+    pub(crate) fn running_operations(&self) -> impl Iterator<Item = &Operation> {
+        self.operations.values().filter(|operation| !operation.state.is_final())
+    }
+
     /// Returns the operation that works on a grain.
     pub(crate) fn operation_of(&self, grain: &Grain) -> Option<&Operation> {
         self.operations.get(&grain.operation?)

@@ -118,9 +118,7 @@ fn drain_summary(view: PlannerInput<'_>, node: NodeId) -> String {
 /// Ends the drains whose node owns no grain any more and gets none from a migration, and the cancelled ones whose last
 /// migration is over.
 pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
-    for operation in
-        view.cluster.operations.values().filter(|operation| !operation.state.is_final())
-    {
+    for operation in view.cluster.running_operations() {
         let Work::Drain { node } = &operation.work else { continue };
         let grains = view.cluster.grains.values();
         let mut owned = grains.clone().filter(|grain| grain.owner == Some(*node));

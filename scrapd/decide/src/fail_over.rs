@@ -10,13 +10,13 @@
 
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::NodeId;
-use scrap_schema::operation::Summary;
 use scrap_schema::snapshot::Snapshot;
 use scrap_schema::unit::Span;
 
 use self::preconditions::requested_failover;
 use crate::cluster::{Grain, Liveness};
 use crate::leader_plan::{Blocked, BlockedReason, ClusterPlan, PlannerInput, Subject};
+use crate::orphans::give_up;
 use crate::place::Loads;
 
 mod choose;
@@ -91,8 +91,8 @@ pub(crate) fn fail_refused_operation(
     let hint = waiting.hint(view.cluster).unwrap_or_default();
     // A node that has just started reports its copies a moment later, and first converts data that it has owned.
     let has_settled = |node: NodeId| {
-        let has_reported = view.observed.nodes.get(&node).is_some_and(|report| report.full);
-        let data = view.observed.report(node, grain.id).and_then(|report| report.data.as_ref());
+        let has_reported = view.observed.has_full_report(node);
+        let data = view.observed.data(node, grain.id);
         !view.is_online(node) || has_reported && !data.is_some_and(|data| data.owner)
     };
     let remedy = match waiting.reason {
@@ -110,13 +110,7 @@ pub(crate) fn fail_refused_operation(
         true => waiting.reason.to_string(),
         false => format!("{}; {remedy}{hint}", waiting.reason),
     };
-    let summary = Summary { message, ..Summary::default() };
-    Some(Command::FinishOperation {
-        operation: operation.id,
-        failed: true,
-        cancelled: false,
-        summary,
-    })
+    Some(give_up(operation.id, false, message))
 }
 
 /// Returns whether the maximum number of grains is already being started on a node after failovers.
@@ -137,7 +131,7 @@ fn promotion_limit_reached(view: PlannerInput<'_>, node: NodeId, plan: &ClusterP
 fn is_last_state(view: PlannerInput<'_>, grain: &Grain, owner: NodeId, head: &Snapshot) -> bool {
     let liveness = view.cluster.nodes.get(&owner).map(|node| &node.liveness);
     let Some(Liveness::ShutDown { last_contact: stopped }) = liveness else { return false };
-    let report = view.observed.report(owner, grain.id).and_then(|report| report.data.as_ref());
+    let report = view.observed.data(owner, grain.id);
     let newest = report.and_then(|data| data.head.as_ref());
     newest.is_some_and(|newest| newest.guid == head.guid) && head.created >= *stopped
 }

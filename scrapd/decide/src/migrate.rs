@@ -253,8 +253,7 @@ fn stop(
 /// Returns whether the target has the last state of the grain. During the transfer, the owner reports this first. Its
 /// report counts only if the target has reported data since its last start, because its disk may have been replaced.
 fn has_last_state(view: PlannerInput<'_>, grain: &Grain, to: NodeId, last: &Snapshot) -> bool {
-    let report = view.observed.report(to, grain.id);
-    let Some(data) = report.and_then(|report| report.data.as_ref()) else { return false };
+    let Some(data) = view.observed.data(to, grain.id) else { return false };
     let head = data.head.as_ref().map(|head| head.guid);
     let received = |node: NodeId| view.observed.nodes.get(&node).map(|report| report.last);
     // A later report of the target shows what it has now.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
-use scrap_schema::node::{CopyReport, GrainReport, NodeUsage, PoolFacts, Renewal};
+use scrap_schema::node::{CopyReport, DataReport, GrainReport, NodeUsage, PoolFacts, Renewal};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::unit::{Bytes, Span};
@@ -272,8 +272,7 @@ impl Observed {
                 keep(TimerKey::Awaited(node.id));
             }
         }
-        for operation in cluster.operations.values().filter(|operation| !operation.state.is_final())
-        {
+        for operation in cluster.running_operations() {
             if let Some(record) = operation.phases.last() {
                 keep(TimerKey::Phase(operation.id, record.phase));
             }
@@ -366,6 +365,16 @@ impl Observed {
     #[must_use]
     pub fn report(&self, node: NodeId, grain: GrainId) -> Option<&GrainReport> {
         self.nodes.get(&node).and_then(|renewal| renewal.grains.get(&grain))
+    }
+
+    /// Returns what a node has reported about its data of a grain.
+    pub(crate) fn data(&self, node: NodeId, grain: GrainId) -> Option<&DataReport> {
+        self.report(node, grain)?.data.as_ref()
+    }
+
+    /// Returns whether a node has sent a complete report.
+    pub(crate) fn has_full_report(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|report| report.full)
     }
 
     /// Returns whether the owner of a grain has reported that it has no data of the grain any more: its disk was

@@ -38,9 +38,7 @@ fn succeeded(message: String) -> End {
 }
 
 pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
-    for operation in
-        view.cluster.operations.values().filter(|operation| !operation.state.is_final())
-    {
+    for operation in view.cluster.running_operations() {
         let Some(id) = operation.work.grain() else { continue };
         let end = match view.cluster.grains.get(&id) {
             Some(grain) => match orphans::offline_orphan_reason(view, operation) {
@@ -287,7 +285,7 @@ fn is_surely_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
 /// Returns whether the grain is committed as stopped and its owner reports no process of it.
 pub(crate) fn is_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
     let Some(owner) = grain.owner else { return true };
-    let has_reported = view.observed.nodes.get(&owner).is_some_and(|report| report.full);
+    let has_reported = view.observed.has_full_report(owner);
     let runs = view.observed.report(owner, grain.id).is_some_and(|report| report.run.is_some());
     grain.started.is_none() && has_reported && !runs
 }

@@ -124,7 +124,7 @@ pub(crate) fn hand_over(
 /// Ends the removals of orphans that are cancelled or impossible, and reports why the others wait. The others end when
 /// their node reports that the orphan is removed.
 pub(crate) fn plan_discards(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
-    for operation in view.cluster.operations.values().filter(|it| !it.state.is_final()) {
+    for operation in view.cluster.running_operations() {
         let (Work::Discard { .. }, Some(key)) = (&operation.work, orphan_of(&operation.work))
         else {
             continue;

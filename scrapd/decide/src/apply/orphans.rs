@@ -46,7 +46,7 @@ fn available_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusa
 fn idle_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusal> {
     let missing = || Refusal::not_found("orphan", display_id(cluster, key));
     let orphan = cluster.orphans.get(&key).ok_or_else(missing)?;
-    let mut running = cluster.operations.values().filter(|it| !it.state.is_final());
+    let mut running = cluster.running_operations();
     match running.find(|operation| orphan_of(&operation.work) == Some(key)) {
         Some(operation) => {
             let by = format!("operation {}, a {}", operation.id, operation.work.word());

@@ -59,7 +59,7 @@ pub(super) fn apply(
 
 /// Ends all running operations as failed, because the nodes that performed them are gone.
 fn end_operations(change: &mut StateChange<'_>, from: &str) -> Result<(), Refusal> {
-    let running = change.cluster.operations.values().filter(|it| !it.state.is_final());
+    let running = change.cluster.running_operations();
     let running: Vec<OperationId> = running.map(|operation| operation.id).collect();
     for operation in running {
         let held = change.cluster.grains.values().find(|grain| {

@@ -148,7 +148,7 @@ fn choose_reader(
 }
 
 fn has_snapshot(view: PlannerInput<'_>, grain: &Grain, node: NodeId, snapshot: &Snapshot) -> bool {
-    let data = view.observed.report(node, grain.id).and_then(|report| report.data.as_ref());
+    let data = view.observed.data(node, grain.id);
     let newest = data.and_then(|data| data.head.as_ref()).map(|head| &head.name);
     // A copy receives all snapshots of an epoch in their order.
     grain.owner == Some(node)

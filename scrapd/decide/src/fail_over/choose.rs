@@ -149,8 +149,7 @@ fn pending_newer_copy(
         loads.rank_among(view.cluster, wanted, possible_copy_nodes(view, grain).into_iter()).fit;
     let mut nodes = fit.iter().map(|candidate| candidate.node);
     nodes.find(|node| {
-        let report = view.observed.report(*node, grain.id).and_then(|report| report.data.as_ref());
-        let Some(data) = report else { return false };
+        let Some(data) = view.observed.data(*node, grain.id) else { return false };
         let Some(head) = &data.head else { return false };
         let is_copy = !data.owner && grain.lineage_contains(head);
         to.is_none_or(|to| to == *node)
@@ -202,8 +201,7 @@ fn all_copies_reported(view: PlannerInput<'_>, grain: &Grain) -> bool {
     if ownerless < CHOOSE_AFTER && standbys.clone().any(is_outdated) {
         return false;
     }
-    let report =
-        standbys.all(|node| view.observed.nodes.get(node).is_some_and(|report| report.full));
+    let report = standbys.all(|node| view.observed.has_full_report(*node));
     report || view.now.boot.since(view.observed.since) >= CHOOSE_AFTER
 }
 
@@ -218,8 +216,8 @@ fn awaits_node(view: PlannerInput<'_>, grain: &Grain, to: Option<NodeId>) -> boo
                 let started = TimerKey::Online(node.id, boot);
                 view.observed.elapsed(started, view.now.boot) < NEWER_COPY_GRACE
             });
-        let reported = view.observed.nodes.get(&node.id).is_some_and(|report| report.full);
-        let data = view.observed.report(node.id, grain.id).and_then(|report| report.data.as_ref());
+        let reported = view.observed.has_full_report(node.id);
+        let data = view.observed.data(node.id, grain.id);
         is_new && (!reported || data.is_some_and(|data| data.owner))
     })
 }
@@ -227,8 +225,7 @@ fn awaits_node(view: PlannerInput<'_>, grain: &Grain, to: Option<NodeId>) -> boo
 /// Returns whether the owner has reported that a reachable node has its newest snapshot, and that node has not reported
 /// this snapshot yet. An owner that shuts down cleanly sends its last snapshots shortly before.
 fn has_newer(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> bool {
-    let report =
-        |node| view.observed.report(node, grain.id).and_then(|report| report.data.as_ref());
+    let report = |node| view.observed.data(node, grain.id);
     let newest = grain.owner.and_then(report).and_then(|data| data.head.as_ref());
     let common = view.observed.copy(grain, node).and_then(|copy| copy.common);
     let Some(newest) = newest.filter(|newest| common == Some(newest.guid)) else { return false };

@@ -87,7 +87,7 @@ pub(super) fn copies(
 ) -> Vec<PromotableCopy> {
     let mut copies = Vec::new();
     for node in possible_copy_nodes(view, grain) {
-        let report = view.observed.report(node, grain.id).and_then(|report| report.data.as_ref());
+        let report = view.observed.data(node, grain.id);
         let Some(data) = report.filter(|data| !data.owner) else { continue };
         let Some(head) = data.head.clone().filter(|head| grain.lineage_contains(head)) else {
             continue;

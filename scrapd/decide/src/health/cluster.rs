@@ -12,7 +12,7 @@ use scrap_schema::unit::Span;
 use super::grain::grain_state;
 use super::input::{ViewInput, is_stuck};
 use super::limits::memory_warning;
-use super::node::{host_problems, last_contact, liveness, not_online};
+use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
 use super::text::{about_grain, count, names, subjects};
 use super::{arm, backups, conditions};
@@ -157,7 +157,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         if empty && let Some(text) = not_online(input, node) {
             let finding =
                 Finding::new(FindingCode::NodeDown, subjects("nodes", [&node.name]), text);
-            reasons.push(finding.since(last_contact(node)));
+            reasons.push(finding.since(node.liveness.last_contact()));
         }
     }
     for node in input.cluster.nodes.values().filter(|node| node.liveness.is_online()) {
@@ -210,7 +210,8 @@ fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> F
     };
     let text = format!("{problem}; {grains} {verb} down with it: {}{why}", names(&all));
     let about = [subjects("nodes", [input.node_label(owner)]), subjects("grains", all)].concat();
-    Finding::new(FindingCode::OwnerDown, about, text).since(node.and_then(last_contact))
+    Finding::new(FindingCode::OwnerDown, about, text)
+        .since(node.and_then(|it| it.liveness.last_contact()))
 }
 
 /// Describes a grain that should run but does not, although its node is online. Work in progress is no problem unless

@@ -10,7 +10,6 @@ use scrap_schema::unit::Span;
 use super::copies;
 use super::grain::{fails_to_start, start_error};
 use super::input::ViewInput;
-use super::node::last_contact;
 use super::text::count;
 use crate::cluster::{Grain, Liveness, Stage};
 use crate::freshness::needed_loss_limit;
@@ -50,7 +49,7 @@ fn since(input: &ViewInput<'_>, grain: &Grain, reason: &Reason) -> Option<Timest
         Reason::Running => grain.started,
         Reason::Suspended => grain.suspended,
         Reason::Unhealthy | Reason::CheckFailed => Some(grain.health_error.as_ref()?.since),
-        Reason::OwnerLost => last_contact(input.cluster.nodes.get(&grain.owner?)?),
+        Reason::OwnerLost => input.cluster.owner_of(grain)?.liveness.last_contact(),
         Reason::Disarmed => Some(input.cluster.disarmed(grain.owner)?.since),
         _ => None,
     }

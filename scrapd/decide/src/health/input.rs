@@ -169,7 +169,7 @@ impl<'a> ViewInput<'a> {
 
     /// Returns whether this node has a complete report of another node.
     pub(super) fn has_full_report(&self, node: NodeId) -> bool {
-        self.observed.nodes.get(&node).is_some_and(|report| report.full)
+        self.observed.has_full_report(node)
     }
 
     /// Returns for how long the owner of a grain can have written what a failover to the copy on `node` would lose.

@@ -3,7 +3,6 @@
 use scrap_schema::api::NodeState;
 use scrap_schema::codes::FindingCode;
 use scrap_schema::node::{PoolFacts, PoolState};
-use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, Span};
 
 use super::input::ViewInput;
@@ -18,16 +17,6 @@ pub fn node_state(node: &Node) -> NodeState {
         Liveness::Suspect { .. } => NodeState::Suspect,
         Liveness::Fenced { .. } => NodeState::Fenced,
         Liveness::Joining | Liveness::ShutDown { .. } => NodeState::ShutDown,
-    }
-}
-
-/// Returns the last contact with a node that is not online any more.
-pub(super) fn last_contact(node: &Node) -> Option<Timestamp> {
-    match node.liveness {
-        Liveness::Joining | Liveness::Online => None,
-        Liveness::Suspect { last_contact, .. }
-        | Liveness::Fenced { last_contact }
-        | Liveness::ShutDown { last_contact } => Some(last_contact),
     }
 }
 

@@ -100,6 +100,11 @@ impl<'a> Loads<'a> {
         self.candidates.binary_search_by_key(&node, |candidate| candidate.node.id).ok()
     }
 
+    fn candidate_mut(&mut self, node: NodeId) -> Option<&mut NodeCandidate<'a>> {
+        let position = self.position(node)?;
+        self.candidates.get_mut(position)
+    }
+
     /// Chooses the node for a grain that has none yet, and counts the grain there. Returns the refusals if no node can
     /// take it.
     pub(crate) fn place_new(&mut self, cluster: &Cluster, grain: &Grain) -> Result<NodeId, String> {
@@ -121,11 +126,7 @@ impl<'a> Loads<'a> {
     /// Records that a grain will run on a node.
     pub(crate) fn will_run(&mut self, node: NodeId, grain: &Grain) {
         self.placed.insert(grain.id, node);
-        let position = self.position(node);
-        let Some(candidate) = position.and_then(|position| self.candidates.get_mut(position))
-        else {
-            return;
-        };
+        let Some(candidate) = self.candidate_mut(node) else { return };
         let (load, resources) = (&mut candidate.load, &grain.spec.resources);
         load.memory = Bytes(load.memory.0.saturating_add(resources.memory.0));
         load.cpu.0 = load.cpu.0.saturating_add(resources.cpu.0);
@@ -135,11 +136,7 @@ impl<'a> Loads<'a> {
 
     /// Records that a node will keep a copy.
     pub(crate) fn will_keep(&mut self, node: NodeId, grain: &Grain) {
-        let position = self.position(node);
-        let Some(candidate) = position.and_then(|position| self.candidates.get_mut(position))
-        else {
-            return;
-        };
+        let Some(candidate) = self.candidate_mut(node) else { return };
         let disk = candidate.load.disk.0.saturating_add(grain.spec.resources.disk.0);
         candidate.load.disk = Bytes(disk);
     }

@@ -55,7 +55,7 @@ fn copy_state(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> CopyState 
     // A node without data has nothing that could be promoted. When it receives data again, this begins with old
     // snapshots.
     let has_data = view.observed.report(node, grain.id).is_some_and(|it| it.data.is_some());
-    let has_reported = view.observed.nodes.get(&node).is_some_and(|report| report.full);
+    let has_reported = view.observed.has_full_report(node);
     if has_reported && !has_data {
         return CopyState::Behind;
     }
@@ -88,7 +88,6 @@ fn copy_state(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> CopyState 
 /// epoch.
 pub(super) fn owner_has_data(view: PlannerInput<'_>, grain: &Grain) -> bool {
     let owner = grain.owner.filter(|owner| view.is_online(*owner));
-    let report = owner.and_then(|owner| view.observed.report(owner, grain.id));
-    let data = report.and_then(|report| report.data.as_ref());
+    let data = owner.and_then(|owner| view.observed.data(owner, grain.id));
     data.is_some_and(|data| data.owner && data.epoch == grain.epoch)
 }
