@@ -18,46 +18,6 @@ static COLUMNS: [Column; 15] = columns(Column::new("ADDRESS", "address").wide())
 /// The same columns, with the address in the normal table if any grain has one.
 static ADDRESSED: [Column; 15] = columns(Column::new("ADDRESS", "address"));
 
-/// The same columns for the trash, and when each grain was removed.
-static TRASHED: [Column; 17] = {
-    let [
-        name,
-        state,
-        node,
-        cpu,
-        memory,
-        disk,
-        copies,
-        lag,
-        policy,
-        epoch,
-        restarts,
-        labels,
-        id,
-        template,
-        address,
-    ] = columns(Column::new("ADDRESS", "address").wide());
-    [
-        name,
-        state.wide(),
-        node,
-        cpu.wide(),
-        memory.wide(),
-        disk,
-        copies.wide(),
-        lag.wide(),
-        policy,
-        epoch,
-        restarts,
-        labels,
-        Column { wide: false, ..id },
-        template,
-        address,
-        Column::new("REMOVED", "removed"),
-        Column::new("KEPT-UNTIL", "kept_until"),
-    ]
-};
-
 const fn columns(address: Column) -> [Column; 15] {
     [
         Column::new("NAME", "name"),
@@ -125,7 +85,13 @@ pub(crate) fn trash(grains: &[GrainView], clock: &LocalClock, theme: Theme) -> G
         let removed = until.map(|until| until - TRASH_KEPT);
         row(grain, theme).into_iter().chain([time(removed), time(until)]).collect()
     });
-    Grid::new(&TRASHED, rows.collect())
+    let columns = COLUMNS.map(|column| match column.key {
+        "state" | "cpu_cores" | "memory_bytes" | "copies" | "lag_ms" => column.wide(),
+        "id" => Column { wide: false, ..column },
+        _ => column,
+    });
+    let times = [Column::new("REMOVED", "removed"), Column::new("KEPT-UNTIL", "kept_until")];
+    Grid::new(&[columns.as_slice(), times.as_slice()].concat(), rows.collect())
 }
 
 fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {

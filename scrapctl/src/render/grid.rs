@@ -72,14 +72,14 @@ impl Cell {
 /// Rows of cells. The first column is the name.
 #[derive(Debug, Clone)]
 pub(crate) struct Grid {
-    columns: &'static [Column],
+    columns: Vec<Column>,
     rows: Vec<Vec<Cell>>,
 }
 
 impl Grid {
     /// Creates a grid with these columns and rows.
-    pub(crate) fn new(columns: &'static [Column], rows: Vec<Vec<Cell>>) -> Self {
-        Self { columns, rows }
+    pub(crate) fn new(columns: &[Column], rows: Vec<Vec<Cell>>) -> Self {
+        Self { columns: columns.to_vec(), rows }
     }
 
     /// Marks all states as unknown if `old`: without a leader, grains may have been stopped since.
