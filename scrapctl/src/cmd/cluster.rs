@@ -13,6 +13,7 @@ use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs, Output};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::status as render;
+use crate::render::text::join_names;
 
 /// Time limit for the owners of grains to apply the change. Reachable ones need less than a second.
 const OWNERS_LIMIT: Duration = Duration::from_secs(60);
@@ -80,11 +81,8 @@ async fn wait_for_owners(
             return Ok(view);
         }
         if Instant::now() > end {
-            let names: Vec<&str> = grains.iter().map(Name::as_str).collect();
-            return Err(CommandFailure::local(format!(
-                "these grains {state}: {}",
-                names.join(", ")
-            )));
+            let names = join_names(&grains);
+            return Err(CommandFailure::local(format!("these grains {state}: {names}")));
         }
         tokio::time::sleep(PAUSE).await;
         view = ctx.client.send_for_json(&ApiCall::get(&["cluster"])).await?;

@@ -17,7 +17,6 @@ const COLUMNS: &[Column] = &[
 
 /// Returns the table of `audit`.
 pub(crate) fn grid(entries: &[AuditEntry], clock: &LocalClock, theme: Theme) -> Grid {
-    let hash = |hash: &Option<String>| hash.as_ref().map_or_else(|| Cell::empty(theme), Cell::new);
     let row = |entry: &AuditEntry| {
         let times =
             if entry.times > 1 { format!(", {} times", entry.times) } else { String::new() };
@@ -30,8 +29,8 @@ pub(crate) fn grid(entries: &[AuditEntry], clock: &LocalClock, theme: Theme) -> 
             Cell::new(&entry.by),
             Cell::raw(clock.localize(&entry.what), &entry.what),
             Cell::raw(clock.localize(&result), result).tone(tone),
-            hash(&entry.before),
-            hash(&entry.after),
+            Cell::optional(entry.before.as_ref(), theme),
+            Cell::optional(entry.after.as_ref(), theme),
             Cell::new(entry.index.to_string()),
         ]
     };

@@ -140,14 +140,11 @@ pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme
             Cell::new(backup.id.to_string()).tone(Tone::Strong),
             Cell::raw(clock.format_time(backup.time), backup.time),
             Cell::new(target.as_str()),
-            backup
-                .disk
-                .as_ref()
-                .map_or_else(|| Cell::empty(theme), |disk| Cell::new(disk.as_str())),
+            Cell::optional(backup.disk.as_ref(), theme),
             size(backup.size),
             size(backup.added),
             Cell::new(&backup.location),
-            note.map_or_else(|| Cell::empty(theme), Cell::new),
+            Cell::optional(note, theme),
         ]
     };
     Grid::new(BACKUP_COLUMNS, all.iter().map(row).collect())
@@ -230,11 +227,8 @@ pub(super) fn of_grain(all: &[BackupStatus], clock: &LocalClock, theme: Theme) -
             .as_ref()
             .map(|test| format!("restore test passed {} {}", clock.ago(test.at), passed(test)));
         let tested = tested.unwrap_or_else(|| "no restore test passed".to_owned());
-        text.push_str(&format!(
-            "  {}  {}: {last}, {tested}\n",
-            status.target,
-            theme.paint(tone, state)
-        ));
+        let state = theme.paint(tone, state);
+        text.push_str(&format!("  {}  {state}: {last}, {tested}\n", status.target));
         text.extend(status.warning.iter().map(|warning| format!("  {}\n", clean(warning))));
         let lines = |what, failure| failure_lines(what, failure, clock, theme);
         text.extend(status.failure.iter().map(|it| lines("backups fail", it)));

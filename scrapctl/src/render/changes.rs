@@ -55,11 +55,10 @@ pub(crate) fn text(applied: &ApplyView, dry_run: bool, theme: Theme) -> String {
 pub(crate) fn grid(applied: &ApplyView, theme: Theme) -> Grid {
     let rows = applied.items.iter().map(|item| {
         let (word, tone) = action(item.action);
-        let operation = item.operation.map(|id| Cell::new(id.to_string()));
         vec![
             Cell::new(object(item)),
             Cell::new(word).tone(tone),
-            operation.unwrap_or_else(|| Cell::empty(theme)),
+            Cell::optional(item.operation, theme),
         ]
     });
     Grid::new(COLUMNS, rows.collect())

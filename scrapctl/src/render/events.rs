@@ -35,16 +35,15 @@ pub(crate) fn line(event: &Event, clock: &LocalClock, theme: Theme) -> String {
 pub(crate) fn grid(events: &[Event], theme: Theme, clock: &LocalClock) -> Grid {
     let row = |event: &Event| {
         let tone = tone(event.severity);
-        let none = || Cell::empty(theme);
         vec![
             Cell::new(event.index.to_string()),
             Cell::raw(clock.format_time(event.at), event.at),
             Cell::new(event.topic.to_string()),
             Cell::new(event.severity.to_string()).tone(tone),
             Cell::raw(clock.localize(&event.message), &event.message).tone(tone),
-            event.grain.map_or_else(none, |id| Cell::new(id.to_string())),
-            event.node.map_or_else(none, |id| Cell::new(id.to_string())),
-            event.operation.map_or_else(none, |id| Cell::new(id.to_string())),
+            Cell::optional(event.grain, theme),
+            Cell::optional(event.node, theme),
+            Cell::optional(event.operation, theme),
         ]
     };
     Grid::new(COLUMNS, events.iter().map(row).collect())

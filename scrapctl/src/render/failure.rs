@@ -118,10 +118,7 @@ fn add_details(text: &mut String, failure: &CommandFailure, verbose: bool, clock
 
 /// Adds an error with its position: file, line and column if they are known, otherwise the field.
 fn add_fault(text: &mut String, file: Option<&str>, fault: &FieldError) {
-    let mut place = String::new();
-    if let Some(file) = file {
-        place.push_str(&clean(file));
-    }
+    let mut place = file.map(clean).unwrap_or_default();
     for number in [fault.line, fault.column].into_iter().flatten() {
         let colon = if place.is_empty() { "" } else { ":" };
         place.push_str(&format!("{colon}{number}"));
@@ -153,13 +150,11 @@ fn advice(failure: &CommandFailure) -> Option<String> {
                 .to_owned(),
         ),
         CommandFailure::Unreachable { tried, .. } => Some(match first_problem(tried) {
-            Some(problem) => problem.hint.clone().unwrap_or_else(|| {
-                "use --stale to read the state of one node, which may be outdated".to_owned()
-            }),
-            None if tried.iter().any(|attempt| attempt.connected) => {
+            Some(Problem { hint: Some(hint), .. }) => hint.clone(),
+            problem if problem.is_some() || tried.iter().any(|attempt| attempt.connected) => {
                 "use --stale to read the state of one node, which may be outdated".to_owned()
             }
-            None => "check that scrapd is running, or use other nodes with --server or \
+            _ => "check that scrapd is running, or use other nodes with --server or \
                      `scrapctl context add NAME ADDRESS`"
                 .to_owned(),
         }),

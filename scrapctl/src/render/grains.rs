@@ -279,7 +279,7 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("command", &words.join(" "));
     }
     if let Some(created) = metadata.created {
-        field("created", &format!("{} ({})", clock.format_time(created), clock.ago(created)));
+        field("created", &clock.time_and_ago(created));
     }
     if let Some(started) = status.started.filter(|_| status.state != GrainState::Lost) {
         match running_since(status, started) {
@@ -326,10 +326,8 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     match status.usage {
         Some(used) => {
             field("cpu", &format!("{} of {} cores", used.cpu, resources.cpu));
-            field(
-                "memory",
-                &format!("{} of {}", used.memory.rounded(), resources.memory.rounded()),
-            );
+            let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());
+            field("memory", &format!("{memory} of {limit}"));
             if let Some(why) = &status.limits_error {
                 field("limits", &format!("do not apply: {}", clock.localize(why)));
             }

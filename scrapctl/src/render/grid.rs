@@ -63,6 +63,11 @@ impl Cell {
         Self { text: theme.dash().to_owned(), raw: String::new(), tone: Tone::Dim }
     }
 
+    /// Creates a cell with the text of a value, or an empty one.
+    pub(crate) fn optional(value: Option<impl ToString>, theme: Theme) -> Self {
+        value.map_or_else(|| Self::empty(theme), |value| Self::new(value.to_string()))
+    }
+
     /// Sets the tone.
     pub(crate) fn tone(self, tone: Tone) -> Self {
         Self { tone, ..self }

@@ -21,14 +21,11 @@ fn ranges(ranges: &[Range]) -> String {
 
 /// Returns the table of `network ls`.
 pub(crate) fn grid(networks: &[NetworkView], theme: Theme) -> Grid {
-    let pool = |pool: Option<Range>| {
-        pool.map_or_else(|| Cell::empty(theme), |pool| Cell::new(pool.to_string()))
-    };
     let row = |network: &NetworkView| {
         vec![
             Cell::new(network.metadata.name.as_str()).tone(Tone::Strong),
-            pool(network.spec.v4),
-            pool(network.spec.v6),
+            Cell::optional(network.spec.v4, theme),
+            Cell::optional(network.spec.v6, theme),
             Cell::new(network.status.grains.len().to_string()),
             Cell::new(ranges(&network.spec.exclude)),
         ]

@@ -8,7 +8,7 @@ use scrap_schema::node::{NodeRole, PoolFacts, PoolState};
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
 use super::text::{
-    LocalClock, Theme, Tone, clean, count, labels, short_span, span, used_and_total,
+    LocalClock, Theme, Tone, clean, count, join_names, labels, short_span, span, used_and_total,
 };
 
 const COLUMNS: &[Column] = &[
@@ -224,9 +224,6 @@ fn storage(pool: &PoolFacts, clock: &LocalClock, theme: Theme) -> String {
     text
 }
 
-fn names(names: &[Name], theme: Theme) -> String {
-    if names.is_empty() {
-        return theme.dash().to_owned();
-    }
-    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
+pub(super) fn names(names: &[Name], theme: Theme) -> String {
+    if names.is_empty() { theme.dash().to_owned() } else { join_names(names) }
 }

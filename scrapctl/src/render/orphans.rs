@@ -21,10 +21,7 @@ pub(crate) fn grid(orphans: &[OrphanView], clock: &LocalClock, theme: Theme) -> 
     let row = |orphan: &OrphanView| {
         vec![
             Cell::new(&orphan.id),
-            orphan
-                .grain_name
-                .as_ref()
-                .map_or_else(|| Cell::empty(theme), |it| Cell::new(it.as_str())),
+            Cell::optional(orphan.grain_name.as_ref(), theme),
             Cell::new(orphan.node.as_str()),
             Cell::new(orphan.epoch.to_string()),
             Cell::raw(short_size(orphan.newer), orphan.newer.get()),
@@ -75,10 +72,7 @@ pub(crate) fn info(orphan: &OrphanView, clock: &LocalClock, theme: Theme) -> Str
     if let Some(operation) = orphan.operation {
         field("operation", &format!("{operation} is using it"));
     }
-    field(
-        "kept since",
-        &format!("{} ({})", clock.format_time(orphan.kept), clock.ago(orphan.kept)),
-    );
+    field("kept since", &clock.time_and_ago(orphan.kept));
     text
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
             Cell::new(policy.metadata.name.as_str()).tone(Tone::Strong),
             span_cell(replicate.every),
             Cell::new(replicate.copies.to_string()),
-            replicate.spread.as_ref().map_or_else(|| Cell::empty(theme), Cell::new),
+            Cell::optional(replicate.spread.as_ref(), theme),
             span_cell(replicate.alert_after),
             Cell::new(mode(failover.mode)),
             span_cell(failover.after),

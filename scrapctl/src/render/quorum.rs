@@ -29,8 +29,7 @@ pub(crate) fn text(view: &QuorumView, old: bool, theme: Theme) -> String {
     };
     let was = if old { "NOT ANSWERING, " } else { "" };
     let votes = theme.paint(tone, &format!("{was}{answering} of {voters}"));
-    let leader = view.leader.as_ref().map_or("no leader", |leader| leader.as_str());
-    let leader = if view.leader.is_some() { format!("leader {leader}") } else { leader.to_owned() };
+    let leader = view.leader.as_ref().map_or("no leader".to_owned(), |it| format!("leader {it}"));
     let mut text = format!("{name}   {votes}   {} needed   {leader}\n", view.needed);
     if view.generation > 0 {
         text.push_str(&format!("  generation {}\n", view.generation));
@@ -94,11 +93,9 @@ pub(crate) fn grid(view: &QuorumView, theme: Theme) -> Grid {
             Cell::raw(word, stable_state(member.state)).tone(tone),
             Cell::new(member.role.word()),
             Cell::new(&member.raft),
-            member
-                .behind
-                .map_or_else(|| Cell::empty(theme), |number| Cell::new(number.to_string())),
-            member.if_lost.as_ref().map_or_else(|| Cell::empty(theme), Cell::new),
-            member.version.as_ref().map_or_else(|| Cell::empty(theme), Cell::new),
+            Cell::optional(member.behind, theme),
+            Cell::optional(member.if_lost.as_ref(), theme),
+            Cell::optional(member.version.as_ref(), theme),
         ]
     };
     Grid::new(COLUMNS, view.members.iter().map(row).collect())

@@ -54,7 +54,6 @@ pub(crate) fn grid(snapshots: &[SnapshotView], clock: &LocalClock, theme: Theme)
         let written = snapshot
             .written
             .map_or_else(|| Cell::empty(theme), |size| Cell::raw(short_size(size), size.get()));
-        let name = snapshot.name.as_ref();
         let nodes: Vec<&str> = snapshot.nodes.iter().map(|node| node.as_str()).collect();
         vec![
             Cell::new(snapshot.guid.to_string()).tone(Tone::Strong),
@@ -62,7 +61,7 @@ pub(crate) fn grid(snapshots: &[SnapshotView], clock: &LocalClock, theme: Theme)
             Cell::raw(clock.age(created), clock.now.since(created).ms()),
             written,
             Cell::new(purpose(snapshot.purpose)),
-            name.map_or_else(|| Cell::empty(theme), |name| Cell::new(name.as_str())),
+            Cell::optional(snapshot.name.as_ref(), theme),
             Cell::new(nodes.join(", ")),
         ]
     });
@@ -89,12 +88,11 @@ pub(crate) fn files(files: &[FileView], clock: &LocalClock, theme: Theme) -> Gri
             FileKind::File => Cell::raw(short_size(file.size), file.size.get()),
             FileKind::Folder | FileKind::Link | FileKind::Other => Cell::empty(theme),
         };
-        let target = file.target.as_ref();
         vec![
             Cell::raw(name, &file.name).tone(Tone::Strong),
             size,
             Cell::raw(clock.format_time(file.modified), file.modified),
-            target.map_or_else(|| Cell::empty(theme), Cell::new),
+            Cell::optional(file.target.as_ref(), theme),
         ]
     });
     Grid::new(FILES, rows.collect())

@@ -5,7 +5,7 @@ use scrap_schema::timing::{Preset, Timing};
 
 use super::backups;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, count, span, waiting};
+use super::text::{LocalClock, Theme, Tone, count, join_names, span, waiting};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -78,12 +78,8 @@ pub(crate) fn text(
     match &cluster.leader {
         None => text.push_str(&format!("{}\n", theme.paint(Tone::Bad, "there is no leader"))),
         Some(leader) if wide => {
-            let voters: Vec<&str> = cluster.voters.iter().map(|voter| voter.as_str()).collect();
-            let index = cluster.index;
-            text.push_str(&format!(
-                "leader {leader}, voters {}, index {index}\n",
-                voters.join(", ")
-            ));
+            let (voters, index) = (join_names(&cluster.voters), cluster.index);
+            text.push_str(&format!("leader {leader}, voters {voters}, index {index}\n"));
         }
         Some(_) => (),
     }
@@ -111,17 +107,16 @@ fn number_or_unknown(number: Option<u32>) -> String {
 /// Returns the health as a table with one row.
 pub(crate) fn grid(cluster: &ClusterView, theme: Theme) -> Grid {
     let number = |number: u32| Cell::new(number.to_string());
-    let none = || Cell::empty(theme);
     let row = vec![
         Cell::new(cluster.name.as_str()),
         Cell::new(health(cluster.health).0.to_lowercase()),
-        cluster.nodes_online.map_or_else(none, number),
+        Cell::optional(cluster.nodes_online, theme),
         number(cluster.nodes),
-        cluster.grains_running.map_or_else(none, number),
+        Cell::optional(cluster.grains_running, theme),
         number(cluster.grains_wanted),
-        cluster.worst_lag_ms.map_or_else(none, |ms| Cell::new(ms.to_string())),
+        Cell::optional(cluster.worst_lag_ms, theme),
         number(cluster.orphans),
-        cluster.leader.as_ref().map_or_else(none, |leader| Cell::new(leader.as_str())),
+        Cell::optional(cluster.leader.as_ref(), theme),
     ];
     Grid::new(COLUMNS, vec![row])
 }

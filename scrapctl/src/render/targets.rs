@@ -7,7 +7,7 @@ use scrap_schema::id::Name;
 use super::backups::failure_lines;
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, count, hint};
+use super::text::{LocalClock, Theme, Tone, clean, count, hint, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -58,11 +58,7 @@ pub(crate) fn grid(targets: &[TargetView], theme: Theme) -> Grid {
             Cell::new(target.metadata.name.as_str()).tone(Tone::Strong),
             Cell::new(kind(target)),
             Cell::new(location(target)),
-            target
-                .spec
-                .node
-                .as_ref()
-                .map_or_else(|| Cell::empty(theme), |node| Cell::new(node.as_str())),
+            Cell::optional(target.spec.node.as_ref(), theme),
             Cell::new(target.status.backups.to_string()),
             Cell::new(state).tone(tone),
         ]
@@ -98,12 +94,8 @@ pub(crate) fn info(target: &TargetView, clock: &LocalClock, theme: Theme) -> Str
         text.extend(failure.iter().map(|it| failure_lines("not verified", it, clock, theme)));
     }
     if !status.failing.is_empty() {
-        let grains: Vec<&str> = status.failing.iter().map(Name::as_str).collect();
-        field(
-            &mut text,
-            "failing",
-            &format!("backups of {}: `scrapctl status` shows why", grains.join(", ")),
-        );
+        let grains = join_names(&status.failing);
+        field(&mut text, "failing", &format!("backups of {grains}: `scrapctl status` shows why"));
     }
     text.extend(
         status.failure.iter().map(|failure| failure_lines("failing", failure, clock, theme)),

@@ -1,10 +1,10 @@
 //! Formats templates as a table and with all details.
 
 use scrap_schema::api::TemplateView;
-use scrap_schema::id::Name;
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
+use super::nodes::names;
 use super::text::{LocalClock, Theme, Tone, clean, short_size};
 
 const COLUMNS: &[Column] = &[
@@ -18,13 +18,6 @@ const COLUMNS: &[Column] = &[
     Column::new("DESCRIPTION", "description").wide(),
     Column::new("ID", "id").wide(),
 ];
-
-fn names(names: &[Name], theme: Theme) -> String {
-    match names {
-        [] => theme.dash().to_owned(),
-        names => names.iter().map(Name::as_str).collect::<Vec<_>>().join(", "),
-    }
-}
 
 /// Returns the table of `template ls`.
 pub(crate) fn grid(templates: &[TemplateView], clock: &LocalClock, theme: Theme) -> Grid {
@@ -65,10 +58,7 @@ pub(crate) fn info(template: &TemplateView, clock: &LocalClock, theme: Theme) ->
     field("snapshot", &status.guid.to_string());
     if let Some(created) = metadata.created {
         let from = status.origin.as_ref().map_or(String::new(), |node| format!(" on {node}"));
-        field(
-            "imported",
-            &format!("{} ({}){from}", clock.format_time(created), clock.ago(created)),
-        );
+        field("imported", &format!("{}{from}", clock.time_and_ago(created)));
     }
     field("nodes", &names(&status.nodes, theme));
     field("grains", &names(&status.grains, theme));

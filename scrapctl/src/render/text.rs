@@ -2,6 +2,7 @@
 
 use anstyle::{AnsiColor, Style};
 use scrap_schema::api::WaitingView;
+use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, Span};
 
@@ -143,6 +144,11 @@ impl LocalClock {
         format!("{} ago", self.now.since(at).rounded())
     }
 
+    /// Returns both forms, such as `2026-11-21 02:54:30 (3 min ago)`.
+    pub(crate) fn time_and_ago(&self, at: Timestamp) -> String {
+        format!("{} ({})", self.format_time(at), self.ago(at))
+    }
+
     /// Returns the time since a moment for a table, such as `3m`.
     pub(crate) fn age(&self, at: Timestamp) -> String {
         short_span(self.now.since(at).ms())
@@ -238,6 +244,11 @@ pub(crate) fn used_and_total(used: Bytes, all: Bytes) -> String {
 pub(crate) fn count(number: impl TryInto<u64>, one: &str) -> String {
     let number = number.try_into().unwrap_or(u64::MAX);
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+}
+
+/// Returns names on one line.
+pub(crate) fn join_names(names: &[Name]) -> String {
+    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns labels on one line.
