@@ -8,11 +8,10 @@ use scrap_schema::kind::Noun;
 use tokio::time::Instant;
 
 use super::names::NODE;
-use super::{Ctx, show, status};
-use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs, Output};
+use super::{Ctx, status};
+use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-use crate::render::status as render;
 use crate::render::text::join_names;
 
 /// Time limit for the owners of grains to apply the change. Reachable ones need less than a second.
@@ -43,7 +42,7 @@ async fn disarm(ctx: &Ctx, args: DisarmArgs) -> Result<(), CommandFailure> {
             "maintenance can begin: the selected grains have no automatic failover and no lease",
         );
     }
-    print_cluster(ctx, &view)
+    status::print_cluster(ctx, &view)
 }
 
 async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
@@ -55,7 +54,7 @@ async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
         let state = "are not protected by a lease yet";
         view = wait_for_owners(ctx, view, |view| view.arming.clone(), state).await?;
     }
-    print_cluster(ctx, &view)
+    status::print_cluster(ctx, &view)
 }
 
 async fn change(
@@ -87,15 +86,4 @@ async fn wait_for_owners(
         tokio::time::sleep(PAUSE).await;
         view = ctx.client.send_for_json(&ApiCall::get(&["cluster"])).await?;
     }
-}
-
-fn print_cluster(ctx: &Ctx, view: &ClusterView) -> Result<(), CommandFailure> {
-    let wide = ctx.settings.output == Output::Wide;
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        view,
-        |theme| render::text(view, wide, ctx.is_stale(), &clock, theme),
-        |theme| render::grid(view, theme),
-    )
 }

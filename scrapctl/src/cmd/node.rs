@@ -58,17 +58,22 @@ fn show_one(ctx: &Ctx, view: &NodeView) -> Result<(), CommandFailure> {
     )
 }
 
+/// Prints the note for people, or the node for programs.
+fn show_changed(ctx: &Ctx, view: &NodeView, note: &str) -> Result<(), CommandFailure> {
+    if ctx.is_for_people() {
+        ctx.print.note(note);
+        return Ok(());
+    }
+    show_one(ctx, view)
+}
+
 async fn rename(ctx: &Ctx, args: &NodeRenameArgs) -> Result<(), CommandFailure> {
     let (from, to) = (&args.node.node, &args.new);
     let call = ApiCall::post(&["nodes", from.as_str(), "rename"]);
-    let answer = ctx.client.send_for_json(&call.json(&RenameBody { name: to.clone() })).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, from)]).await?;
-    if ctx.is_for_people() {
-        ctx.print
-            .note(&format!("{from} is called {to} now; do not change `name` in its scrapd.toml"));
-        return Ok(());
-    }
-    show_one(ctx, &view)
+    let call = call.json(&RenameBody { name: to.clone() });
+    let view: NodeView = ctx.json_about(NODE, from, &call).await?;
+    let note = format!("{from} is called {to} now; do not change `name` in its scrapd.toml");
+    show_changed(ctx, &view, &note)
 }
 
 async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<(), CommandFailure> {
@@ -80,13 +85,9 @@ async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<(), CommandFailure> {
 
 /// Sends a request that only names the node and the action. Then prints the name of the node, followed by `result`.
 async fn change(ctx: &Ctx, node: &Name, action: &str, result: &str) -> Result<(), CommandFailure> {
-    let answer = ctx.client.send_for_json(&ApiCall::post(&["nodes", node.as_str(), action])).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
-    if ctx.is_for_people() {
-        ctx.print.note(&format!("{} {result}", view.metadata.name));
-        return Ok(());
-    }
-    show_one(ctx, &view)
+    let call = ApiCall::post(&["nodes", node.as_str(), action]);
+    let view: NodeView = ctx.json_about(NODE, node, &call).await?;
+    show_changed(ctx, &view, &format!("{} {result}", view.metadata.name))
 }
 
 /// Reports to the cluster that an unresponsive node is off. If it is not off, a grain can run twice. So this function
@@ -95,10 +96,9 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
     let node = &args.node.node;
     let path = ["nodes", node.as_str(), "confirm-off"];
     let by = ctx.settings.environment.person.clone();
-    let body = |dry_run| ConfirmOffBody { by: by.clone(), dry_run };
+    let call = |dry_run| ApiCall::post(&path).json(&ConfirmOffBody { by: by.clone(), dry_run });
     if args.dry_run {
-        let plan = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(true))).await;
-        let plan: DryRun = ctx.with_name_hint(plan, &[(NODE, node)]).await?;
+        let plan: DryRun = ctx.json_about(NODE, node, &call(true)).await?;
         return grain::show_node_plan(ctx, &plan);
     }
     match &args.yes {
@@ -109,8 +109,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
             return Err(CommandFailure::usage_with_hint(message, hint));
         }
         None => {
-            let plan = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(true))).await;
-            let plan: DryRun = ctx.with_name_hint(plan, &[(NODE, node)]).await?;
+            let plan: DryRun = ctx.json_about(NODE, node, &call(true)).await?;
             grain::show_node_plan(ctx, &plan)?;
             let question = format!(
                 "This starts the grains of {node} on other nodes. If {node} is not off, they can run twice."
@@ -118,13 +117,8 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
             grain::confirm_as(ctx, &question, node.as_str(), &format!("--yes {node}"))?;
         }
     }
-    let answer = ctx.client.send_for_json(&ApiCall::post(&path).json(&body(false))).await;
-    let view: NodeView = ctx.with_name_hint(answer, &[(NODE, node)]).await?;
-    if ctx.is_for_people() {
-        ctx.print.note(&format!("{} is confirmed as off", view.metadata.name));
-        return Ok(());
-    }
-    show_one(ctx, &view)
+    let view: NodeView = ctx.json_about(NODE, node, &call(false)).await?;
+    show_changed(ctx, &view, &format!("{} is confirmed as off", view.metadata.name))
 }
 
 async fn fence_test(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {

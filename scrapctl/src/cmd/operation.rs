@@ -167,13 +167,7 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
 /// its log does not exist, or if the user may not read it.
 async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let (_, grain) = operation.target.split_once('/')?;
-    let call = ApiCall::get(&["grains", grain, "logs"])
-        .header("accept", "text/plain")
-        .query("tail", LOG_LINES)
-        .query("lastStart", true)
-        .with_total_limit(DETAILS_WITHIN);
-    let reply = ctx.client.send(&call).await.ok()?;
-    let text = String::from_utf8_lossy(&reply.body);
+    let text = read_log(ctx, grain, LOG_LINES, "lastStart").await?;
     let lines = text.lines().map(str::to_owned).collect();
     Some(LogEnd { grain: grain.to_owned(), is_of_target: false, lines })
 }
@@ -183,13 +177,7 @@ async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
 async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let there = time_on_target(operation)?;
     let (_, grain) = operation.target.split_once('/')?;
-    let call = ApiCall::get(&["grains", grain, "logs"])
-        .header("accept", "text/plain")
-        .query("tail", SEARCHED_LOG_LINES)
-        .query("timestamps", true)
-        .with_total_limit(DETAILS_WITHIN);
-    let reply = ctx.client.send(&call).await.ok()?;
-    let text = String::from_utf8_lossy(&reply.body);
+    let text = read_log(ctx, grain, SEARCHED_LOG_LINES, "timestamps").await?;
     let written_there = text.lines().filter_map(|line| {
         let (time, line) = line.split_once(' ')?;
         let at = time.parse::<Timestamp>().ok()?;
@@ -198,6 +186,14 @@ async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogE
     let mut lines: Vec<String> = written_there.collect();
     lines.drain(..lines.len().saturating_sub(LOG_LINES));
     (!lines.is_empty()).then(|| LogEnd { grain: grain.to_owned(), is_of_target: true, lines })
+}
+
+/// Requests the last lines of the log of a grain, with one more option switched on.
+async fn read_log(ctx: &Ctx, grain: &str, lines: usize, option: &'static str) -> Option<String> {
+    let call = ApiCall::get(&["grains", grain, "logs"]).header("accept", "text/plain");
+    let call = call.query("tail", lines).query(option, true).with_total_limit(DETAILS_WITHIN);
+    let reply = ctx.client.send(&call).await.ok()?;
+    Some(String::from_utf8_lossy(&reply.body).into_owned())
 }
 
 /// Returns when a grain was on the target of its migration, if it did not start there and has moved back.
@@ -222,16 +218,9 @@ fn print_begun(ctx: &Ctx, begun: &[OperationView]) -> Result<(), CommandFailure>
 /// Prints one operation alone and several as a list, because the user asked for one or several.
 fn print_views(ctx: &Ctx, views: &[OperationView]) -> Result<(), CommandFailure> {
     let clock = ctx.clock();
+    let grid = |theme| operations::grid(views, &clock, theme);
     match views {
-        [only] => show::one(
-            ctx,
-            only,
-            |theme| operations::end(only, &clock, theme),
-            |theme| operations::grid(views, &clock, theme),
-        ),
-        _ => {
-            let grid = |theme| operations::grid(views, &clock, theme);
-            show::list(ctx, views, grid, &crate::cli::ListArgs::default(), "")
-        }
+        [only] => show::one(ctx, only, |theme| operations::end(only, &clock, theme), grid),
+        _ => show::list(ctx, views, grid, &crate::cli::ListArgs::default(), ""),
     }
 }

@@ -12,14 +12,7 @@ use crate::render::{quorum, status};
 /// Shows whether the cluster is healthy, and if not, why. Returns an error if its state is critical.
 pub(crate) async fn status(ctx: &Ctx) -> Result<(), CommandFailure> {
     let cluster: ClusterView = ctx.read(ApiCall::get(&["cluster"])).await?;
-    let wide = ctx.settings.output == Output::Wide;
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        &cluster,
-        |theme| status::text(&cluster, wide, ctx.is_stale(), &clock, theme),
-        |theme| status::grid(&cluster, theme),
-    )?;
+    print_cluster(ctx, &cluster)?;
     // Stale data have an exit status of their own.
     match cluster.health {
         ClusterHealth::Critical if !ctx.is_stale() => {
@@ -27,6 +20,13 @@ pub(crate) async fn status(ctx: &Ctx) -> Result<(), CommandFailure> {
         }
         ClusterHealth::Healthy | ClusterHealth::Degraded | ClusterHealth::Critical => Ok(()),
     }
+}
+
+/// Prints the health of the cluster.
+pub(super) fn print_cluster(ctx: &Ctx, view: &ClusterView) -> Result<(), CommandFailure> {
+    let (wide, clock) = (ctx.settings.output == Output::Wide, ctx.clock());
+    let text = |theme| status::text(view, wide, ctx.is_stale(), &clock, theme);
+    show::one(ctx, view, text, |theme| status::grid(view, theme))
 }
 
 /// Shows the voters, the effect of one more failure, and the versions of the nodes.

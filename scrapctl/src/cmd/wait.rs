@@ -1,5 +1,6 @@
 //! Implements `wait`. Whether a condition is met is decided by pure functions; only `wait` and `look` send requests.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use scrap_schema::api::{
@@ -7,7 +8,7 @@ use scrap_schema::api::{
     OperationView,
 };
 use scrap_schema::codes::{ConditionReason, ConditionType};
-use scrap_schema::id::{Name, OperationId};
+use scrap_schema::id::{InvalidId, Name, OperationId};
 use scrap_schema::problem::Code;
 use scrap_schema::strict::nearest;
 use scrap_schema::unit::Span;
@@ -183,8 +184,7 @@ async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String
         }
         WaitTarget::Node(name, condition) => {
             let call = ApiCall::get(&["nodes", name.as_str()]).with_total_limit(RETRY_FOR);
-            let node = ctx.client.send_for_json::<NodeView>(&call).await;
-            let node = ctx.with_name_hint(node, &[(NODE, name)]).await?;
+            let node: NodeView = ctx.json_about(NODE, name, &call).await?;
             Ok(node_lacks(&node, *condition))
         }
         WaitTarget::Cluster(condition) => {
@@ -283,21 +283,15 @@ fn cluster_lacks(cluster: &ClusterView, wanted: ClusterCondition) -> Option<Stri
 /// Parses a target such as `grain/web` and a condition such as `running`.
 pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget, CommandFailure> {
     let (kind, name) = target.split_once('/').unwrap_or((target, ""));
-    let name_of = || name.parse::<Name>().map_err(|error| CommandFailure::usage(error.to_string()));
     match (kind, condition) {
-        ("op", None) => {
-            let id = name.parse().map_err(|error: scrap_schema::id::InvalidId| {
-                CommandFailure::usage(error.to_string())
-            })?;
-            Ok(WaitTarget::Operation(id))
-        }
+        ("op", None) => Ok(WaitTarget::Operation(parse_id(name)?)),
         ("op", Some(_)) => {
             Err(CommandFailure::usage("an operation has no conditions: remove --for"))
         }
-        ("grain", Some(condition)) => Ok(WaitTarget::Grain(name_of()?, of_grain(condition)?)),
+        ("grain", Some(condition)) => Ok(WaitTarget::Grain(parse_id(name)?, of_grain(condition)?)),
         ("node", Some(condition)) => {
             let condition = find_condition("node", condition, &NODE_CONDITIONS)?;
-            Ok(WaitTarget::Node(name_of()?, condition))
+            Ok(WaitTarget::Node(parse_id(name)?, condition))
         }
         ("cluster", Some(condition)) if name.is_empty() => {
             let condition = find_condition("cluster", condition, &CLUSTER_CONDITIONS)?;
@@ -313,11 +307,13 @@ pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget,
     }
 }
 
+fn parse_id<T: FromStr<Err = InvalidId>>(text: &str) -> Result<T, CommandFailure> {
+    text.parse::<T>().map_err(|error| CommandFailure::usage(error.to_string()))
+}
+
 fn of_grain(condition: &str) -> Result<GrainCondition, CommandFailure> {
     if let Some(node) = condition.strip_prefix("moved-to=") {
-        let node =
-            node.parse::<Name>().map_err(|error| CommandFailure::usage(error.to_string()))?;
-        return Ok(GrainCondition::MovedTo(node));
+        return parse_id(node).map(GrainCondition::MovedTo);
     }
     find_condition("grain", condition, &GRAIN_CONDITIONS)
 }

@@ -18,13 +18,10 @@ pub(crate) async fn watch(
     parse: impl Fn() -> Option<ScrapctlCommand>,
 ) -> Result<(), CommandFailure> {
     if !shows_state(&first) {
-        return Err(CommandFailure::Usage {
-            message: "--watch only repeats commands that show the current state".to_owned(),
-            hint: Some(
-                "`events --follow` and `logs --follow` print what is new; `wait` ends when a condition is met"
-                    .to_owned(),
-            ),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "--watch only repeats commands that show the current state",
+            "`events --follow` and `logs --follow` print what is new; `wait` ends when a condition is met",
+        ));
     }
     let interrupted = operation::wait_for_interrupt();
     let rounds = async {

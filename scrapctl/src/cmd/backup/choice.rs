@@ -175,15 +175,11 @@ pub(super) async fn choose(
     if let Some(warning) = &backup.warning {
         ctx.print.note(&format!("it may be incomplete: {}", clean(warning)));
     }
-    if let Some((newer, disk)) = all
-        .last()
-        .filter(|it| it.backup.id != backup.id)
-        .and_then(|it| Some((it, it.backup.disk.as_ref()?)))
+    if let Some(newer) = all.last().filter(|it| it.backup.id != backup.id)
+        && let Some(disk) = &newer.backup.disk
     {
-        ctx.print.note(&format!(
-            "disk {disk} has a newer one of {}",
-            clock.format_time(newer.backup.time)
-        ));
+        let time = clock.format_time(newer.backup.time);
+        ctx.print.note(&format!("disk {disk} has a newer one of {time}"));
     }
     if chosen.removed {
         ctx.print.note("it is the backup of a removed grain");

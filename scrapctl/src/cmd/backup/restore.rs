@@ -63,17 +63,7 @@ async fn restore_grain(
 }
 
 fn show_steps(ctx: &Ctx, steps: Vec<String>) -> Result<(), CommandFailure> {
-    grain::show_plan(
-        ctx,
-        &DryRun {
-            steps,
-            loss: None,
-            expected_downtime_ms: None,
-            refused: None,
-            waits: false,
-            hint: None,
-        },
-    )
+    grain::show_plan(ctx, &DryRun { steps, ..DryRun::default() })
 }
 
 async fn download(
@@ -100,13 +90,8 @@ async fn copy_here(
             // The node sends its status only after it has found the path.
             drop(download(ctx, id, path, Some(folder)).await?);
         }
-        return show_steps(
-            ctx,
-            args.paths
-                .iter()
-                .map(|path| format!("copy {path} into {}", folder.display()))
-                .collect(),
-        );
+        let steps = args.paths.iter().map(|path| format!("copy {path} into {}", folder.display()));
+        return show_steps(ctx, steps.collect());
     }
     let created = std::fs::create_dir_all(folder);
     created.map_err(|source| CommandFailure::File {
@@ -275,12 +260,8 @@ async fn keep_snapshot(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
     };
     let call = ApiCall::post(&["grains", grain.as_str(), "snapshots"]).json(&body);
     let begun: OperationView = ctx.client.send_for_json(&call).await?;
-    operation::check_ended(
-        ctx,
-        operation::watch(ctx, vec![begun], None).await?,
-        OperationState::Succeeded,
-    )
-    .await?;
+    let ended = operation::watch(ctx, vec![begun], None).await?;
+    operation::check_ended(ctx, ended, OperationState::Succeeded).await?;
     ctx.print
         .note(&format!("the previous state is kept; to delete it: scrapctl rm {grain}@{name}"));
     Ok(())

@@ -63,22 +63,18 @@ pub(crate) async fn watch(
         ended
     };
     let left = || open.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let timeout = || CommandFailure::Timeout {
+        what: "the time limit of --timeout has expired".to_owned(),
+        operations: left(),
+    };
     let result = tokio::select! {
         // If the last request is aborted at the deadline, report a timeout, not an unreachable cluster.
         ended = all => match ended {
-            Err(CommandFailure::Unreachable { .. }) if has_passed(deadline) => {
-                Err(CommandFailure::Timeout {
-                    what: "the time limit of --timeout has expired".to_owned(),
-                    operations: left(),
-                })
-            }
+            Err(CommandFailure::Unreachable { .. }) if has_passed(deadline) => Err(timeout()),
             ended => ended,
         },
         () = interrupted => Err(CommandFailure::Interrupted { operations: left() }),
-        () = wait_for_deadline(deadline) => Err(CommandFailure::Timeout {
-            what: "the time limit of --timeout has expired".to_owned(),
-            operations: left(),
-        }),
+        () = wait_for_deadline(deadline) => Err(timeout()),
     };
     progress.end();
     match (result, limit) {
@@ -246,14 +242,12 @@ pub(super) fn describe_lost_contact(failure: CommandFailure, id: OperationId) ->
             CommandFailure::Unreachable { tried, sent: false }
         }
         CommandFailure::Problem { problem, .. } if problem.code == Code::NotFound => {
-            CommandFailure::Local {
-                message: format!(
+            CommandFailure::local_with_hint(
+                format!(
                     "the request was accepted, but the result of operation {id} is unknown: the cluster does not keep it any more"
                 ),
-                hint: Some(
-                    "`scrapctl ls` shows the states of the grains, and `scrapctl op ls --state running` what is still in progress".to_owned(),
-                ),
-            }
+                "`scrapctl ls` shows the states of the grains, and `scrapctl op ls --state running` what is still in progress",
+            )
         }
         other => other,
     }
