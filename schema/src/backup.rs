@@ -108,11 +108,10 @@ impl FromStr for Keep {
         if text == "forever" {
             return Ok(Self::Forever);
         }
-        text.parse().map(Self::For).map_err(|_| InvalidId {
-            text: text.chars().take(80).collect(),
-            what: "a time to keep a backup",
-            reason: "write `forever`, or an age such as `30d`",
-        })
+        let reason = "write `forever`, or an age such as `30d`";
+        text.parse()
+            .map(Self::For)
+            .map_err(|_| InvalidId::new(text, "a time to keep a backup", reason))
     }
 }
 

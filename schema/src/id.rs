@@ -24,6 +24,13 @@ pub struct InvalidId {
     pub reason: &'static str,
 }
 
+impl InvalidId {
+    /// Creates the error with the beginning of the text.
+    pub(crate) fn new(text: &str, what: &'static str, reason: &'static str) -> Self {
+        Self { text: text.chars().take(80).collect(), what, reason }
+    }
+}
+
 /// Defines an id that is a number, and its `Display`.
 macro_rules! number_id {
     ($(#[$attribute:meta])* $name:ident, $format:literal) => {
@@ -163,9 +170,7 @@ impl Name {
 impl FromStr for Name {
     type Err = InvalidId;
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let invalid_name = |reason| {
-            Err(InvalidId { text: text.chars().take(80).collect(), what: "a name", reason })
-        };
+        let invalid_name = |reason| Err(InvalidId::new(text, "a name", reason));
         if text.is_empty() {
             return invalid_name("it is empty");
         }

@@ -85,11 +85,7 @@ impl FromStr for Guid {
     type Err = InvalidId;
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let reason = "it must have 16 hex digits";
-        hex(text).map(Self).ok_or_else(|| InvalidId {
-            text: text.chars().take(80).collect(),
-            what: "a guid",
-            reason,
-        })
+        hex(text).map(Self).ok_or_else(|| InvalidId::new(text, "a guid", reason))
     }
 }
 

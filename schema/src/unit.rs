@@ -62,15 +62,18 @@ fn parse_quantity(
         return Err(bad_quantity(text, what, unit_error(text, unit, units, examples)));
     };
     if *size == 1 && !thousandths.is_multiple_of(1000) {
-        return Err(bad_quantity(
-            text,
-            what,
-            format!("`{unit}` is the smallest unit, so the number must be whole"),
-        ));
+        let reason = format!("`{unit}` is the smallest unit, so the number must be whole");
+        return Err(bad_quantity(text, what, reason));
     }
     let value = thousandths.checked_mul(u128::from(*size)).map(|value| value / 1000);
     let value = value.and_then(|value| u64::try_from(value).ok());
     value.ok_or_else(|| bad_quantity(text, what, "it is too large"))
+}
+
+/// Formats a value in the largest unit that divides it.
+fn exact_text(value: u64, units: &[(&str, u64)], unit_of_zero: &str) -> String {
+    let unit = units.iter().find(|(_, size)| value >= *size && value.is_multiple_of(*size));
+    unit.map_or(format!("0{unit_of_zero}"), |(name, size)| format!("{}{name}", value / size))
 }
 
 /// Returns why a unit is rejected, and what to write instead.
@@ -128,11 +131,7 @@ impl Bytes {
 
 impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (unit, size) = SIZES
-            .into_iter()
-            .find(|(_, size)| self.0 >= *size && self.0.is_multiple_of(*size))
-            .unwrap_or(("B", 1));
-        f.pad(&format!("{}{unit}", self.0 / size))
+        f.pad(&exact_text(self.0, &SIZES, "B"))
     }
 }
 
@@ -212,11 +211,7 @@ impl std::ops::Add for Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (unit, size) = SPANS
-            .into_iter()
-            .find(|(_, size)| self.0 >= *size && self.0.is_multiple_of(*size))
-            .unwrap_or(("s", 1000));
-        f.pad(&format!("{}{unit}", self.0 / size))
+        f.pad(&exact_text(self.0, &SPANS, "s"))
     }
 }
 

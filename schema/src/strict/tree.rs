@@ -92,15 +92,8 @@ impl SourceTree {
 
     /// Returns the entry of a key, if this is a map that contains it.
     pub(crate) fn entry(&self, key: &str) -> Option<&SourceEntry> {
-        match &self.value {
-            SourceValue::Map(entries) => entries.iter().find(|entry| entry.key == key),
-            SourceValue::Null
-            | SourceValue::Bool(_)
-            | SourceValue::Number(_)
-            | SourceValue::Text(_)
-            | SourceValue::List(_)
-            | SourceValue::Dropped => None,
-        }
+        let SourceValue::Map(entries) = &self.value else { return None };
+        entries.iter().find(|entry| entry.key == key)
     }
 
     /// Returns the value of a step, with the position for error messages: that of the key if the value is a map, a list
@@ -116,11 +109,9 @@ impl SourceTree {
                     (&entry.value, entry.value.position)
                 }
             }),
-            SourceValue::List(items) => step
-                .parse()
-                .ok()
-                .and_then(|index: usize| items.get(index))
-                .map(|item| (item, item.position)),
+            SourceValue::List(items) => {
+                items.get(step.parse::<usize>().ok()?).map(|item| (item, item.position))
+            }
             SourceValue::Null
             | SourceValue::Bool(_)
             | SourceValue::Number(_)
@@ -168,16 +159,7 @@ impl SourceTree {
             (SourceValue::List(items), PathSegment::Index(index)) => {
                 items.get_mut(*index).is_some_and(|item| item.exclude(rest))
             }
-            (
-                SourceValue::Map(_)
-                | SourceValue::List(_)
-                | SourceValue::Null
-                | SourceValue::Bool(_)
-                | SourceValue::Number(_)
-                | SourceValue::Text(_)
-                | SourceValue::Dropped,
-                _,
-            ) => false,
+            (_, PathSegment::Key(_) | PathSegment::Index(_)) => false,
         }
     }
 }

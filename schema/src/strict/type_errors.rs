@@ -110,14 +110,8 @@ impl TypeMismatch {
 impl MismatchKind {
     /// Returns the existing key that a misspelt one probably means.
     pub(super) fn suggested_key(&self) -> Option<&'static str> {
-        match self {
-            Self::UnknownKey { key, allowed, owner } => nearest_key(owner, key, allowed),
-            Self::UnknownWord { .. }
-            | Self::BothNames(_)
-            | Self::MissingKey(_)
-            | Self::Type { .. }
-            | Self::Message(_) => None,
-        }
+        let Self::UnknownKey { key, allowed, owner } = self else { return None };
+        nearest_key(owner, key, allowed)
     }
 
     fn detail_and_hint(self) -> (String, Option<String>) {

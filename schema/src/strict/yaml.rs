@@ -99,12 +99,13 @@ struct YamlReader<'t> {
     result: DocumentStream,
 }
 
-fn position_of(span: &Span) -> TextPosition {
+fn text_position(line: usize, column_from_zero: usize) -> TextPosition {
     let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    TextPosition {
-        line: number(span.start.line()),
-        column: number(span.start.col()).saturating_add(1),
-    }
+    TextPosition { line: number(line), column: number(column_from_zero).saturating_add(1) }
+}
+
+fn position_of(span: &Span) -> TextPosition {
+    text_position(span.start.line(), span.start.col())
 }
 
 impl<'t> YamlReader<'t> {
@@ -159,11 +160,8 @@ impl<'t> YamlReader<'t> {
     ) -> Result<(SourceTree, usize), ParseError> {
         let position = position_of(span);
         let Some(depth) = depth.checked_sub(1) else {
-            return Err(ParseError::at(
-                position,
-                format!("more than {DEPTH_MAX} levels are nested here"),
-                None,
-            ));
+            let detail = format!("more than {DEPTH_MAX} levels are nested here");
+            return Err(ParseError::at(position, detail, None));
         };
         let (value, anchor, count) = match event {
             Event::Scalar(text, style, anchor, tag) => {
@@ -198,11 +196,8 @@ impl<'t> YamlReader<'t> {
         position: TextPosition,
     ) -> Result<(SourceTree, usize), ParseError> {
         let Some((_, count)) = self.anchors.get(&id) else {
-            return Err(ParseError::at(
-                position,
-                "this alias is part of the value that it repeats",
-                None,
-            ));
+            let detail = "this alias is part of the value that it repeats";
+            return Err(ParseError::at(position, detail, None));
         };
         let count = *count;
         self.count_values(count, position)?;
@@ -273,14 +268,9 @@ impl<'t> YamlReader<'t> {
 }
 
 fn check_tag(tag: Option<&Tag>, position: TextPosition) -> Result<(), ParseError> {
-    match tag {
-        None => Ok(()),
-        Some(tag) => Err(ParseError::at(
-            position,
-            format!("the tag `{}` is not supported", tag.original()),
-            Some("remove the tag"),
-        )),
-    }
+    let Some(tag) = tag else { return Ok(()) };
+    let detail = format!("the tag `{}` is not supported", tag.original());
+    Err(ParseError::at(position, detail, Some("remove the tag")))
 }
 
 fn scalar(
@@ -321,13 +311,8 @@ fn is_number(text: &str) -> bool {
     }
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let mantissa_ok = match (integer.is_empty(), fraction.is_empty()) {
-        (true, true) => false,
-        (true, false) => digits(fraction),
-        (false, true) => digits(integer),
-        (false, false) => digits(integer) && digits(fraction),
-    };
-    mantissa_ok && digits(exponent.strip_prefix(['-', '+']).unwrap_or(exponent))
+    digits(&format!("{integer}{fraction}"))
+        && digits(exponent.strip_prefix(['-', '+']).unwrap_or(exponent))
 }
 
 /// Finds a no-break space in the indentation or after the key, in a line or the one above it. Texts that are copied
@@ -345,11 +330,7 @@ fn no_break_space(text: &str, line: usize) -> Option<TextPosition> {
 /// Describes common errors of the YAML parser in plain words. Rare ones keep the text of the parser.
 fn syntax(error: &ScanError, text: &str) -> ParseError {
     let marker = error.marker();
-    let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let at = TextPosition {
-        line: number(marker.line()),
-        column: number(marker.col()).saturating_add(1),
-    };
+    let at = text_position(marker.line(), marker.col());
     if let Some(at) = no_break_space(text, marker.line()) {
         let detail = "this is a no-break space (U+00A0), which YAML does not count as a space";
         return ParseError::at(at, detail, Some("replace it with an ordinary space"));

@@ -76,13 +76,10 @@ pub fn explain(path: &str) -> Result<Explanation, NoSuchPath> {
         SchemaNode::new(&schema, value_at(&schema, &["$defs", &format!("{name}Manifest")]));
     let mut walked = name.to_lowercase();
     for segment in segments {
-        node = match node.child(segment) {
-            Some(child) => child,
-            None => {
-                let detail = format!("`{walked}` has no key `{segment}`");
-                return Err(path_error(detail, node.nearest_key(segment), node.keys()));
-            }
-        };
+        node = node.child(segment).ok_or_else(|| {
+            let detail = format!("`{walked}` has no key `{segment}`");
+            path_error(detail, node.nearest_key(segment), node.keys())
+        })?;
         walked = format!("{walked}.{segment}");
     }
     Ok(Explanation {
@@ -212,15 +209,10 @@ impl<'s> SchemaNode<'s> {
     }
 
     fn descriptions(self) -> Vec<String> {
-        let mut texts: Vec<String> = Vec::new();
-        for text in [self.key, self.kind]
-            .into_iter()
-            .filter_map(|holder| value_at(holder, &["description"]).as_str())
-        {
-            if !texts.iter().any(|known| known == text) {
-                texts.push(text.to_owned());
-            }
-        }
+        let description = |holder| value_at(holder, &["description"]).as_str().map(str::to_owned);
+        let mut texts: Vec<String> =
+            [self.key, self.kind].into_iter().filter_map(description).collect();
+        texts.dedup();
         texts
     }
 
