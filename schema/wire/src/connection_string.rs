@@ -3,22 +3,21 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
-use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use reqwest::ClientBuilder;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use ring::digest::{SHA256, digest};
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore, version};
 use scrap_schema::access::Role;
 use scrap_schema::id::Name;
 use secrecy::{ExposeSecret as _, SecretString};
 use thiserror::Error;
 
-use crate::{client, crypto_provider, name, node_url};
+use crate::{client, name, node_url, tls_config};
 
 /// Prefix of every token, so that programs that search texts for secrets can find it.
 const TOKEN: &str = "scrap";
@@ -171,17 +170,13 @@ impl ConnectionString {
         for authority in &self.authorities {
             roots.add(authority.clone())?;
         }
-        let config = ClientConfig::builder_with_provider(crypto_provider())
-            .with_protocol_versions(&[&version::TLS13])?
-            .with_root_certificates(Arc::new(roots))
-            .with_no_client_auth();
         let mut headers = HeaderMap::new();
         let shown = self.token.as_ref().map(|token| format!("Bearer {}", token.expose_secret()));
         if let Some(Ok(mut shown)) = shown.map(|shown| HeaderValue::from_str(&shown)) {
             shown.set_sensitive(true);
             headers.insert(AUTHORIZATION, shown);
         }
-        Ok(client(config).default_headers(headers))
+        Ok(client(tls_config(roots)?).default_headers(headers))
     }
 }
 

@@ -53,11 +53,8 @@ pub fn client(config: ClientConfig) -> ClientBuilder {
 
 /// Creates an HTTP client for grains and other servers that are not nodes. It trusts no CA, so it cannot use `https`.
 pub fn plain_client() -> ClientBuilder {
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&version::TLS13])
-        .map(|config| config.with_root_certificates(RootCertStore::empty()).with_no_client_auth());
     let client = reqwest::Client::builder().no_proxy();
-    match config {
+    match tls_config(RootCertStore::empty()) {
         Ok(config) => client.tls_backend_preconfigured(config),
         // The provider supports TLS 1.3. If it ever does not, building the client returns the error.
         Err(_) => client,
@@ -101,8 +98,11 @@ fn trusting(authorities: Option<&[u8]>) -> Result<ClientConfig, TlsSetupError> {
             }
         }));
     }
+    tls_config(roots).map_err(|_| TlsSetupError("TLS 1.3 cannot be set up"))
+}
+
+fn tls_config(roots: RootCertStore) -> Result<ClientConfig, rustls::Error> {
     let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_protocol_versions(&[&version::TLS13])
-        .map_err(|_| TlsSetupError("TLS 1.3 cannot be set up"))?;
+        .with_protocol_versions(&[&version::TLS13])?;
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
