@@ -49,6 +49,9 @@ pub trait Kind: Sized + 'static {
     /// What the API returns.
     type View: Serialize + DeserializeOwned + ToSchema;
 
+    /// Adds the defaults that depend on other keys of a spec, before it is validated.
+    fn complete(_spec: &mut Self::Spec) {}
+
     /// Returns a spec as a part of a manifest.
     fn wrap(spec: Self::Spec) -> ManifestKind {
         ManifestKind::Object(ObjectSpec::new::<Self>(&spec))

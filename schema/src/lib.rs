@@ -18,6 +18,7 @@ pub mod event;
 pub mod feature;
 pub mod fence;
 pub mod id;
+pub mod image;
 pub mod kind;
 pub mod manifest;
 pub mod node;

@@ -241,7 +241,7 @@ fn parse_all(source_name: &str, stream: DocumentStream) -> Result<Vec<Manifest>,
 /// Parses one document. Returns the manifest, if metadata and spec are readable, and all errors.
 fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
     let mut faults = header(tree);
-    let metadata = parse_part::<Metadata>(tree, "metadata", &mut faults);
+    let metadata = parse_part::<Metadata>(tree, "metadata", |_| (), &mut faults);
     let specs = for_each_kind!(|K| parse_spec::<K>(tree, &mut faults));
     let kind = specs.into_iter().flatten().next().map(|kind| match kind {
         ManifestKind::Grain(spec) => ManifestKind::Grain(with_stop_timeout(tree, spec)),
@@ -265,7 +265,7 @@ fn parse_spec<K: Kind>(tree: &SourceTree, faults: &mut Vec<FieldError>) -> Optio
     }
     let spec = match K::SPEC_IS_OPTIONAL && tree.entry("spec").is_none() {
         true => serde_json::from_str("{}").ok(),
-        false => parse_part(tree, "spec", faults),
+        false => parse_part(tree, "spec", K::complete, faults),
     };
     spec.map(K::wrap)
 }
@@ -344,7 +344,12 @@ fn check_word(tree: &SourceTree, key: &str, allowed: &[&str]) -> Option<FieldErr
 }
 
 /// Parses `metadata` or `spec` of a document. The values are validated only if their structure has no errors.
-fn parse_part<T>(tree: &SourceTree, key: &str, faults: &mut Vec<FieldError>) -> Option<T>
+fn parse_part<T>(
+    tree: &SourceTree,
+    key: &str,
+    complete: fn(&mut T),
+    faults: &mut Vec<FieldError>,
+) -> Option<T>
 where
     T: serde::de::DeserializeOwned + Validate,
 {
@@ -362,9 +367,10 @@ where
         }
         return None;
     };
-    let Decoded { value, faults: mut found, unknown_only: _ } =
+    let Decoded { mut value, faults: mut found, unknown_only: _ } =
         read::<T>(&entry.value, &[PathSegment::Key(key.to_owned())]);
-    if let (Some(value), true) = (&value, found.is_empty()) {
+    if let (Some(value), true) = (&mut value, found.is_empty()) {
+        complete(value);
         found = prefix_pointers(&format!("/{key}"), value.validate());
         for fault in &mut found {
             fault.pointer = document_pointer(tree, &fault.pointer);

@@ -14,6 +14,7 @@ use crate::fence::FenceSpec;
 use crate::id::Name;
 use crate::unit::{Bytes, MilliCpu, Span};
 
+pub mod app;
 mod backup;
 mod check;
 mod env;
@@ -57,9 +58,12 @@ pub fn has_all(labels: &Labels, wanted: &Labels) -> bool {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct GrainSpec {
     /// The base system: the name of an imported template, or `process` for a program of the node without isolation.
-    /// It cannot be changed once the grain has data.
+    /// It cannot be changed once the grain has data. A grain with `app` has the template `OCI`.
     #[serde(default)]
     pub template: Template,
+    /// Services from OCI images, instead of a template and a command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app: Option<app::App>,
     /// Program and arguments, never run by a shell.
     /// With `process` the program runs in the grain's data directory. In a container it replaces the init of the
     /// template.
@@ -275,7 +279,7 @@ impl Stop {
     pub fn default_for(template: &Template) -> Self {
         match template {
             Template::Process => Self::default(),
-            Template::Named(_) => Self { timeout: Span::from_secs(90), order: 0 },
+            Template::Named(_) | Template::Oci => Self { timeout: Span::from_secs(90), order: 0 },
         }
     }
 }

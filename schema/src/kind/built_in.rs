@@ -4,7 +4,7 @@ use super::{Kind, Noun};
 use crate::api::{GrainView, NetworkView, NodeView, PolicyView, TargetView};
 use crate::feature::Feature;
 use crate::manifest::ManifestKind;
-use crate::spec::{GrainSpec, NetworkSpec, NodeSpec, Policy, TargetSpec};
+use crate::spec::{GrainSpec, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, app};
 
 /// The kind `Grain`.
 #[derive(Debug)]
@@ -17,6 +17,13 @@ impl Kind for Grains {
     const SINCE: Option<Feature> = None;
     type Spec = GrainSpec;
     type View = GrainView;
+
+    fn complete(spec: &mut GrainSpec) {
+        if spec.app.is_some() && spec.template.name().is_none() {
+            spec.template = Template::Oci;
+            spec.health.get_or_insert_with(app::default_health);
+        }
+    }
 
     fn wrap(spec: GrainSpec) -> ManifestKind {
         ManifestKind::Grain(spec)

@@ -83,10 +83,19 @@ impl Validate for GrainSpec {
 
 impl GrainSpec {
     fn program(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+        let mut faults =
+            Vec::from_iter(self.app.iter().flat_map(|app| prefix_pointers("/app", app.validate())));
+        if self.app.is_some() != (self.template == Template::Oci) {
+            let fault = FieldError::new("/template", "a grain has either a template or an `app`");
+            faults.push(fault.with_hint("remove `template` for an application, or else `app`"));
+        }
         match (&self.template, self.command.first()) {
+            (Template::Oci, Some(_)) => {
+                let fault = FieldError::new("/command", "an application has no command of its own");
+                faults.push(fault.with_hint("move it to a service in `app.services`"));
+            }
             // The template has its own init.
-            (Template::Named(_), None) => {}
+            (Template::Named(_) | Template::Oci, None) => {}
             (Template::Process, None) => {
                 let detail = "a grain of the template `process` needs a command";
                 let hint = "name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`";

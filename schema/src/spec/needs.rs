@@ -4,6 +4,11 @@
 
 #![expect(unused_variables, reason = "the patterns must name all fields")]
 
+use std::collections::BTreeMap;
+
+use super::app::{
+    App, PublishedPort, Service, ServiceHealth, ServiceMount, ServiceNetwork, ServiceProcess,
+};
 use super::{
     BackupPolicy, Check, Egress, ExecCheck, Failover, GrainBackup, GrainNetwork, GrainSpec, Health,
     HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec, Placement, Policy, PreSnapshot,
@@ -32,6 +37,12 @@ impl<T: Needs> Needs for Vec<T> {
     }
 }
 
+impl<K, T: Needs> Needs for BTreeMap<K, T> {
+    fn needs(&self) -> Option<Feature> {
+        self.values().filter_map(Needs::needs).max()
+    }
+}
+
 /// Implements [`Needs`] for structs. After `uses` come the fields whose own needs count, and after `=>` the features of
 /// this struct, each with the condition under which it is used.
 macro_rules! needs {
@@ -47,8 +58,19 @@ macro_rules! needs {
 
 needs! {
     GrainSpec { template, command, env, secrets, policy, running }
-        uses(resources, network, second_network, ingress, egress, health, backup, placement, stop)
+        uses(app, resources, network, second_network, ingress, egress, health, backup, placement, stop)
         => { SecondNetwork if second_network.is_some() };
+    App { secret, pull_secret, architecture, subnet } uses(services) => { Apps if true };
+    Service { image, digest, entrypoint, command, env, user, groups, working_dir, depends_on, restart }
+        uses(mounts, ports, health, network, process);
+    ServiceMount { kind, source, target, read_only, size };
+    PublishedPort { port, target, protocol };
+    ServiceHealth { command, every, timeout, grace, retries };
+    ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls };
+    ServiceProcess {
+        memory, cpu, pids, shm_size, ulimits, cap_add, cap_drop, no_new_privileges, read_only, init, stop_signal,
+        stop_timeout
+    };
     Resources { cpu, memory, disk, pids, ids, reserve, record_size } => { MoreUserIds if ids.is_some() };
     GrainNetwork { name, address, address6 };
     Ingress { port, ports, protocol, from };

@@ -14,17 +14,22 @@ pub enum Template {
     Process,
     /// A whole system of its own, cloned from the template with this name.
     Named(Name),
+    /// A container without a system, in which the services of an application run.
+    Oci,
 }
 
 /// The text for [`Template::Process`]. No template can have this name.
 pub const PROCESS: &str = "process";
 
+/// The text for [`Template::Oci`]. It has capital letters, so that it is not the name of a template.
+const OCI: &str = "OCI";
+
 impl Template {
-    /// Returns the name of the template, or `None` for a program of the node.
+    /// Returns the name of the template, or `None` if the grain needs no imported one.
     #[must_use]
     pub fn name(&self) -> Option<&Name> {
         match self {
-            Self::Process => None,
+            Self::Process | Self::Oci => None,
             Self::Named(name) => Some(name),
         }
     }
@@ -32,7 +37,7 @@ impl Template {
     /// Returns whether the grain has its own user ids, processes and addresses.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.name().is_some()
+        *self != Self::Process
     }
 
     /// Returns whether the grain has an init system, which knows services by name.
@@ -46,6 +51,7 @@ impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Process => f.pad(PROCESS),
+            Self::Oci => f.pad(OCI),
             Self::Named(name) => fmt::Display::fmt(name, f),
         }
     }
@@ -56,6 +62,7 @@ impl FromStr for Template {
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         match text {
             PROCESS => Ok(Self::Process),
+            OCI => Ok(Self::Oci),
             name => name.parse().map(Self::Named),
         }
     }

@@ -1,0 +1,275 @@
+//! An application: services from OCI images that run together in one grain.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Check, Cidr, Health, Protocol, ServiceCheck};
+use crate::id::Name;
+use crate::unit::{Bytes, MilliCpu, Span};
+
+mod check;
+mod private;
+
+pub use check::{is_service_name, is_volume_path};
+pub use private::{PrivateValues, ProjectFile, escape};
+
+/// The name under which a health check asks for all services of an application.
+pub const ALL_SERVICES: &str = "all-services";
+
+/// Returns the health check of an application whose manifest has none.
+#[must_use]
+pub fn default_health() -> Health {
+    let service = Some(ServiceCheck { name: ALL_SERVICES.to_owned() });
+    Health { grace: Span::from_secs(300), ..Health::of(Check { service, ..Check::default() }) }
+}
+
+/// Services from OCI images that run together in one grain. `scrapctl apply -f compose.yaml` and
+/// `scrapctl launch --image` write this block.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct App {
+    /// The services by name. They reach each other by these names.
+    pub services: BTreeMap<String, Service>,
+    /// The secret that contains the variables and the files of the services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<Name>,
+    /// A secret with `user:password` for the registry of the images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pull_secret: Option<Name>,
+    /// The processor architecture on which the grain runs, as `uname -m` prints it. `scrapctl` chooses one if it is
+    /// missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
+    /// The IPv4 network of the services inside the grain. It is needed only for fixed addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subnet: Option<Cidr>,
+}
+
+/// One program with the files of an image. In `entrypoint`, `command`, the values of `env` and the command of `health`,
+/// `${NAME}` stands for a variable of the application's secret, and `$$` for `$`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct Service {
+    /// The image, such as `docker.io/library/redis:7`.
+    pub image: String,
+    /// The digest of the image that runs, such as `sha256:…`. `scrapctl` pulls the image and adds it if it is missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<String>,
+    /// Replaces the entrypoint of the image, and removes its command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the command of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<Vec<String>>,
+    /// Environment variables in addition to those of the image.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// Replaces the user of the image: a name or a number, optionally with `:` and a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Further groups, by name or number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// Replaces the working directory of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub working_dir: Option<String>,
+    /// Volumes and files. What the service writes elsewhere is lost at a move or an update.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<ServiceMount>,
+    /// Ports of the grain that lead to this service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<PublishedPort>,
+    /// The services that start first, each with the state that it must reach.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub depends_on: BTreeMap<String, Dependency>,
+    /// Replaces parts of the health check of the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<ServiceHealth>,
+    /// When the service starts again after it has ended.
+    #[serde(default)]
+    pub restart: RestartPolicy,
+    /// Its place in the network.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub network: ServiceNetwork,
+    /// Its limits and permissions, and how it is stopped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub process: ServiceProcess,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// A volume or a file in a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct ServiceMount {
+    /// What is mounted.
+    pub kind: MountKind,
+    /// For `volume` and `folder`: a relative path below `/volumes` of the grain. For `project`: a path among the files
+    /// of the application's secret.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub source: String,
+    /// The absolute path in the service.
+    pub target: String,
+    /// Whether the service cannot write to it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// The limit of a `tmpfs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Bytes>,
+}
+
+/// What a mount contains.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MountKind {
+    /// Data of the grain. At its first use, it gets the files that the image has at this path.
+    Volume,
+    /// Data of the grain. At its first use, it gets the files of the secret below `source`, if there are any.
+    Folder,
+    /// A file or folder of the secret. It is in memory, and new at each start.
+    Project,
+    /// An empty folder in memory.
+    Tmpfs,
+    /// The time zone of the node, for `/etc/localtime` and `/etc/timezone`.
+    TimeZone,
+}
+
+/// Ports of the grain that lead to a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct PublishedPort {
+    /// The port of the grain. Other machines also need an entry in `ingress`.
+    pub port: u16,
+    /// The port of the service.
+    pub target: u16,
+    /// The protocol.
+    #[serde(default = "tcp")]
+    pub protocol: Protocol,
+}
+
+fn tcp() -> Protocol {
+    Protocol::Tcp
+}
+
+/// The state that a service must reach before another one starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Dependency {
+    /// It was started.
+    Started,
+    /// Its health check has passed.
+    Healthy,
+    /// It has ended with the exit status 0.
+    Completed,
+}
+
+/// When a service starts again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestartPolicy {
+    /// Whenever it has ended.
+    #[default]
+    Always,
+    /// Unless its exit status was 0.
+    OnFailure,
+    /// Only with the grain.
+    Never,
+}
+
+/// The health check of a service. Missing values are those of the image, or the defaults of Docker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct ServiceHealth {
+    /// A program with arguments that runs in the service. An empty list turns the check off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<Vec<String>>,
+    /// Time between two checks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<Span>,
+    /// Time limit of one check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Span>,
+    /// Time after the start in which failures do not count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Span>,
+    /// Number of failures in a row after which the service is unhealthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<u32>,
+}
+
+/// The place of a service in the network of its grain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct ServiceNetwork {
+    /// `grain`: it uses the addresses and ports of the grain. `none`: it has no network. `service:NAME`: it shares the
+    /// network of this service. By default it has an address of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+    /// Its host name. The default is the name of the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// Further names by which the other services reach it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
+    /// Its fixed address in `subnet`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub address: Option<Ipv4Addr>,
+    /// Further entries of its `/etc/hosts`: for each name an address, or `host-gateway` for the grain.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, String>,
+    /// Replaces the name servers of the grain.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub dns: Vec<IpAddr>,
+    /// Settings of the kernel whose names begin with `net.`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
+}
+
+/// Limits and permissions of a service. None of them exceeds those of the grain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct ServiceProcess {
+    /// Limit of its memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Bytes>,
+    /// Limit of its processor time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<MilliCpu>,
+    /// Limit of the number of its processes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pids: Option<u32>,
+    /// Size of its `/dev/shm`. The default is 64MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shm_size: Option<Bytes>,
+    /// Resource limits by name, such as `nofile`: the soft and the hard limit. -1 is the highest possible one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, Vec<i64>>)]
+    pub ulimits: BTreeMap<String, [i64; 2]>,
+    /// Capabilities in addition to those that Docker grants, such as `NET_ADMIN`, or `ALL`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cap_add: Vec<String>,
+    /// Capabilities that it does not get, or `ALL`. `capAdd` applies afterwards.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cap_drop: Vec<String>,
+    /// Whether its programs cannot gain permissions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_new_privileges: bool,
+    /// Whether it cannot write outside of its mounts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// Whether a small init starts the program, passes signals on and reaps orphaned processes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub init: bool,
+    /// Replaces the signal of the image that asks it to end, such as `SIGINT`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+    /// Time between this signal and the kill. The default is 10s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_timeout: Option<Span>,
+}

@@ -1,0 +1,200 @@
+//! Validates applications. Names and paths of a valid one can be used in file names and configurations as they are.
+
+use std::collections::BTreeSet;
+
+use super::{App, Dependency, MountKind, RestartPolicy, Service, ServiceMount};
+use crate::image::{Digest, ImageReference};
+use crate::problem::FieldError;
+use crate::spec::Protocol;
+use crate::strict::{Validate, prefix_pointers, truncate};
+
+const SERVICES_MAX: usize = 64;
+/// Limit of the serialized form, because every node keeps it in memory.
+const BYTES_MAX: usize = 256 << 10;
+const NAME_RULE: &str =
+    "use 1 to 63 letters, digits, `_`, `.` and `-`, and begin with a letter or a digit";
+
+/// Returns whether a text can be the name of a service or of a host.
+#[must_use]
+pub fn is_service_name(name: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
+    name.len() <= 63
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(is_plain)
+}
+
+/// Returns whether a path is relative and stays below its start.
+#[must_use]
+pub fn is_volume_path(path: &str) -> bool {
+    let is_part = |part: &str| !["", ".", ".."].contains(&part) && part.len() <= 255;
+    path.len() <= 1024 && !path.chars().any(char::is_control) && path.split('/').all(is_part)
+}
+
+fn fault(at: &str, detail: String, hint: &str) -> FieldError {
+    FieldError::new(at, detail).with_hint(hint)
+}
+
+impl Validate for App {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Vec::new();
+        if !(1..=SERVICES_MAX).contains(&self.services.len()) {
+            let detail = format!("an application has 1 to {SERVICES_MAX} services");
+            return vec![FieldError::new("/services", detail)];
+        }
+        let json = serde_json::to_string(self).unwrap_or_default();
+        if json.len() > BYTES_MAX || json.contains("\\u0000") {
+            let detail = "the application is larger than 256 KiB, or contains a NUL character";
+            faults.push(FieldError::new("", detail));
+        }
+        let mut published = BTreeSet::new();
+        for (name, service) in &self.services {
+            if !is_service_name(name) || name == super::ALL_SERVICES {
+                let detail = format!("`{}` is not a name for a service", truncate(name));
+                faults.push(fault("/services", detail, NAME_RULE));
+                continue;
+            }
+            let mut own = service.validate();
+            own.extend(self.relations(name, service));
+            for it in service.ports.iter().filter(|it| !published.insert((it.port, it.protocol))) {
+                let detail = format!("port {} is published twice", it.port);
+                own.push(fault("/ports", detail, "give each service another port of the grain"));
+            }
+            faults.extend(prefix_pointers(&format!("/services/{name}"), own));
+        }
+        faults
+    }
+}
+
+impl App {
+    /// Returns the names of the services in an order in which they can start. Leaves out those that wait in a circle, or
+    /// for a service that does not exist.
+    #[must_use]
+    pub fn start_order(&self) -> Vec<&str> {
+        let mut order: Vec<&str> = Vec::new();
+        while let Some((name, _)) = self.services.iter().find(|(name, service)| {
+            !order.contains(&name.as_str())
+                && service.depends_on.keys().all(|other| order.contains(&other.as_str()))
+        }) {
+            order.push(name);
+        }
+        order
+    }
+
+    fn relations(&self, name: &str, service: &Service) -> Vec<FieldError> {
+        let mut faults = Vec::new();
+        for (other, state) in &service.depends_on {
+            match self.services.get(other) {
+                None => {
+                    let detail = format!("there is no service `{}`", truncate(other));
+                    faults.push(fault("/dependsOn", detail, "add it, or remove the dependency"));
+                }
+                Some(it)
+                    if *state == Dependency::Completed && it.restart == RestartPolicy::Always =>
+                {
+                    let detail =
+                        format!("service `{other}` never completes, because it always restarts");
+                    faults.push(fault("/dependsOn", detail, "give it `restart: on-failure`"));
+                }
+                Some(_) => (),
+            }
+        }
+        if faults.is_empty() && !self.start_order().contains(&name) {
+            let detail = format!("service `{name}` waits for services that never start");
+            faults.push(fault("/dependsOn", detail, "remove a dependency of the circle"));
+        }
+        let has_own_network =
+            |other: &str| self.services.get(other).is_some_and(|it| it.network.mode.is_none());
+        if let Some(mode) = service.network.mode.as_deref()
+            && !["grain", "none"].contains(&mode)
+            && !mode.strip_prefix("service:").is_some_and(has_own_network)
+        {
+            let detail = format!("`{}` is not a mode of the network", truncate(mode));
+            let hint = "write `grain`, `none`, or `service:` and a service that has no mode";
+            faults.push(fault("/network/mode", detail, hint));
+        }
+        if let Some(address) = service.network.address
+            && !self.subnet.is_some_and(|subnet| subnet.contains(address.into()))
+        {
+            let detail = format!("{address} is not in the `subnet` of the application");
+            faults.push(fault("/network/address", detail, "set `subnet`, or remove the address"));
+        }
+        faults
+    }
+}
+
+impl Validate for Service {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Vec::new();
+        if let Err(error) = self.image.parse::<ImageReference>() {
+            faults.push(fault(
+                "/image",
+                error.to_string(),
+                "write for example `docker.io/library/redis:7`",
+            ));
+        }
+        if let Some(Err(error)) = self.digest.as_deref().map(str::parse::<Digest>) {
+            faults.push(fault("/digest", error.to_string(), "remove it: `scrapctl apply` adds it"));
+        }
+        for name in self.env.keys().filter(|name| name.is_empty() || name.contains('=')) {
+            let detail = format!("`{}` is not a name for a variable", truncate(name));
+            faults.push(FieldError::new("/env", detail));
+        }
+        for (index, mount) in self.mounts.iter().enumerate() {
+            faults.extend(prefix_pointers(&format!("/mounts/{index}"), mount.validate()));
+        }
+        let is_transport = |protocol| matches!(protocol, Protocol::Tcp | Protocol::Udp);
+        if self.ports.iter().any(|it| it.port == 0 || it.target == 0 || !is_transport(it.protocol))
+        {
+            faults.push(FieldError::new("/ports", "a port is 1 to 65535, with `tcp` or `udp`"));
+        }
+        let network = &self.network;
+        let names = network.hostname.iter().chain(&network.aliases).chain(network.hosts.keys());
+        for name in names.filter(|name| !is_service_name(name)) {
+            faults.push(fault(
+                "/network",
+                format!("`{}` is not a host name", truncate(name)),
+                NAME_RULE,
+            ));
+        }
+        let is_address =
+            |text: &&String| *text == "host-gateway" || text.parse::<std::net::IpAddr>().is_ok();
+        for text in network.hosts.values().filter(|text| !is_address(text)) {
+            faults.push(FieldError::new(
+                "/network/hosts",
+                format!("`{}` is not an address", truncate(text)),
+            ));
+        }
+        let is_of_network =
+            |name: &&String| name.starts_with("net.") && is_volume_path(&name.replace('.', "/"));
+        for name in network.sysctls.keys().filter(|name| !is_of_network(name)) {
+            let detail = format!("a service cannot set `{}`", truncate(name));
+            faults.push(fault("/network/sysctls", detail, "set it on the nodes"));
+        }
+        faults
+    }
+}
+
+impl Validate for ServiceMount {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Vec::new();
+        if !self.target.strip_prefix('/').is_some_and(is_volume_path) {
+            let detail = format!("`{}` is not a place for a mount", truncate(&self.target));
+            faults.push(fault(
+                "/target",
+                detail,
+                "write an absolute path without `..`, such as `/data`",
+            ));
+        }
+        let has_source =
+            matches!(self.kind, MountKind::Volume | MountKind::Folder | MountKind::Project);
+        if has_source && !is_volume_path(&self.source) {
+            let detail = format!("`{}` is not the source of a mount", truncate(&self.source));
+            faults.push(fault(
+                "/source",
+                detail,
+                "write a relative path without `..`, such as `data`",
+            ));
+        }
+        faults
+    }
+}
