@@ -48,8 +48,6 @@ const HOST_CRATES: &[&str] = &[
     // Only with the feature `libzfs`.
     "nvpair-sys",
     "percent-encoding",
-    // Checks the digests of OCI images.
-    "ring",
     "rustix",
     "serde",
     "serde_json",
@@ -123,7 +121,24 @@ const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-host-image",
         workspace: &["scrap-schema", "scrap-archive"],
-        external: HOST_CRATES,
+        external: &[
+            "flate2",
+            "futures-util",
+            "liblzma",
+            // Pulls images from registries.
+            "reqwest",
+            // Checks the digests of images.
+            "ring",
+            "rustix",
+            "serde",
+            "serde_json",
+            "tar",
+            "thiserror",
+            "tokio",
+            "tokio-util",
+            "tracing",
+            "zstd",
+        ],
         forbidden: &[],
     },
     DependencyRule {

@@ -2,8 +2,10 @@
 //! contain a system, an OCI image, or the folder of a Bastille or iocage jail. The module finds the system in it,
 //! applies the layers of an image, and completes a thin jail with its release.
 //!
+//! For applications, [`registry`] pulls OCI images, [`store`] keeps their blobs, and [`root`] unpacks them.
+//!
 //! **Invariant:** the archive is not trusted. A path in the unpacked archive is used only after its parents were found
-//! to be folders, or its links were resolved inside the template. The result does not depend on the operating system of
+//! to be folders, or its links were resolved inside the template. A template does not depend on the operating system of
 //! the node.
 //!
 //! **Never:** start a program of the archive, or apply file flags such as `schg`.
@@ -18,12 +20,20 @@ use thiserror::Error;
 use archive::{ArchiveError, ArchiveLimits};
 
 pub mod archive;
+mod error;
 mod layout;
+mod manifest;
 mod oci;
 mod paths;
 mod platform;
+pub mod registry;
+pub mod root;
+pub mod store;
+mod tar_entry;
 
+pub use error::ImageError;
 pub use platform::{Platform, architecture_name, detect};
+pub use store::{Image, Reader, Source, Store};
 
 /// The folder in a template that contains the root file system, as the runtimes expect it.
 pub const SYSTEM: &str = "rootfs";

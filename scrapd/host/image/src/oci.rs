@@ -8,46 +8,18 @@ use std::path::{Path, PathBuf};
 
 use ring::digest;
 use scrap_schema::unit::Bytes;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::error::shown;
+use super::manifest::{Descriptor, Document, ImagePlatform, JSON_MAX, LAYERS_MAX, NESTING_MAX};
 use super::paths::{below, children, is_folder, open_file, remove};
 use super::{Platform, Result, TemplateError, architecture_name, cannot_write, unusable};
 use crate::archive::{self, ArchiveError, ArchiveLimits};
 
-/// Maximum size of an index, a manifest or a configuration.
-const JSON_MAX: u64 = 4 << 20;
-/// Maximum number of indexes that refer to each other.
-const NESTING_MAX: usize = 4;
-/// Maximum number of layers.
-const LAYERS_MAX: usize = 256;
 /// Prefix of an entry that removes the file with the rest of its name from the layers below.
-const WHITEOUT: &[u8] = b".wh.";
+pub(super) const WHITEOUT: &[u8] = b".wh.";
 /// Name of an entry that removes everything that the layers below have in its folder.
-const OPAQUE: &[u8] = b".wh..wh..opq";
-
-/// An index or the manifest of an image.
-#[derive(Deserialize)]
-struct Document {
-    manifests: Option<Vec<Descriptor>>,
-    config: Option<Descriptor>,
-    layers: Option<Vec<Descriptor>>,
-}
-
-/// A reference to a blob.
-#[derive(Deserialize)]
-struct Descriptor {
-    digest: String,
-    platform: Option<ImagePlatform>,
-}
-
-#[derive(Deserialize)]
-struct ImagePlatform {
-    #[serde(default)]
-    os: String,
-    #[serde(default)]
-    architecture: String,
-}
+pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 
 fn damaged(why: &str) -> TemplateError {
     unusable(format!("its OCI image is damaged: {why}"), "download or save the image again")
@@ -89,11 +61,6 @@ pub(super) fn unpack(
     Ok(Platform { os: known(&stated.os), arch: known(architecture_name(&stated.architecture)) })
 }
 
-/// Formats a text of the image for a message.
-fn shown(text: &str) -> String {
-    text.chars().take(80).flat_map(char::escape_debug).collect()
-}
-
 fn parse<T: DeserializeOwned>(file: File, what: &str) -> Result<T> {
     let text = std::io::BufReader::new(file.take(JSON_MAX));
     serde_json::from_reader(text).map_err(|error| damaged(&format!("{what} is invalid: {error}")))
@@ -102,8 +69,7 @@ fn parse<T: DeserializeOwned>(file: File, what: &str) -> Result<T> {
 /// Returns the only image of an index, or the only one for this architecture.
 fn select<'a>(manifests: &'a [Descriptor], arch: &str) -> Result<&'a Descriptor> {
     let arch_of = |it: &'a Descriptor| it.platform.as_ref().map(|it| it.architecture.as_str());
-    // Attestations have this platform.
-    let images: Vec<_> = manifests.iter().filter(|it| arch_of(it) != Some("unknown")).collect();
+    let images: Vec<_> = manifests.iter().filter(|it| !it.is_attestation()).collect();
     let fitting = images.iter().filter(|it| arch_of(it).map(architecture_name) == Some(arch));
     match (images.as_slice(), fitting.collect::<Vec<_>>().as_slice()) {
         ([only], _) | (_, &[only]) => Ok(only),

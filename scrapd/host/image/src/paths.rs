@@ -26,10 +26,16 @@ pub(super) fn below(tree: &Path, name: impl AsRef<Path>) -> Option<PathBuf> {
 
 /// Opens a regular file. Resolves symbolic links as if the tree were the root of the file system.
 pub(super) fn open_file(tree: &Path, name: impl AsRef<Path>) -> Option<File> {
+    let path = tree.join(resolve(tree, name.as_ref(), false)?);
+    fs::symlink_metadata(&path).ok()?.is_file().then(|| File::open(path).ok())?
+}
+
+/// Returns a name relative to the tree and without symbolic links. Returns `None` if it has too many of them.
+pub(super) fn resolve(tree: &Path, name: &Path, may_be_missing: bool) -> Option<PathBuf> {
     let reversed = |path: &Path| -> Vec<OsString> {
         path.components().rev().map(|part| part.as_os_str().to_owned()).collect()
     };
-    let (mut rest, mut inside, mut links) = (reversed(name.as_ref()), PathBuf::new(), 0);
+    let (mut rest, mut inside, mut links) = (reversed(name), PathBuf::new(), 0);
     while let Some(part) = rest.pop() {
         match part.to_str() {
             Some("/") => inside.clear(),
@@ -37,7 +43,8 @@ pub(super) fn open_file(tree: &Path, name: impl AsRef<Path>) -> Option<File> {
             Some("..") => drop(inside.pop()),
             Some(_) | None => {
                 inside.push(part);
-                if fs::symlink_metadata(tree.join(&inside)).ok()?.is_symlink() {
+                let is_link = fs::symlink_metadata(tree.join(&inside)).map(|it| it.is_symlink());
+                if is_link.ok().or(may_be_missing.then_some(false))? {
                     links += 1;
                     let target =
                         fs::read_link(tree.join(&inside)).ok().filter(|_| links <= LINKS_MAX)?;
@@ -47,8 +54,7 @@ pub(super) fn open_file(tree: &Path, name: impl AsRef<Path>) -> Option<File> {
             }
         }
     }
-    let path = tree.join(inside);
-    fs::symlink_metadata(&path).ok()?.is_file().then(|| File::open(path).ok())?
+    Some(inside)
 }
 
 /// Returns the entries of a folder, sorted by name. Returns none for anything else, also for a link to a folder.

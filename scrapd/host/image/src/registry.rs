@@ -1,0 +1,151 @@
+//! Pulls from a registry and its mirrors, as the OCI distribution specification describes it.
+//!
+//! **Invariant:** the login goes only to the last endpoint, and to the token service that this endpoint names. A token
+//! goes only to the server that asked for it. The digest of a manifest is calculated from its content.
+//!
+//! **Never:** go from HTTPS to HTTP, or put a login, a token or a signed URL into a message.
+
+use std::collections::BTreeSet;
+use std::io::{self, Cursor};
+use std::sync::OnceLock;
+
+use futures_util::TryStreamExt as _;
+use reqwest::{Client, Response};
+use ring::digest::{SHA256, digest};
+use scrap_schema::image::{DEFAULT_REGISTRY, Digest, ImageReference};
+use tokio_util::io::StreamReader;
+
+use crate::error::{ImageError, Result};
+use crate::manifest::{Document, ImagePlatform, NESTING_MAX, digest_of, parse};
+use crate::store::{Reader, Source};
+use endpoint::{Endpoint, read_body};
+
+mod challenge;
+mod endpoint;
+
+/// The client for one image.
+pub struct Registry {
+    reference: ImageReference,
+    endpoints: Vec<Endpoint>,
+    /// The result of the first [`Registry::resolve`]. Registries limit the number of requests for manifests.
+    resolved: OnceLock<(Digest, Vec<u8>)>,
+}
+
+impl Registry {
+    /// Creates a client that tries these base URLs in order: mirrors, and then the registry. `login` is `user:password`
+    /// for the last one.
+    ///
+    /// `client` needs no timeout, but must have `redirect::Policy::none()`. This module follows redirects itself,
+    /// because `reqwest` restores the login when another host redirects to itself.
+    #[must_use]
+    pub fn new(
+        client: Client,
+        reference: &ImageReference,
+        endpoints: Vec<String>,
+        mut login: Option<String>,
+    ) -> Self {
+        let endpoint = |base| Endpoint::new(client.clone(), reference, base, login.take());
+        let mut endpoints: Vec<Endpoint> = endpoints.into_iter().rev().map(endpoint).collect();
+        endpoints.reverse();
+        Self { reference: reference.clone(), endpoints, resolved: OnceLock::new() }
+    }
+
+    /// Returns the base URL of the registry that a reference names.
+    #[must_use]
+    pub fn default_endpoint(reference: &ImageReference) -> String {
+        match reference.registry.as_str() {
+            DEFAULT_REGISTRY => "https://registry-1.docker.io".to_owned(),
+            other => format!("https://{other}"),
+        }
+    }
+
+    /// Returns the digest of the index or the manifest, and the `uname -m` of the Linux machines that can run the image.
+    ///
+    /// # Errors
+    /// Returns the error of the last endpoint if none has the image, or an error if the image is invalid.
+    pub async fn resolve(&self) -> Result<(Digest, Vec<String>)> {
+        let (image, mut text) = self.document("manifests", self.reference.digest.as_ref()).await?;
+        self.resolved.get_or_init(|| (image.clone(), text.clone()));
+        let mut platforms: Vec<ImagePlatform> = Vec::new();
+        for _ in 0..=NESTING_MAX {
+            let document: Document = parse(text.as_slice(), &self.reference)?;
+            let Some(manifests) = document.manifests else {
+                let (config, _) = document.into_parts()?.0.blob()?;
+                let (_, text) = self.document("blobs", Some(&config)).await?;
+                platforms.push(parse(text.as_slice(), config)?);
+                break;
+            };
+            let (stated, others): (Vec<_>, _) =
+                manifests.into_iter().partition(|it| it.platform.is_some());
+            platforms.extend(stated.into_iter().filter_map(|it| it.platform));
+            let Some(nested) = others.first() else { break };
+            (_, text) = self.document("manifests", Some(&nested.blob()?.0)).await?;
+        }
+        let machines: BTreeSet<&str> = platforms.iter().flat_map(ImagePlatform::machines).collect();
+        Ok((image, machines.into_iter().map(str::to_owned).collect()))
+    }
+
+    /// Reads and verifies a JSON document. Without a digest, reads the manifest with the tag of the reference.
+    async fn document(&self, kind: &str, expected: Option<&Digest>) -> Result<(Digest, Vec<u8>)> {
+        let tag = || self.reference.tag.clone().unwrap_or_else(|| "latest".to_owned());
+        let name = expected.map_or_else(tag, Digest::to_string);
+        self.request(kind, &name, |response: Response| async move {
+            let header = response.headers().get("docker-content-digest");
+            let stated = header.and_then(|it| it.to_str().ok()?.parse::<Digest>().ok());
+            let text = read_body(response).await?;
+            let found = digest_of(&digest(&SHA256, &text));
+            // A proxy can answer with a web page. The digest of Docker's schema 1 is not that of its content.
+            if kind == "manifests" && expected.is_none() {
+                let document: Document = parse(text.as_slice(), "its manifest")?;
+                if document.manifests.is_none() {
+                    document.into_parts()?;
+                }
+            }
+            match expected.or(stated.as_ref()).filter(|it| **it != found) {
+                Some(other) => Err(ImageError::new(format!("the content does not match {other}"))
+                    .with_hint("try again, and check the mirrors and proxies of this node")),
+                None => Ok((found, text)),
+            }
+        })
+        .await
+    }
+
+    /// Returns the first response that an endpoint gives and `read` accepts, or the error of the last endpoint.
+    async fn request<T, F: Future<Output = Result<T>>>(
+        &self,
+        kind: &str,
+        name: &str,
+        read: impl Fn(Response) -> F,
+    ) -> Result<T> {
+        let mut failure = ImageError::new(format!("{} has no registry", self.reference));
+        for (at, endpoint) in self.endpoints.iter().enumerate() {
+            if endpoint.is_down() && at + 1 < self.endpoints.len() {
+                continue;
+            }
+            let error = match async { read(endpoint.get(kind, name).await?).await }.await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let what = format!("cannot pull {} from {endpoint}: {error}", self.reference);
+            tracing::debug!("{what}");
+            failure = ImageError { what, ..error };
+        }
+        Err(failure)
+    }
+}
+
+impl Source for Registry {
+    async fn open(&self, digest: &Digest, is_manifest: bool) -> Result<Reader> {
+        if let Some((_, text)) = self.resolved.get().filter(|(known, _)| known == digest) {
+            return Ok(Box::pin(Cursor::new(text.clone())));
+        } else if is_manifest {
+            return Ok(Box::pin(Cursor::new(self.document("manifests", Some(digest)).await?.1)));
+        }
+        let response = self.request("blobs", &digest.to_string(), |it| async { Ok(it) }).await?;
+        let body = response.bytes_stream().map_err(|error| io::Error::other(error.without_url()));
+        Ok(Box::pin(StreamReader::new(body)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,233 @@
+//! Tests with small registries on the loopback interface.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpSocket};
+
+use super::*;
+use crate::store::Image;
+use crate::store::tests::{Blobs, hash, name, partial_files, store};
+
+const LAYER: &str = "linux/amd64";
+/// The header for the login `ana:se:cret`.
+const BASIC: &str = "authorization: Basic YW5hOnNlOmNyZXQ=";
+
+struct Server {
+    url: String,
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Server {
+    fn count(&self, text: &str) -> usize {
+        self.requests.lock().unwrap().iter().filter(|it| it.contains(text)).count()
+    }
+}
+
+/// Starts a server. It closes a connection after a response with `connection: close`, and stalls after any other.
+async fn serve(answer: impl Fn(&str) -> String + Send + Sync + 'static) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let server = Server { url, requests: Arc::default() };
+    let shared = Arc::new((answer, Arc::clone(&server.requests)));
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (shared, mut stream, mut head) =
+                (shared.clone(), BufReader::new(stream), String::new());
+            tokio::spawn(async move {
+                while stream.read_line(&mut head).await? > 2 {}
+                shared.1.lock().unwrap().push(head.clone());
+                let response = shared.0(&head);
+                stream.write_all(response.as_bytes()).await?;
+                if !response.contains("connection: close") {
+                    stream.read_u8().await?;
+                }
+                io::Result::Ok(())
+            });
+        }
+    });
+    server
+}
+
+fn reply(status: u16, header: &str, body: &str) -> String {
+    let header = if header.is_empty() { String::new() } else { format!("{header}\r\n") };
+    format!("HTTP/1.1 {status} X\r\nconnection: close\r\n{header}\r\n{body}")
+}
+
+fn path(request: &str) -> &str {
+    request.split(' ').nth(1).unwrap()
+}
+
+/// Answers like a registry that has an index with the tag `1`, and a single manifest with the tag `arm`.
+fn content(request: &str) -> String {
+    let mut blobs = Blobs::default();
+    let index = blobs.index(&[LAYER, "linux/arm64", "unknown/unknown"]);
+    let single = blobs.image("linux/arm/v6", &["layer"]);
+    let digest = match path(request).rsplit('/').next().unwrap() {
+        "1" if request.contains("image.index.v1+json") => name(&index),
+        "arm" => name(&single),
+        other => other.parse().unwrap_or(hash(b"")),
+    };
+    let data = blobs.all.get(&digest).map(|it| str::from_utf8(it).unwrap());
+    let header = format!("docker-content-digest: {digest}");
+    data.map_or(reply(404, "", ""), |data| reply(200, &header, data))
+}
+
+#[expect(deprecated, reason = "`ring` is the only provider, and these tests use no TLS")]
+fn registry(tag: &str, endpoints: &[&str], login: Option<&str>) -> Registry {
+    let tls = rustls::ClientConfig::builder_with_provider(
+        rustls::crypto::ring::default_provider().into(),
+    )
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_root_certificates(rustls::RootCertStore::empty());
+    let client = Client::builder().tls_backend_preconfigured(tls.with_no_client_auth());
+    let client = client.no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap();
+    let reference = format!("registry.test/team/app{tag}").parse().unwrap();
+    let endpoints = endpoints.iter().map(|it| (*it).to_owned()).collect();
+    Registry::new(client, &reference, endpoints, login.map(str::to_owned))
+}
+
+async fn pull(endpoints: &[&str], login: Option<&str>) -> Result<Image> {
+    let ((_folder, store), registry) = (store(), registry(":1", endpoints, login));
+    let pulled = tokio::spawn({
+        let store = store.clone();
+        async move {
+            store.fetch(&registry, &registry.resolve().await?.0, "x86_64", &|_, _, _| ()).await
+        }
+    });
+    let pulled = pulled.await.unwrap();
+    assert_eq!(partial_files(&store), 0);
+    assert_eq!(store.blob(&hash(LAYER.as_bytes())).is_ok(), pulled.is_ok());
+    pulled
+}
+
+#[tokio::test]
+async fn resolve_returns_the_digest_and_the_architectures() {
+    let server = serve(content).await;
+    let resolve = async |tag: &str| registry(tag, &[&server.url], None).resolve().await.unwrap();
+    let (digest, machines) = resolve(":1").await;
+    assert_eq!(machines, ["aarch64", "x86_64"]);
+    assert_eq!(resolve(&format!(":other@{digest}")).await, (digest, machines));
+    assert_eq!(resolve(":arm").await.1, ["armv6l", "armv7l"]);
+    assert_eq!(
+        Registry::default_endpoint(&"redis".parse().unwrap()),
+        "https://registry-1.docker.io"
+    );
+}
+
+#[tokio::test]
+async fn token_is_reused_until_the_registry_rejects_it() {
+    let issued = AtomicUsize::new(0);
+    let tokens = serve(move |request| match request.contains(BASIC) {
+        true => {
+            let number = issued.fetch_add(1, Ordering::Relaxed);
+            reply(200, "", &format!(r#"{{"access_token":"t{number}"}}"#))
+        }
+        false => reply(401, "", ""),
+    })
+    .await;
+    let challenge = format!(
+        r#"www-authenticate: Basic realm="a,b", Bearer realm="{}/t?a=b",service=s,scope="r:x:pull,push""#,
+        tokens.url
+    );
+    let server = serve(move |request| {
+        let valid = if request.contains("/blobs/") { "Bearer t1" } else { "Bearer t0" };
+        if request.contains(valid) { content(request) } else { reply(401, &challenge, "") }
+    })
+    .await;
+    pull(&[&server.url], Some("ana:se:cret")).await.unwrap();
+    assert_eq!(tokens.count("/t?a=b&service=s&scope=r%3Ax%3Apull%2Cpush "), 2);
+    assert_eq!((server.count(BASIC), server.count("/manifests/sha256")), (0, 1));
+    let error = pull(&[&server.url], Some("ana:wrong")).await.unwrap_err();
+    assert!(error.hint.unwrap().contains("password") && !error.what.contains("wrong"));
+}
+
+#[tokio::test]
+async fn login_reaches_neither_mirrors_nor_targets_of_redirects() {
+    let tokens = serve(|_| reply(200, "", r#"{"token":"anonymous"}"#)).await;
+    let challenge = format!(r#"www-authenticate: Bearer realm="{}""#, tokens.url);
+    let storage = serve(move |request| match path(request).strip_prefix("/first") {
+        Some(rest) => reply(302, &format!("location: {rest}"), ""),
+        None if request.contains("Bearer anonymous") => content(request),
+        None => reply(401, &challenge, ""),
+    })
+    .await;
+    let mirror = serve(|_| reply(401, "www-authenticate: Basic", "")).await;
+    let target = storage.url.clone();
+    let server = serve(move |request| match request.contains(BASIC) {
+        true => reply(307, &format!("location: {target}/first{}", path(request)), ""),
+        false => reply(401, r#"www-authenticate: basic realm="x""#, ""),
+    })
+    .await;
+    pull(&[&mirror.url, &server.url], Some("ana:se:cret")).await.unwrap();
+    assert_eq!([&mirror, &storage, &tokens].map(|it| it.count(BASIC)), [0; 3]);
+    assert_eq!(tokens.count("scope=repository%3Ateam%2Fapp%3Apull"), 1);
+}
+
+#[tokio::test]
+async fn pull_passes_over_broken_mirrors_and_waits_only_once() {
+    let stalled = serve(|_| String::new()).await;
+    let portal =
+        serve(|it| reply(if it.contains("/blobs/") { 404 } else { 200 }, "", "<html>")).await;
+    let server = serve(content).await;
+    pull(&[&stalled.url, &portal.url, &server.url], None).await.unwrap();
+    assert_eq!(stalled.count("GET"), 1);
+}
+
+#[tokio::test]
+async fn faults_of_the_registry_have_a_message_and_a_hint() {
+    let layer = hash(LAYER.as_bytes()).to_string();
+    let wrong = format!("docker-content-digest: {layer}");
+    let limit = r#"{"errors":[{"message":"slow\u001b down"}]}"#;
+    let cases = [
+        ("/1", reply(401, "", ""), "a private image needs a login"),
+        ("/1", reply(404, "", ""), "is missing (status 404)"),
+        ("/1", reply(429, "retry-after: 7", limit), "429: slow\\u{1b} down) try again in 7 s"),
+        ("/1", reply(503, "", ""), "status 503"),
+        ("/1", reply(200, &wrong, r#"{"manifests":[]}"#), "does not match"),
+        ("/1", reply(200, &wrong, r#"{"fsLayers":[]}"#), "schema 2"),
+        ("/1", reply(200, "", &" ".repeat(5 << 20)), "has more than"),
+        ("/1", reply(302, "location: 1", ""), "redirects more than 10 times"),
+        ("/1", String::new(), "no response from"),
+        ("/manifests/sha256", reply(200, "", "{}"), "does not match"),
+        (&layer, reply(200, "", "linux/wrong"), "does not match the digest"),
+        (&layer, reply(200, "", "linux/amd64 and more"), "sent more than 11 bytes"),
+        (&layer, reply(200, "", "linux"), "ended after 5 of 11 bytes"),
+        (&layer, reply(200, "content-length: 11", "linux"), "the transfer broke off"),
+        (&layer, "HTTP/1.1 200 X\r\n\r\nlinux".to_owned(), "no data arrived"),
+    ];
+    let check = async |(part, fault, expected): (&str, String, &str)| {
+        let part = part.to_owned();
+        let server =
+            serve(move |it| if path(it).contains(&part) { fault.clone() } else { content(it) });
+        let error = pull(&[&server.await.url], None).await.unwrap_err();
+        let text = format!("{error} {}", error.hint.as_ref().unwrap());
+        assert!(text.contains(expected), "{expected}: {text}");
+    };
+    futures_util::future::join_all(cases.map(check)).await;
+}
+
+#[tokio::test]
+async fn registry_that_is_off_is_named() {
+    // A socket that does not listen reserves the port.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    let error = pull(&[&url], None).await.unwrap_err();
+    assert!(error.what.contains(&url) && error.what.contains("refused"), "{error}");
+}
+
+#[test]
+fn https_never_leads_to_another_scheme() {
+    let from = "https://registry.test/v2/".parse().unwrap();
+    for (target, is_allowed) in [
+        ("/a", true),
+        ("https://b.test", true),
+        ("http://registry.test", false),
+        ("file:///a", false),
+    ] {
+        assert_eq!(endpoint::next_url(&from, target).is_ok(), is_allowed, "{target}");
+    }
+}

@@ -1,0 +1,191 @@
+//! Finds the blobs that an image needs on a machine, and downloads those that the store lacks.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use scrap_schema::image::Digest;
+use serde::Deserialize as _;
+use tokio::io::AsyncReadExt as _;
+
+use super::{CHUNK, Image, Reader, Source, Store, if_present};
+use crate::archive::ArchiveLimits;
+use crate::error::{ImageError, Result, blocking};
+use crate::manifest::{
+    Descriptor, Document, ImagePlatform, JSON_MAX, NESTING_MAX, other_platform, parse, select,
+};
+
+/// Time after which a source without progress counts as failed.
+pub(crate) const STALL: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 60 });
+/// Number of layers that are downloaded at once.
+const PARALLEL: usize = 3;
+
+const RETRY: &str = "check the network and try again: complete layers are kept";
+const OTHER_SOURCE: &str = "try again, and check the mirrors and proxies of this node";
+
+/// How much of an image is in the store.
+enum Found {
+    /// This index or manifest is missing.
+    NoManifest(Digest),
+    NoConfig(Digest),
+    /// The image is known. Its layers, which have these sizes, can be missing.
+    Described(Image, BTreeMap<Digest, u64>),
+}
+
+impl Store {
+    /// Downloads all that an image needs on a machine with this `uname -m`, except for what the store has. Calls
+    /// `progress` with a layer, the number of its bytes that are here, and its size.
+    ///
+    /// # Errors
+    /// Returns an error if the source or the disk fails, or if the image is invalid or for another platform. Complete
+    /// blobs stay for the next attempt, until they are pruned.
+    pub async fn fetch(
+        &self,
+        source: &impl Source,
+        digest: &Digest,
+        arch: &str,
+        progress: &(dyn Fn(&Digest, u64, u64) + Sync),
+    ) -> Result<Image> {
+        let mut claims = vec![self.claim(digest)];
+        let (image, sizes) = loop {
+            let (store, digest, arch) = (self.clone(), digest.clone(), arch.to_owned());
+            let (missing, is_manifest) = match blocking(move || store.find(&digest, &arch)).await? {
+                Found::NoManifest(missing) => (missing, true),
+                Found::NoConfig(missing) => (missing, false),
+                Found::Described(image, sizes) => break (image, sizes),
+            };
+            claims.push(self.claim(&missing));
+            self.download(source, &missing, is_manifest, None, &|_| ()).await?;
+        };
+        for (layer, size) in &sizes {
+            claims.push(self.claim(layer));
+            progress(layer, 0, *size);
+        }
+        let layers = stream::iter(sizes).map(Ok);
+        let downloads = layers.try_for_each_concurrent(PARALLEL, |(layer, size)| async move {
+            let report = |done| progress(&layer, done, size);
+            self.download(source, &layer, false, Some(size), &report).await
+        });
+        downloads.await?;
+        let (store, arch) = (self.clone(), arch.to_owned());
+        blocking(move || store.image(&image.digest, &arch)).await?.ok_or_else(|| {
+            let what = format!("image {digest} was pruned during its download");
+            ImageError::new(what).with_hint("try again")
+        })
+    }
+
+    /// Returns an image if the store has all its blobs for this machine, which counts as their use. Blocks.
+    ///
+    /// # Errors
+    /// Returns an error if the disk fails, or if the image is invalid or for another platform.
+    pub fn image(&self, digest: &Digest, arch: &str) -> Result<Option<Image>> {
+        let Found::Described(image, _) = self.find(digest, arch)? else { return Ok(None) };
+        for layer in &image.layers {
+            if self.present(layer)?.is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(image))
+    }
+
+    fn present(&self, digest: &Digest) -> Result<Option<File>> {
+        if_present(self.blob(digest)).map_err(ImageError::of_disk)
+    }
+
+    fn find(&self, digest: &Digest, arch: &str) -> Result<Found> {
+        let (mut next, mut has_platform) = (digest.clone(), false);
+        for _ in 0..=NESTING_MAX {
+            let Some(file) = self.present(&next)? else { return Ok(Found::NoManifest(next)) };
+            let document: Document = parse(file, &next)?;
+            if let Some(manifests) = document.manifests {
+                let entry = select(manifests, arch)?;
+                (next, has_platform) = (entry.blob()?.0, entry.platform.is_some());
+                continue;
+            }
+            let (config, layers) = document.into_parts()?;
+            let (name, _) = config.blob()?;
+            let Some(file) = self.present(&name)? else { return Ok(Found::NoConfig(name)) };
+            let config: serde_json::Value = parse(file, &name)?;
+            let stated = ImagePlatform::deserialize(&config)
+                .map_err(|_| ImageError::damaged(format!("{name} states no valid platform")))?;
+            // The index takes precedence: cross-built images often state the platform of the builder.
+            if !has_platform && stated.rank(arch).is_none() {
+                return Err(other_platform([&stated].into_iter(), arch));
+            }
+            let sizes = layers.iter().map(Descriptor::blob).collect::<Result<Vec<_>>>()?;
+            let size = sizes.iter().fold(0_u64, |sum, (_, size)| sum.saturating_add(*size));
+            let limit = ArchiveLimits::default().bytes;
+            if size > limit.0 {
+                return Err(ImageError::damaged(format!("its layers have more than {limit}")));
+            }
+            let layers = sizes.iter().map(|(layer, _)| layer.clone()).collect();
+            let image = Image { digest: digest.clone(), layers, size, config };
+            return Ok(Found::Described(image, sizes.into_iter().collect()));
+        }
+        Err(ImageError::damaged(format!("it has more than {NESTING_MAX} nested indexes")))
+    }
+
+    /// Downloads a blob unless the store has it. A blob without a `size` is a JSON document.
+    async fn download(
+        &self,
+        source: &impl Source,
+        digest: &Digest,
+        is_manifest: bool,
+        size: Option<u64>,
+        report: &(dyn Fn(u64) + Sync),
+    ) -> Result<()> {
+        let (claim, limit) = (self.claim(digest), size.unwrap_or(JSON_MAX));
+        let _download = claim.lock().await;
+        let (store, name) = (self.clone(), digest.clone());
+        if blocking(move || store.present(&name)).await?.is_some() {
+            report(limit);
+            return Ok(());
+        }
+        let mut reader = source.open(digest, is_manifest).await?;
+        let failed = |why: String, hint| {
+            ImageError::new(format!("cannot download {digest}: {why}")).with_hint(hint)
+        };
+        let store = self.clone();
+        let (mut partial, mut file) =
+            blocking(move || store.partial().map_err(ImageError::of_disk)).await?;
+        loop {
+            let chunk = read_chunk(&mut reader).await.map_err(|it| failed(it.what, RETRY))?;
+            if chunk.is_empty() {
+                break;
+            } else if partial.size + chunk.len() as u64 > limit {
+                return Err(failed(
+                    format!("the source sent more than {limit} bytes"),
+                    OTHER_SOURCE,
+                ));
+            }
+            (partial, file) = blocking(move || {
+                partial.append(&file, &chunk).map_err(ImageError::of_disk)?;
+                Ok((partial, file))
+            })
+            .await?;
+            report(partial.size);
+        }
+        if size.is_some_and(|size| partial.size < size) {
+            return Err(failed(format!("it ended after {} of {limit} bytes", partial.size), RETRY));
+        } else if partial.digest() != *digest {
+            return Err(failed("the content does not match the digest".to_owned(), OTHER_SOURCE));
+        }
+        let store = self.clone();
+        blocking(move || store.commit(&partial).map_err(ImageError::of_disk)).await
+    }
+}
+
+/// Reads [`CHUNK`] bytes, or fewer at the end.
+async fn read_chunk(reader: &mut Reader) -> Result<Vec<u8>> {
+    let mut chunk = Vec::with_capacity(usize::try_from(CHUNK).unwrap_or_default());
+    let mut reader = reader.take(CHUNK);
+    loop {
+        match tokio::time::timeout(STALL, reader.read_buf(&mut chunk)).await {
+            Ok(Ok(0)) => return Ok(chunk),
+            Ok(Ok(_)) => (),
+            Ok(Err(error)) => return Err(ImageError::caused("the transfer broke off", &error)),
+            Err(_) => return Err(ImageError::new(format!("no data arrived for {STALL:?}"))),
+        }
+    }
+}
