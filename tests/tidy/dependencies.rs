@@ -101,6 +101,12 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
+        package: "scrap-compose",
+        workspace: &["scrap-schema"],
+        external: &["base64", "serde_json", "serde-saphyr"],
+        forbidden: &[],
+    },
+    DependencyRule {
         package: "scrap-decide",
         workspace: &["scrap-schema"],
         external: &["serde", "thiserror"],
@@ -200,7 +206,7 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrapctl",
-        workspace: &["scrap-schema", "scrap-wire", "scrap-archive"],
+        workspace: &["scrap-schema", "scrap-wire", "scrap-archive", "scrap-compose"],
         external: &[],
         forbidden: &["axum", "openraft", "sqlx"],
     },

@@ -11,7 +11,8 @@ const SCENARIO: [&str; 4] = ["README", "expect.log", "script", "world.toml"];
 /// Folders of expected outputs.
 const GOLDENS: [&str; 4] = ["golden", "goldens", "malformed", "wellformed"];
 /// Folders of the libraries whose root and top-level modules each state an invariant.
-const LIBRARIES: [&str; 6] = [
+const LIBRARIES: [&str; 7] = [
+    "schema/compose/src",
     "schema/src",
     "scrapd/decide/src",
     "scrapd/host/os/src",

@@ -1,0 +1,139 @@
+//! Translates a compose project to the spec of one grain. `docs/reference/compose.md` lists the keys.
+//!
+//! **Invariant:** each key of a service that runs is translated, has a notice, or is refused. The application of a
+//! translated project is valid, and its environments and commands contain no value of a variable.
+//!
+//! **Never:** access files or the environment except through [`Files`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use scrap_schema::id::Name;
+use scrap_schema::spec::app::{App, PrivateValues};
+use serde_json::{Map, Value};
+
+mod dotenv;
+mod load;
+mod mounts;
+mod network;
+mod ports;
+mod private;
+mod process;
+mod project;
+mod remarks;
+mod service;
+mod text;
+mod values;
+mod yaml;
+
+pub use remarks::Remark;
+
+/// Limit of the memory for documents, the copies of their aliases, and the values of variables.
+const BUDGET_BYTES: usize = 16 << 20;
+
+/// The files of a project, and the environment in which it is read.
+pub trait Files {
+    /// Reads a path that is relative to the folder of the project, or absolute. A file of more than 1 MiB is never
+    /// used, so its content may end anywhere behind this size.
+    ///
+    /// # Errors
+    /// Returns an error of the kind `NotFound` if the path does not exist.
+    fn read(&self, path: &str) -> std::io::Result<Entry>;
+
+    /// Returns a variable of the environment of the process.
+    fn variable(&self, name: &str) -> Option<String>;
+}
+
+/// What a path contains.
+pub enum Entry {
+    /// A regular file.
+    File {
+        /// Its permission bits.
+        mode: u32,
+        /// Its bytes.
+        content: Vec<u8>,
+    },
+    /// A folder, with the names of its entries.
+    Folder(Vec<String>),
+}
+
+/// A project that SCRAP can run.
+pub struct Project {
+    /// The name of the project, as the name of a grain.
+    pub name: Name,
+    /// The services.
+    pub app: App,
+    /// The content of the application's secret. Its JSON is smaller than 64 KiB.
+    pub private: PrivateValues,
+    /// The top-level block `x-scrap`.
+    pub extension: Map<String, Value>,
+    /// What behaves differently from Docker.
+    pub notices: Vec<Remark>,
+    /// Files and variables that the user must supply. `app` is incomplete and must not run unless this is empty.
+    pub missing: Vec<Remark>,
+}
+
+/// Returns whether a text is meant as a compose file, even if it has errors.
+#[must_use]
+pub fn is_compose(text: &str) -> bool {
+    let text = text.trim_start_matches('\u{feff}');
+    let documents = yaml::parse(text, &yaml::Source::new("", ""), &mut { BUDGET_BYTES });
+    let keys: Vec<&str> = match &documents {
+        Ok(documents) => documents.iter().flat_map(yaml::Node::entries).map(|it| it.0).collect(),
+        Err(_) => text.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect(),
+    };
+    let has = |wanted: [&str; 2]| keys.iter().any(|key| wanted.contains(key));
+    has(["services", "include"]) && !has(["apiVersion", "kind"])
+}
+
+/// Translates the project that consists of these compose files. A single file with a default name is followed by its
+/// override file. `folder_name` is the name of a project that has no other.
+///
+/// # Errors
+/// Returns all reasons why SCRAP cannot run the project.
+pub fn translate(
+    names: &[String],
+    folder_name: &str,
+    files: &dyn Files,
+) -> Result<Project, Vec<Remark>> {
+    let mut reader = Reader { files, budget: BUDGET_BYTES, state: State::default() };
+    let loaded = reader.load(names, folder_name);
+    // The model of a project with unreadable parts would cause misleading errors.
+    let loaded = loaded.filter(|_| reader.state.errors.is_empty());
+    let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
+    let State { app, private, errors, notices, missing, .. } = reader.state;
+    match translated {
+        Some((name, extension)) if errors.is_empty() => {
+            let (notices, missing) = (notices.finish(), missing.finish());
+            Ok(Project { name, app, private, extension, notices, missing })
+        }
+        _ => Err(errors.finish()),
+    }
+}
+
+/// A translation in progress. Its methods record an error and continue, so that one run finds all errors.
+struct Reader<'f> {
+    files: &'f dyn Files,
+    /// What is left of [`BUDGET_BYTES`].
+    budget: usize,
+    state: State,
+}
+
+#[derive(Default)]
+struct State {
+    /// The values of `.env`.
+    variables: BTreeMap<String, String>,
+    /// The service that is being translated, or an empty text.
+    service: String,
+    app: App,
+    private: PrivateValues,
+    /// The bound folders of the project by the source of their mount, each with its path and its place.
+    folders: BTreeMap<String, (String, yaml::Node)>,
+    /// The services with 0 replicas. Others start without them.
+    idle: BTreeSet<String>,
+    /// The networks that services use.
+    networks: BTreeSet<String>,
+    ports: Vec<ports::Request>,
+    errors: remarks::Remarks,
+    notices: remarks::Remarks,
+    missing: remarks::Remarks,
+}

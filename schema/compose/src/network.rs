@@ -1,0 +1,205 @@
+//! Translates the networks of a project to the one network inside its grain.
+//!
+//! **Invariant:** each isolation that the single network removes has a notice.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use scrap_schema::spec::Cidr;
+use scrap_schema::spec::app::{Service, ServiceNetwork, is_service_name};
+
+use crate::Reader;
+use crate::project::Services;
+use crate::yaml::{Node, Value};
+
+impl Reader<'_> {
+    pub(crate) fn network(
+        &mut self,
+        root: &Node,
+        node: &Node,
+        services: &Services,
+    ) -> ServiceNetwork {
+        let mut network = ServiceNetwork {
+            mode: self.network_mode(node, services),
+            hostname: node.get("hostname").and_then(|name| self.host_name(name)),
+            ..ServiceNetwork::default()
+        };
+        network.aliases.extend(node.get("container_name").and_then(|name| self.host_name(name)));
+        network.aliases.extend(network.hostname.clone());
+        let joined = self.entries(node, "networks");
+        if joined.is_empty() && network.mode.is_none() {
+            self.state.networks.insert("default".to_owned());
+        }
+        for (name, entry) in joined {
+            self.join_network(root, name, entry, &mut network);
+        }
+        network.aliases.retain(|alias| *alias != self.state.service && alias != "localhost");
+        network.aliases.sort();
+        network.aliases.dedup();
+        for (name, entry) in self.entries(node, "extra_hosts") {
+            let first = if let Value::List(items) = &entry.value { items.first() } else { None };
+            if first.is_some() {
+                self.note(entry, "a name in `extra_hosts` gets only its first address", "");
+            }
+            let example = ("an address", "name:192.0.2.1");
+            let address = self.parsed(first.or(Some(entry)), example, |it| {
+                let it = it.trim().trim_matches(['[', ']']);
+                (it == "host-gateway" || it.parse::<IpAddr>().is_ok()).then(|| it.to_owned())
+            });
+            if address.as_deref() == Some("host-gateway") {
+                self.note(entry, "`host-gateway` is the grain, and not the node", "");
+            }
+            network.hosts.extend(address.map(|address| (name.to_owned(), address)));
+        }
+        for item in self.items(node, "dns") {
+            let server = self.parsed(Some(item), ("an address", "192.0.2.1"), |it| it.parse().ok());
+            if server == Some(IpAddr::from([127, 0, 0, 11])) {
+                self.note(item, "the DNS server of Docker is left out", "");
+            } else {
+                network.dns.extend(server.filter(|server| !network.dns.contains(server)));
+            }
+        }
+        for (name, entry) in self.entries(node, "sysctls") {
+            network.sysctls.extend(self.scalar(entry).map(|value| (name.to_owned(), value)));
+        }
+        network
+    }
+
+    fn host_name(&mut self, node: &Node) -> Option<String> {
+        let name = self.scalar(node)?;
+        if !is_service_name(&name) {
+            self.note_item(node, "these names are no host names, and are left out", &name, "");
+            return None;
+        }
+        Some(name)
+    }
+
+    fn network_mode(&mut self, node: &Node, services: &Services) -> Option<String> {
+        let (mode, at) = (self.string(node, "network_mode")?, node.get("network_mode")?);
+        if let Some(container) = mode.strip_prefix("container:") {
+            let is_named = |node: &Node| {
+                let name = node.get("container_name").map(|name| &name.value);
+                matches!(name, Some(Value::Scalar(name)) if name.plain() == container)
+            };
+            let other = services.iter().find(|(_, node)| is_named(node));
+            if other.is_none() {
+                let message = format!("the container `{container}` is not part of the project");
+                self.invalid(at, &message, "add it as a service, and write `service:NAME`");
+            }
+            return other.map(|(name, _)| format!("service:{name}"));
+        }
+        if mode == "host" {
+            let message = "the host network is that of the grain, where no broadcasts arrive";
+            self.note(at, message, "open its ports with `ingress` in `x-scrap`");
+            return Some("grain".to_owned());
+        }
+        if mode != "none" && !mode.starts_with("service:") {
+            self.note_item(at, "these networks become the network of the project", &mode, "");
+            return None;
+        }
+        Some(mode)
+    }
+
+    fn join_network(
+        &mut self,
+        root: &Node,
+        name: &str,
+        entry: &Node,
+        network: &mut ServiceNetwork,
+    ) {
+        let unused = "driver_opts gw_priority interface_name ipv6_address link_local_ips mac_address priority";
+        self.check_keys(entry, &format!("aliases ipv4_address {unused}"));
+        self.unused(entry, "networks.", unused);
+        if name != "default" && self.declared(root, "networks", name, entry).is_none() {
+            return;
+        }
+        self.state.networks.insert(name.to_owned());
+        let aliases = self.items(entry, "aliases").iter();
+        network.aliases.extend(aliases.filter_map(|alias| self.host_name(alias)));
+        let at = entry.get("ipv4_address");
+        let address =
+            self.parsed(at, ("an address", "172.20.0.5"), |it| it.parse::<Ipv4Addr>().ok());
+        let Some((address, at)) = address.zip(at) else { return };
+        let definition = root.get("networks").and_then(|all| all.get(name));
+        let subnets = definition.map(|it| self.subnets(it)).unwrap_or_default();
+        let subnet = subnets.into_iter().find(|subnet| subnet.contains(address.into()));
+        self.state.app.subnet = self.state.app.subnet.or(subnet);
+        let is_taken = |it: &Service| it.network.address == Some(address);
+        if self.state.app.services.values().any(is_taken) {
+            self.refuse(at, &format!("{address} is used twice"), "choose another address");
+        } else if subnet.is_some() && subnet == self.state.app.subnet && network.address.is_none() {
+            network.address = Some(address);
+        } else {
+            let message =
+                "these addresses are outside of the one `subnet` of the grain, and are not used";
+            self.note_item(at, message, &address.to_string(), "use the names of the services");
+        }
+    }
+
+    /// Returns the IPv4 subnets of a network.
+    fn subnets(&mut self, definition: &Node) -> Vec<Cidr> {
+        let Some(ipam) = self.block(definition, "ipam", "config", "driver options") else {
+            return Vec::new();
+        };
+        let mut subnets = Vec::new();
+        for pool in self.items(ipam, "config") {
+            self.check_keys(pool, "subnet aux_addresses gateway ip_range");
+            self.unused(pool, "ipam.config.", "aux_addresses gateway ip_range");
+            match self.parsed(pool.get("subnet"), ("a subnet", "172.20.0.0/24"), |it| {
+                it.parse::<Cidr>().ok()
+            }) {
+                Some(subnet) if subnet.address().is_ipv4() => subnets.push(subnet),
+                Some(_) => self.note(pool, "services get no IPv6 addresses", ""),
+                None => (),
+            }
+        }
+        subnets
+    }
+
+    /// Checks the definitions of the networks that services use.
+    pub(crate) fn check_networks(&mut self, root: &Node) {
+        let used = std::mem::take(&mut self.state.networks);
+        let definitions = self.entries(root, "networks").into_iter();
+        for (name, definition) in definitions.filter(|(name, _)| used.contains(*name)) {
+            let unused = "attachable driver_opts enable_ipv4 enable_ipv6 labels name";
+            self.unused(definition, "networks.", unused);
+            let first = self.subnets(definition).first().copied();
+            self.state.app.subnet = self.state.app.subnet.or(first);
+            if used.len() > 1 {
+                self.note(
+                    definition,
+                    "the networks become one, so all services reach each other",
+                    "",
+                );
+            }
+            if self.is_external(definition) {
+                let message = "these external networks connect only the services of this project";
+                self.note_item(definition, message, name, "publish the ports that others need");
+            }
+            if self.is_on(definition, "internal") {
+                let hint = "limit the connections of the whole grain with `egress` in `x-scrap`";
+                self.note_item(
+                    definition,
+                    "these internal networks can reach the outside",
+                    name,
+                    hint,
+                );
+            }
+            if self.string(definition, "driver").is_some_and(|it| it != "bridge" && it != "overlay")
+            {
+                let hint =
+                    "remove the network, and give the grain an address with `network` in `x-scrap`";
+                self.refuse_keys(
+                    definition,
+                    "driver",
+                    "the network of the services is a bridge",
+                    hint,
+                );
+            }
+        }
+    }
+
+    /// Returns whether a definition refers to something outside of the project.
+    pub(crate) fn is_external(&mut self, definition: &Node) -> bool {
+        definition.get("external").is_some_and(Node::is_map) || self.is_on(definition, "external")
+    }
+}

@@ -1,0 +1,216 @@
+//! Fills the secret of an application: values of variables, secrets, configs, and bound files and folders.
+//!
+//! **Invariant:** the JSON of the secret is smaller than 64 KiB. A folder is in it completely or not at all.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use scrap_schema::spec::app::{MountKind, ProjectFile, ServiceMount, escape, is_volume_path};
+
+use crate::load::join;
+use crate::mounts::mount;
+use crate::text::Text;
+use crate::yaml::{Node, TOO_LARGE, spend};
+use crate::{Entry, Reader};
+
+const SECRET_BYTES_MAX: usize = (64 << 10) - 1;
+/// Upper limit of the JSON around the path and the content of a file.
+const FILE_OVERHEAD_BYTES: usize = 32;
+const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
+
+fn file(mode: u32, content: &[u8]) -> ProjectFile {
+    ProjectFile { mode: mode & 0o777, base64: STANDARD.encode(content) }
+}
+
+impl Reader<'_> {
+    /// Returns a text for the spec, with placeholders for the parts that came from variables.
+    pub(crate) fn hide(&mut self, text: &Text) -> String {
+        let pieces = text.pieces().map(|(piece, variable)| match variable {
+            Some(name) => self.placeholder(name, piece),
+            None => escape(piece),
+        });
+        pieces.collect()
+    }
+
+    /// Stores a value under this name, with a number if the name has another value. Returns its placeholder.
+    pub(crate) fn placeholder(&mut self, name: &str, value: &str) -> String {
+        let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+        let variables = &mut self.state.private.variables;
+        let (mut unique, mut number) = (name.clone(), 1);
+        // Without budget, `fill_folders` refuses the project.
+        while spend(&mut self.budget, unique.len() + value.len()).is_some()
+            && variables.entry(unique.clone()).or_insert_with(|| value.to_owned()) != value
+        {
+            number += 1;
+            unique = format!("{name}_{number}");
+        }
+        format!("${{{unique}}}")
+    }
+
+    /// Returns whether a path exists, and lists it as missing otherwise.
+    pub(crate) fn require(&mut self, at: &Node, path: &str) -> bool {
+        let exists = self.exists(path);
+        if !exists {
+            self.lack(at, path, &ErrorKind::NotFound.into());
+        }
+        exists
+    }
+
+    /// Lists a file as missing.
+    pub(crate) fn lack(&mut self, at: &Node, path: &str, error: &io::Error) {
+        let (message, hint) = match error.kind() {
+            ErrorKind::NotFound => {
+                (format!("`{path}` does not exist"), "create it, or correct the path")
+            }
+            _ => (format!("cannot read `{path}`: {error}"), "make it a file that you can read"),
+        };
+        self.state.missing.add(at, "", &message, hint);
+    }
+
+    pub(crate) fn add_file(&mut self, at: &Node, source: &str, mode: u32, content: &[u8]) {
+        if content.len() > SECRET_BYTES_MAX / 4 * 3 {
+            let message = format!("the file in line {} is too large: {NO_ROOM}", at.line);
+            self.refuse(
+                at,
+                &message,
+                "bind its folder, and copy the file there with `scrapctl push`",
+            );
+        } else if spend(&mut self.budget, content.len()).is_some() {
+            self.state.private.files.insert(source.to_owned(), file(mode, content));
+        }
+    }
+
+    /// Translates an entry of `secrets` or `configs` of a service.
+    pub(crate) fn named_file(
+        &mut self,
+        root: &Node,
+        section: &str,
+        item: &Node,
+    ) -> Option<ServiceMount> {
+        if item.is_map() {
+            self.check_keys(item, "source target mode uid gid");
+            self.unused(item, &format!("{section}."), "uid gid");
+        }
+        let at = item.get("source").unwrap_or(item);
+        let name = self.scalar(at)?;
+        let definition = self.declared(root, section, &name, at)?;
+        self.unused(
+            definition,
+            &format!("{section}."),
+            "name labels driver driver_opts template_driver",
+        );
+        let is_quoted = item.get("mode").is_some_and(|mode| mode.quoted);
+        let mode = self.parsed(item.get("mode"), ("a mode", "0444"), |text| {
+            let radix = if is_quoted || text.starts_with('0') { 8 } else { 10 };
+            u32::from_str_radix(text.trim_start_matches("0o"), radix).ok()
+        });
+        // The file belongs to root, so the user for which `uid` or `gid` is meant reads it as any other.
+        let has_owner = item.get("uid").or(item.get("gid")).is_some();
+        let mode = mode.map(|mode| if has_owner { mode | 0o444 } else { mode });
+        let variant = mode.map(|mode| format!("@{mode:o}")).unwrap_or_default();
+        let source = format!("_{section}/{name}{variant}");
+        if let Some((executable, content)) = self.content(&name, definition) {
+            self.add_file(definition, &source, mode.unwrap_or(0o444 | executable), &content);
+        }
+        let folder = if section == "secrets" { "/run/secrets" } else { "/" };
+        let target = join(folder, &self.string(item, "target").unwrap_or(name));
+        Some(ServiceMount { read_only: true, ..mount(MountKind::Project, &source, &target) })
+    }
+
+    /// Returns the permissions to execute a secret or a config, and its content.
+    fn content(&mut self, name: &str, definition: &Node) -> Option<(u32, Vec<u8>)> {
+        if let Some(content) = definition.get("content") {
+            return Some((0, self.text(content)?.plain().into_bytes()));
+        }
+        if let Some(variable) = self.string(definition, "environment") {
+            let value = self.variable(&variable);
+            if value.is_none() {
+                let message = format!("the variable `{variable}` needs a value");
+                self.state.missing.add(definition, "", &message, "set it in `.env`");
+            }
+            return Some((0, value?.into_bytes()));
+        }
+        let at = definition.get("file").unwrap_or(definition);
+        let Some(path) = definition.get("file").and_then(|file| self.path(file)) else {
+            let message = format!("`{name}` has no content in the project");
+            self.invalid(at, &message, "give it `file` or `environment`, and remove `external`");
+            return None;
+        };
+        match self.files.read(&path) {
+            Ok(Entry::File { mode, content }) => return Some((mode & 0o111, content)),
+            Ok(Entry::Folder(_)) => self.lack(at, &path, &ErrorKind::IsADirectory.into()),
+            Err(error) => self.lack(at, &path, &error),
+        }
+        None
+    }
+
+    /// Adds the files of the bound folders, as far as the variables and the single files leave room.
+    pub(crate) fn fill_folders(&mut self, root: &Node) {
+        let used = serde_json::to_vec(&self.state.private).map_or(usize::MAX, |json| json.len());
+        let Some(mut room) = SECRET_BYTES_MAX.checked_sub(used).filter(|_| self.budget > 0) else {
+            let hint =
+                "bind the folders of large files, and copy the files there with `scrapctl push`";
+            let message = if self.budget > 0 { NO_ROOM } else { TOO_LARGE };
+            return self.refuse(&Node::at(&root.source, 0), message, hint);
+        };
+        for (source, (path, at)) in std::mem::take(&mut self.state.folders) {
+            match self.read_folder(&path, &source, room) {
+                Ok((files, _)) if files.is_empty() => (),
+                Ok((files, left)) => {
+                    room = left;
+                    self.state.private.files.extend(files);
+                    let message = "these folders are copied to the grain only at their first use";
+                    let hint =
+                        "copy later changes below `/volumes` of the grain with `scrapctl push`";
+                    self.note_item(&at, message, &path, hint);
+                }
+                Err(reason) => {
+                    let message =
+                        format!("cannot copy the folder `{path}` with the project: {reason}");
+                    let hint = format!(
+                        "move it away, apply the project, and copy its content to `/volumes/{source}` \
+                         of the grain with `scrapctl push`"
+                    );
+                    self.state.missing.add(&at, "", &message, &hint);
+                }
+            }
+        }
+    }
+
+    /// Returns the files below a folder, and the room that they leave. Stops reading when the room is used up.
+    fn read_folder(
+        &self,
+        path: &str,
+        source: &str,
+        mut room: usize,
+    ) -> Result<(BTreeMap<String, ProjectFile>, usize), String> {
+        let (mut files, mut visits) = (BTreeMap::new(), SECRET_BYTES_MAX / FILE_OVERHEAD_BYTES);
+        let mut pending = vec![(path.to_owned(), source.to_owned())];
+        while let Some((path, source)) = pending.pop() {
+            if !is_volume_path(&source) {
+                return Err(format!("`{path}` is not a usable path"));
+            }
+            match self
+                .files
+                .read(&path)
+                .map_err(|error| format!("cannot read `{path}`: {error}"))?
+            {
+                Entry::Folder(names) => {
+                    visits = visits.checked_sub(names.len()).ok_or(NO_ROOM)?;
+                    pending
+                        .extend(names.iter().map(|it| (join(&path, it), format!("{source}/{it}"))));
+                }
+                Entry::File { .. } if self.state.private.files.contains_key(&source) => (),
+                Entry::File { mode, content } => {
+                    let name = serde_json::Value::from(source.as_str()).to_string();
+                    let bytes = name.len() + content.len().div_ceil(3) * 4 + FILE_OVERHEAD_BYTES;
+                    room = room.checked_sub(bytes).ok_or(NO_ROOM)?;
+                    files.insert(source, file(mode, &content));
+                }
+            }
+        }
+        Ok((files, room))
+    }
+}

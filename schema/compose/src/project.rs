@@ -1,0 +1,236 @@
+//! Translates the top level of a project, and the relations between its services.
+//!
+//! **Invariant:** each fault that the validation finds in the application becomes an error with a line.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::spec::app::{Dependency, RestartPolicy, Service};
+use scrap_schema::strict::Validate;
+use serde_json::{Map, Value as Json};
+
+use crate::Reader;
+use crate::yaml::{Node, Value};
+
+/// Services by name.
+pub(crate) type Services<'n> = BTreeMap<&'n str, &'n Node>;
+
+const FILE_KEYS: &str =
+    "file environment content external name labels driver driver_opts template_driver";
+/// The top-level sections with the keys of their definitions.
+const SECTIONS: [(&str, &str); 4] = [
+    ("volumes", "driver driver_opts external labels name"),
+    (
+        "networks",
+        "attachable driver driver_opts enable_ipv4 enable_ipv6 external internal ipam labels name",
+    ),
+    ("secrets", FILE_KEYS),
+    ("configs", FILE_KEYS),
+];
+/// Parts of pointers into a service, with the keys from which they come.
+const ORIGINS: [(&str, &str); 7] = [
+    ("dependsOn", "depends_on"),
+    ("env", "environment"),
+    ("mounts", "volumes"),
+    ("network/hosts", "extra_hosts"),
+    ("network/mode", "network_mode"),
+    ("network/sysctls", "sysctls"),
+    ("ports", "ports"),
+];
+/// Limit of the services that are translated. The validation has a lower one.
+const SERVICES_MAX: usize = 65;
+
+impl Reader<'_> {
+    /// Fills the application and its private values. Returns the block `x-scrap`.
+    pub(crate) fn project(&mut self, root: &Node) -> Map<String, Json> {
+        self.check_keys(
+            root,
+            "name version include services volumes networks secrets configs models",
+        );
+        self.unused(root, "", "version models");
+        for (section, keys) in SECTIONS {
+            for (_, definition) in self.entries(root, section) {
+                self.check_keys(definition, keys);
+            }
+        }
+        let services = self.active_services(root);
+        for (name, node) in &services {
+            self.state.service = (*name).to_owned();
+            let service = self.service(root, node, &services);
+            self.state.app.services.insert((*name).to_owned(), service);
+        }
+        for (name, node) in &services {
+            self.state.service = (*name).to_owned();
+            self.relations(root, node, &services);
+        }
+        self.publish_ports();
+        for (name, node) in &services {
+            self.state.service = (*name).to_owned();
+            self.restart(node);
+        }
+        self.state.service.clear();
+        self.check_networks(root);
+        self.fill_folders(root);
+        self.validate(root, &services);
+        let lost = "what a service writes outside of its volumes is lost at a move or an update";
+        self.note(&Node::at(&root.source, 0), lost, "");
+        let extension = self.entries(root, "x-scrap").into_iter();
+        extension.map(|(key, node)| (key.to_owned(), json(node))).collect()
+    }
+
+    fn active_services<'n>(&mut self, root: &'n Node) -> Services<'n> {
+        let selected = self.variable("COMPOSE_PROFILES").unwrap_or_default();
+        let is_selected =
+            |name: &str| selected.split(',').any(|it| [name, "*"].contains(&it.trim()));
+        let mut active = Services::new();
+        for (name, node) in self.entries(root, "services") {
+            self.state.service = name.to_owned();
+            let profiles = self.strings(node, "profiles");
+            let replicas = node.get("scale").or_else(|| node.get("deploy")?.get("replicas"));
+            if !profiles.is_empty() && !profiles.iter().any(|(name, _)| is_selected(name)) {
+                let hint = "select profiles with `COMPOSE_PROFILES` in `.env`";
+                self.note(node, "left out, because no profile of it is selected", hint);
+                continue;
+            }
+            match (self.integer(replicas), replicas) {
+                (Some(0), Some(at)) => {
+                    self.note(at, "left out, because it has 0 replicas", "");
+                    self.state.idle.insert(name.to_owned());
+                    continue;
+                }
+                (Some(count), Some(at)) if count != 1 => {
+                    let hint = "remove the number, or write a service for each replica";
+                    self.refuse(at, "a service runs only once in a grain", hint);
+                }
+                _ => (),
+            }
+            active.extend((active.len() < SERVICES_MAX).then_some((name, node)));
+        }
+        active
+    }
+
+    /// Returns the translation of the present service.
+    fn own(&mut self) -> &mut Service {
+        self.state.app.services.entry(self.state.service.clone()).or_default()
+    }
+
+    /// Adds a dependency of the present service. Returns whether the other service runs.
+    fn depend(&mut self, root: &Node, at: &Node, other: &str, state: Dependency) -> bool {
+        let runs = self.state.app.services.contains_key(other);
+        if runs {
+            self.own().depends_on.entry(other.to_owned()).or_insert(state);
+        } else if !self.state.idle.contains(other)
+            && self.declared(root, "services", other, at).is_some()
+        {
+            let hint = "select its profile with `COMPOSE_PROFILES`, or add `required: false`";
+            self.refuse(at, &format!("needs the service `{other}`, which is left out"), hint);
+        }
+        runs
+    }
+
+    fn relations(&mut self, root: &Node, node: &Node, services: &Services) {
+        for (other, entry) in self.entries(node, "depends_on") {
+            self.check_keys(entry, "condition required restart");
+            let state =
+                self.parsed(entry.get("condition"), ("a condition", "service_healthy"), |it| {
+                    match it {
+                        "service_started" => Some(Dependency::Started),
+                        "service_healthy" => Some(Dependency::Healthy),
+                        "service_completed_successfully" => Some(Dependency::Completed),
+                        _ => None,
+                    }
+                });
+            if self.is_on(entry, "restart") {
+                self.unused(entry, "depends_on.", "restart");
+            }
+            if self.flag(entry, "required") == Some(false) {
+                if !services.contains_key(other) {
+                    continue;
+                }
+                self.note(entry, "waits for optional dependencies as for required ones", "");
+            }
+            self.depend(root, entry, other, state.unwrap_or(Dependency::Started));
+        }
+        for (link, at) in self.strings(node, "links") {
+            let (other, alias) = link.split_once(':').unwrap_or((&link, &link));
+            self.depend(root, at, other, Dependency::Started);
+            if let Some(service) = self.state.app.services.get_mut(other)
+                && alias != other
+                && !service.network.aliases.iter().any(|it| it == alias)
+            {
+                service.network.aliases.push(alias.to_owned());
+            }
+        }
+        let mode = self.own().network.mode.clone().unwrap_or_default();
+        if let Some((other, at)) = mode.strip_prefix("service:").zip(node.get("network_mode"))
+            && !self.depend(root, at, other, Dependency::Started)
+        {
+            self.own().network.mode = None;
+        }
+        for (text, at) in self.strings(node, "volumes_from") {
+            let (other, access) = text.split_once(':').unwrap_or((&text, "rw"));
+            self.depend(root, at, other, Dependency::Started);
+            self.note(at, "`volumes_from` shares no volumes that only an image declares", "");
+            self.share_volumes(other, access == "ro");
+        }
+    }
+
+    fn restart(&mut self, node: &Node) {
+        let name = &self.state.service;
+        let awaits = |it: &Service| it.depends_on.get(name) == Some(&Dependency::Completed);
+        let is_awaited = self.state.app.services.values().any(awaits);
+        let policy =
+            self.block(node, "deploy.restart_policy", "condition", "delay max_attempts window");
+        let at = policy.and_then(|it| it.get("condition")).or(node.get("restart"));
+        let written = self.parsed(at, ("a restart policy", "unless-stopped"), |it| match it {
+            "no" | "none" | "false" => Some(RestartPolicy::Never),
+            "always" | "unless-stopped" | "any" => Some(RestartPolicy::Always),
+            _ => (it.split(':').next() == Some("on-failure")).then_some(RestartPolicy::OnFailure),
+        });
+        let at = at.unwrap_or(node);
+        if self.string(node, "restart").is_some_and(|text| text.contains(':')) {
+            self.note(at, "the number of restarts has no limit", "");
+        }
+        self.own().restart = match (written, is_awaited) {
+            (Some(RestartPolicy::Always), true) => {
+                self.note(at, "restarts only after a failure, because others wait for its end", "");
+                RestartPolicy::OnFailure
+            }
+            (Some(policy), _) => policy,
+            (None, true) => RestartPolicy::Never,
+            (None, false) => {
+                self.note(at, "restarts after a failure", "`restart: \"no\"` prevents this");
+                RestartPolicy::OnFailure
+            }
+        };
+    }
+
+    fn validate(&mut self, root: &Node, services: &Services) {
+        for fault in self.state.app.validate() {
+            let inner = fault.pointer.strip_prefix("/services/").and_then(|it| it.split_once('/'));
+            let (name, field) = inner.unwrap_or_default();
+            let key = ORIGINS.iter().find(|(start, _)| field.starts_with(start));
+            let service = services.get(name).copied().or(root.get("services")).unwrap_or(root);
+            let at = key.and_then(|(_, key)| service.get(key)).unwrap_or(service);
+            let general = if name.is_empty() {
+                "check the key `services`"
+            } else {
+                "correct it, or remove it"
+            };
+            let hint = fault.hint.as_deref().unwrap_or(general);
+            self.state.errors.add(at, name, &fault.detail, hint);
+        }
+    }
+}
+
+/// Converts a node. A scalar without quotes gets its type after its variables were replaced.
+fn json(node: &Node) -> Json {
+    match &node.value {
+        Value::Null => Json::Null,
+        Value::Scalar(text) => match serde_json::from_str(&text.plain()) {
+            Ok(typed @ (Json::Bool(_) | Json::Number(_))) if !node.quoted => typed,
+            _ => text.plain().into(),
+        },
+        Value::List(items) => items.iter().map(json).collect(),
+        Value::Map(_) => node.entries().map(|(key, node)| (key, json(node))).collect(),
+    }
+}
