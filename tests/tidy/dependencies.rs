@@ -172,9 +172,16 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
+        package: "scrap-host-app",
+        workspace: &["scrap-schema", "scrap-host-os"],
+        external: &["base64", "nix", "rustix", "serde", "serde_json"],
+        forbidden: &[],
+    },
+    DependencyRule {
         package: "scrap-host",
         workspace: &[
             "scrap-schema",
+            "scrap-host-app",
             "scrap-host-os",
             "scrap-host-storage",
             "scrap-host-image",

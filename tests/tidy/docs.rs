@@ -21,11 +21,12 @@ const LIBRARIES: [&str; 7] = [
     "scrapd/src",
 ];
 /// Roots of the other packages, which each state an invariant.
-const OTHER_PACKAGES: [&str; 10] = [
+const OTHER_PACKAGES: [&str; 11] = [
     "schema/archive/src/lib.rs",
     "schema/wire/src/lib.rs",
     "scrapctl/src/main.rs",
     "scrapd/demo/src/main.rs",
+    "scrapd/host/app/src/lib.rs",
     "scrapd/host/backup/src/lib.rs",
     "scrapd/host/image/src/lib.rs",
     "scrapd/host/net/src/lib.rs",

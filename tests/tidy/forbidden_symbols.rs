@@ -75,7 +75,8 @@ const TOKEN_OUTPUT: &[&str] = &[
 /// Programs that execute their arguments as a script.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "/bin/sh", "/bin/bash"];
 /// Modules with fixed scripts that run in grains, and `halt.rs`, which only recognizes a shell that runs in one.
-const IN_GRAINS: [&str; 7] = [
+const IN_GRAINS: [&str; 8] = [
+    "scrapd/host/app/src/linux/image.rs",
     "scrapd/host/runtime/src/keeper/halt.rs",
     "scrapd/host/runtime/src/jail/inside.rs",
     "scrapd/host/runtime/src/jail/launcher.rs",

@@ -5,6 +5,7 @@
 //!
 //! **Never:** make decisions, or read policies or the state of the cluster.
 
+pub use scrap_host_app as app;
 pub use scrap_host_backup as backup;
 pub use scrap_host_image as image;
 pub use scrap_host_net as net;

@@ -48,6 +48,7 @@ mod sandbox;
 mod seccomp;
 mod services;
 mod start;
+mod supervisor;
 mod user;
 
 use machine::HostFeatures;

@@ -1,6 +1,8 @@
 //! Tests the contract of `Runtime` with every backend, and what only applies to real processes.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(target_os = "linux")]
+mod app;
 mod bench;
 #[cfg(target_os = "linux")]
 mod container;

@@ -234,7 +234,9 @@ impl Description<'_> {
 
     fn security_options(&self, lines: &mut Lines) -> Result<(), InvalidValue> {
         lines.add("lxc.autodev", 1);
-        lines.add("lxc.mount.auto", "proc:mixed sys:ro cgroup:mixed");
+        // Without `force`, LXC leaves the cgroups to the init, and only systemd mounts them. crun and Docker need them.
+        // The files with the limits of the grain belong to the root of the node.
+        lines.add("lxc.mount.auto", "proc:mixed sys:ro cgroup:mixed:force");
         for mount in MOUNTS {
             lines.add("lxc.mount.entry", mount);
         }

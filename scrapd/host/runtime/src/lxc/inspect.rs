@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use scrap_host_os::processes;
 use scrap_schema::id::GrainId;
 
-use super::{Containers, rootfs};
+use super::{Containers, rootfs, supervisor};
 use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, Listener};
 
@@ -21,10 +21,12 @@ impl Containers {
         destination: Option<IpAddr>,
     ) -> CauseResult<Listener> {
         let (_, init) = self.running_init(grain).await?;
-        let found =
-            blocking(move || processes::listening_sockets(init.pid, port, destination)).await;
-        let sockets = found.map_err(|error| io_cause("cannot read its sockets", error))?;
-        Ok(if sockets.is_empty() { Listener::NoProgram } else { Listener::Grain })
+        let found = blocking(move || {
+            let sockets = processes::listening_sockets(init.pid, port, destination)?;
+            Ok(!sockets.is_empty() || supervisor::service_listens(init, port)?)
+        });
+        let listens = found.await.map_err(|error| io_cause("cannot read its sockets", error))?;
+        Ok(if listens { Listener::Grain } else { Listener::NoProgram })
     }
 
     /// Returns whether dpkg or apt is changing packages in the container.

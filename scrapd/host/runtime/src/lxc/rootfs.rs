@@ -11,6 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use scrap_host_os::processes::Process;
+use scrap_host_os::sys::files::is_in_memory;
 
 /// Maximum number of bytes that are read of a file.
 const TEXT_MAX: u64 = 4 << 20;
@@ -63,17 +64,39 @@ pub(super) fn read_text(init: Process, path: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
+/// Does the same for a file in a memory file system.
+///
+/// # Errors
+/// Returns the error of the system.
+pub(super) fn read_text_in_memory(init: Process, path: &str) -> io::Result<String> {
+    let mut text = Vec::new();
+    // The check comes before the file is opened for reading, which can have effects for files of the kernel.
+    let is_in_memory = |file: &OwnedFd| is_in_memory(Path::new(&path_of(file))).unwrap_or(false);
+    let found = open_path(init, path).ok().filter(is_in_memory);
+    if let Some(file) = found.map(open_regular).transpose()?.flatten() {
+        fs::File::from(file).take(TEXT_MAX).read_to_end(&mut text)?;
+    }
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+fn path_of(file: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
 /// Opens a regular file of the container for reading, if there is one.
 fn open_file(init: Process, path: &str) -> io::Result<Option<OwnedFd>> {
-    let found = match open_path(init, path) {
-        Err(Errno::NOENT) => return Ok(None),
-        found => found?,
-    };
+    match open_path(init, path) {
+        Err(Errno::NOENT) => Ok(None),
+        found => open_regular(found?),
+    }
+}
+
+fn open_regular(found: OwnedFd) -> io::Result<Option<OwnedFd>> {
     // To open a device or a pipe could have side effects.
     if FileType::from_raw_mode(fstat(&found)?.st_mode) != FileType::RegularFile {
         return Ok(None);
     }
-    let same = format!("/proc/self/fd/{}", found.as_raw_fd());
+    let same = path_of(&found);
     Ok(Some(open(same, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?))
 }
 

@@ -7,8 +7,8 @@ use scrap_schema::id::GrainId;
 use serde::Deserialize;
 
 use super::exec::check_not_frozen;
-use super::{Containers, rootfs};
-use crate::keepers::blocking;
+use super::{Containers, rootfs, supervisor};
+use crate::keepers::{blocking, io_cause};
 use crate::{Activity, CauseResult, RuntimeCause, ServiceState};
 
 /// Reads the states of all runit services, in every folder where distributions have them.
@@ -27,12 +27,15 @@ done
 exec \"/etc/init.d/$1\" restart";
 /// Time limit for the restart of a service. systemd gives a service 90 s to stop, and 90 s to start.
 const RESTART_LIMIT: Duration = Duration::from_secs(200);
+/// Maximum number of characters in the reason for a failed restart.
+const REASON_MAX: usize = 500;
 /// Maximum number of services that are reported.
 const SERVICES_MAX: usize = 1000;
 
 /// The program that controls the services of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InitTool {
+    Supervisor,
     Systemd,
     OpenRc,
     Runit,
@@ -41,6 +44,8 @@ enum InitTool {
 /// Returns the first of these programs that is installed in a container.
 async fn find_tool(init: Process) -> Option<InitTool> {
     let programs = [
+        // First, because an application has the programs of its node.
+        (supervisor::PROGRAM, InitTool::Supervisor),
         ("systemctl", InitTool::Systemd),
         ("rc-status", InitTool::OpenRc),
         ("sv", InitTool::Runit),
@@ -61,7 +66,8 @@ struct SystemdUnit {
 /// Parses the bytes as output of a program in a grain. For fuzz tests.
 pub fn parse_output(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let _ = (parse_systemd(&text), parse_openrc(&text), parse_runit(&text));
+    let _ =
+        (parse_systemd(&text), parse_openrc(&text), parse_runit(&text), supervisor::parse(&text));
 }
 
 fn parse_systemd(text: &str) -> Option<Vec<ServiceState>> {
@@ -143,6 +149,11 @@ impl Containers {
         let (record, init) = self.running_init(grain).await?;
         check_not_frozen(&record)?;
         let mut services = match find_tool(init).await {
+            Some(InitTool::Supervisor) => {
+                let states = blocking(move || supervisor::read_states(init)).await;
+                states
+                    .map_err(|error| io_cause("cannot read the status of its supervisor", error))?
+            }
             Some(InitTool::Systemd) => {
                 let (succeeded, text) = self.run_in_container(grain, &SYSTEMD).await?;
                 // Fails if systemd is installed but is not the init.
@@ -166,7 +177,9 @@ impl Containers {
     pub(super) async fn restart_by_init(&self, grain: GrainId, service: &str) -> CauseResult<()> {
         let (record, init) = self.running_init(grain).await?;
         check_not_frozen(&record)?;
-        let command = match find_tool(init).await {
+        let tool = find_tool(init).await;
+        let command = match tool {
+            Some(InitTool::Supervisor) => vec![supervisor::PROGRAM, "service", "restart", service],
             Some(InitTool::Systemd) => vec!["systemctl", "restart", service],
             Some(InitTool::OpenRc) => vec!["sh", "-c", OPENRC_RESTART, "sh", service],
             Some(InitTool::Runit) => vec!["sh", "-c", RUNIT_RESTART, "sh", service],
@@ -177,9 +190,15 @@ impl Containers {
                 });
             }
         };
-        let (succeeded, _) = self.run_within(RESTART_LIMIT, grain, &command).await?;
+        let (succeeded, text) = self.run_within(RESTART_LIMIT, grain, &command).await?;
         if succeeded {
             return Ok(());
+        }
+        if let Some(why) = text.lines().next().filter(|_| tool == Some(InitTool::Supervisor)) {
+            return Err(RuntimeCause::NotReady {
+                what: why.chars().filter(|it| !it.is_control()).take(REASON_MAX).collect(),
+                hint: "see `scrapctl services GRAIN` and `scrapctl logs GRAIN`".to_owned(),
+            });
         }
         Err(RuntimeCause::NotReady {
             what: "the init of the grain reports an error".to_owned(),

@@ -1,0 +1,87 @@
+//! Runs the services of an application. The supervisor is the first process of the grain's container, and starts each
+//! service with crun. Its code is part of the program `scrap-keeper`.
+//!
+//! The node calls [`stage`]. Everything else happens inside the container, so the keeper can start it again without the
+//! daemon:
+//!
+//! | command | task |
+//! |---|---|
+//! | `supervise` | sets up volumes, network and cgroups; starts, checks, restarts and stops the services |
+//! | `service exec [--user USER] [--env K=V]… NAME -- COMMAND…` | runs a program in a service |
+//! | `service restart NAME` | restarts a service, and waits until it has started |
+//! | `service run NAME`, `service check NAME`, `service init` | started by the supervisor |
+//!
+//! **Invariant:** the files of images and volumes are only read with the rights of the grain.
+//!
+//! **Never:** write the value of a secret to a disk, or pass it to crun as an argument.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::process::ExitCode;
+
+use scrap_schema::spec::app::App;
+use serde::{Deserialize, Serialize};
+
+#[cfg(target_os = "linux")]
+mod linux;
+
+/// Where the container has the folder of [`stage`].
+pub const INSIDE: &str = "/run/app";
+/// The path of `scrap-keeper` in the container.
+pub const PROGRAM: &str = "/run/app/scrap-keeper";
+
+#[cfg(not(target_os = "linux"))]
+const NEEDS_LINUX: &str = "applications from OCI images run only on Linux";
+
+/// What the supervisor runs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Plan {
+    /// The application.
+    pub app: App,
+    /// The image of each service, by the name of the service.
+    pub images: BTreeMap<String, PlannedImage>,
+}
+
+/// An unpacked image.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PlannedImage {
+    /// The name of its root in the folder of [`stage`]. Its files have the ids of the grain, and are writable.
+    pub root: String,
+    /// The OCI image configuration.
+    pub config: serde_json::Value,
+}
+
+/// Writes the plan, the program `keeper` and the time zone of the node into `folder`, and gives the group `base` access
+/// to it. Creates what is missing of the container's own root in `data`. Runs as root, before `Runtime::prepare`. Never
+/// follows a link of the grain. Blocks.
+///
+/// # Errors
+/// If the plan is invalid, a file cannot be written, or the system is not Linux.
+pub fn stage(folder: &Path, data: &Path, keeper: &Path, plan: &Plan, base: u32) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return linux::stage(folder, data, keeper, plan, base).map_err(io::Error::other);
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = (folder, data, keeper, plan, base);
+        Err(io::Error::new(io::ErrorKind::Unsupported, NEEDS_LINUX))
+    }
+}
+
+/// Returns why this node cannot run applications, with the packages to install.
+#[must_use]
+pub fn missing_programs() -> Option<String> {
+    #[cfg(target_os = "linux")]
+    return linux::missing_programs();
+    #[cfg(not(target_os = "linux"))]
+    Some(NEEDS_LINUX.to_owned())
+}
+
+/// Runs the commands `supervise` and `service` of `scrap-keeper`. Returns `None` for all others.
+#[must_use]
+pub fn main() -> Option<ExitCode> {
+    #[cfg(target_os = "linux")]
+    return linux::main();
+    #[cfg(not(target_os = "linux"))]
+    None
+}

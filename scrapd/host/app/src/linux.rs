@@ -1,0 +1,142 @@
+//! The commands of the supervisor's program, and what its parts share: paths, errors and the start of programs.
+//!
+//! **Invariant:** a program that is started here inherits no variable of the grain's environment.
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+
+use scrap_schema::spec::app::{PrivateValues, Service};
+use serde::de::DeserializeOwned;
+
+use crate::{INSIDE, Plan};
+
+mod bundle;
+mod commands;
+mod image;
+mod limits;
+mod network;
+mod output;
+mod service;
+mod stage;
+mod status;
+mod supervisor;
+mod volumes;
+
+use image::Image;
+pub(crate) use stage::{missing_programs, stage};
+
+/// Name of the plan in [`INSIDE`].
+const PLAN: &str = "plan.json";
+/// The folder of the supervisor. It is in memory, and empty at each start of the container.
+const RUN: &str = "/run/supervisor";
+/// The socket of the supervisor.
+const SOCKET: &str = "/run/supervisor/socket";
+/// The folders with the programs of the node.
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
+/// Exit status for an error of this program, as opposed to one of a program in a service.
+const OWN_ERROR: u8 = 125;
+
+/// The error is a message for the log or for the user.
+type Result<T> = std::result::Result<T, String>;
+
+/// Adds the work that has failed to an error.
+trait Context<T> {
+    fn cannot(self, work: impl Display) -> Result<T>;
+}
+
+impl<T, E: Display> Context<T> for std::result::Result<T, E> {
+    fn cannot(self, work: impl Display) -> Result<T> {
+        self.map_err(|error| format!("cannot {work}: {error}"))
+    }
+}
+
+pub(crate) fn main() -> Option<ExitCode> {
+    std::env::args_os().nth(1).filter(|word| word == "supervise" || word == "service")?;
+    let words: Vec<String> =
+        std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let result = match words.as_slice() {
+        ["supervise"] => return Some(supervisor::main()),
+        ["service", "exec", rest @ ..] => commands::exec(rest),
+        ["service", "restart", name] => commands::restart(name),
+        ["service", "run", name] => commands::run(name),
+        ["service", "check", name] => commands::check(name),
+        ["service", "init"] => commands::init(),
+        _ => Err(commands::USAGE.to_owned()),
+    };
+    Some(result.map_or_else(report, |()| ExitCode::SUCCESS))
+}
+
+fn report(error: String) -> ExitCode {
+    let _ = writeln!(io::stderr(), "error: {error}");
+    ExitCode::from(OWN_ERROR)
+}
+
+impl Plan {
+    fn load() -> Result<Self> {
+        read_json(&Path::new(INSIDE).join(PLAN))
+    }
+
+    fn service(&self, name: &str) -> Result<(&Service, Image)> {
+        let found = self.app.services.get(name).zip(self.images.get(name));
+        let (service, image) = found.ok_or_else(|| format!("service `{name}` has no image"))?;
+        Ok((service, Image::new(image).cannot(format!("read the image of service `{name}`"))?))
+    }
+
+    fn private_values(&self) -> Result<PrivateValues> {
+        let Some(name) = &self.app.secret else { return Ok(PrivateValues::default()) };
+        let text = fs::read(format!("/run/secrets/{name}"));
+        let text = text.cannot(format!("read the secret `{name}`"))?;
+        // The message of the parser could contain a part of the secret.
+        serde_json::from_slice(&text).map_err(|_| {
+            format!("the secret `{name}` is not that of an application: apply the file again")
+        })
+    }
+}
+
+/// Returns the folder with the bundle of a service.
+fn folder_of(service: &str) -> PathBuf {
+    Path::new(RUN).join("services").join(service)
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+    let work = format!("read {}", path.display());
+    serde_json::from_slice(&fs::read(path).cannot(&work)?).cannot(&work)
+}
+
+fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+    fs::write(path, content).cannot(format_args!("write {}", path.display()))
+}
+
+/// Removes a file, or a folder with its content, if it exists.
+fn remove(path: &Path) -> Result<()> {
+    match fs::symlink_metadata(path) {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    }
+    .cannot(format_args!("remove {}", path.display()))
+}
+
+/// Returns the pid in a file that crun has written.
+fn read_pid(path: &Path) -> Option<rustix::process::Pid> {
+    let number: u32 = fs::read_to_string(path).ok()?.trim().parse().ok()?;
+    rustix::process::Pid::from_raw(number.try_into().ok()?)
+}
+
+#[expect(clippy::disallowed_methods, reason = "these programs run inside the grain")]
+fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("PATH", PATH).stdin(Stdio::null());
+    command
+}
+
+fn crun() -> Command {
+    let mut crun = command("crun");
+    // crun rejects some layouts of cgroups, so `limits` manages them.
+    crun.args(["--cgroup-manager=disabled", "--root", &format!("{RUN}/crun")]);
+    crun
+}

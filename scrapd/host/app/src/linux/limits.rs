@@ -1,0 +1,72 @@
+//! Gives each service that has limits a cgroup below that of the grain.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use scrap_host_os::cgroups::limits::limit_files;
+use scrap_host_os::cgroups::{Hierarchy, hierarchies};
+use scrap_schema::spec::Limits;
+use scrap_schema::spec::app::ServiceProcess;
+use scrap_schema::unit::{Bytes, MilliCpu};
+
+use super::output::log;
+use super::{Context as _, Result};
+
+fn cgroup_of(hierarchy: &Hierarchy, service: &str) -> PathBuf {
+    hierarchy.base.join(format!("service-{service}"))
+}
+
+/// Creates the cgroups of a service. Logs each limit that cannot be applied.
+pub(super) fn create(service: &str, process: &ServiceProcess) {
+    let none = Limits { cpu: MilliCpu(0), memory: Bytes(0), pids: 0 };
+    let all = [
+        ("memory", process.memory.map(|memory| Limits { memory, ..none })),
+        ("cpu", process.cpu.map(|cpu| Limits { cpu, ..none })),
+        ("pids", process.pids.map(|pids| Limits { pids, ..none })),
+    ];
+    for (controller, limits) in all {
+        if let Some(Err(error)) = limits.map(|limits| limit(service, controller, limits)) {
+            log(format_args!("{service} has only the {controller} limit of the grain: {error}"));
+        }
+    }
+}
+
+fn limit(service: &str, controller: &str, limits: Limits) -> io::Result<()> {
+    let found = hierarchies()?.into_iter().find(|it| it.controllers.contains(controller));
+    let hierarchy = found.ok_or_else(|| io::Error::other("the grain has no such controller"))?;
+    if hierarchy.unified {
+        delegate(&hierarchy.base, controller)?;
+    }
+    let folder = cgroup_of(&hierarchy, service);
+    fs::create_dir_all(&folder)?;
+    for file in limit_files(limits, true, |_| io::Result::Ok(hierarchy.unified))? {
+        // Only some kernels limit swap space.
+        let path = folder.join(file.name);
+        if path.exists() {
+            fs::write(path, file.value)?;
+        }
+    }
+    Ok(())
+}
+
+/// Enables a controller of cgroup v2 for the cgroups below `base`, which must not contain processes for this.
+fn delegate(base: &Path, controller: &str) -> io::Result<()> {
+    let leaf = base.join("init.scope");
+    fs::create_dir_all(&leaf)?;
+    for pid in fs::read_to_string(base.join("cgroup.procs"))?.lines() {
+        // The process may have ended.
+        let _ = fs::write(leaf.join("cgroup.procs"), pid);
+    }
+    fs::write(base.join("cgroup.subtree_control"), format!("+{controller}"))
+}
+
+/// Moves this process into the cgroups of a service. The programs of crun stay in the cgroups of their caller.
+pub(super) fn enter(service: &str) -> Result<()> {
+    for hierarchy in hierarchies().unwrap_or_default() {
+        let file = cgroup_of(&hierarchy, service).join("cgroup.procs");
+        if file.exists() {
+            fs::write(&file, "0").cannot(format_args!("enter the cgroup {}", file.display()))?;
+        }
+    }
+    Ok(())
+}

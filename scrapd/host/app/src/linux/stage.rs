@@ -1,0 +1,140 @@
+//! Prepares the files of an application on the node.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdirat, openat};
+use rustix::io::Errno;
+use scrap_host_os::ids::IDS_FILE;
+use scrap_host_os::run::find_program;
+use scrap_schema::spec::app::is_volume_path;
+use scrap_schema::strict::Validate as _;
+
+use super::{Context as _, PATH, PLAN, Result, remove};
+use crate::Plan;
+
+const FOLDERS: [&str; 8] = ["dev", "etc", "proc", "run", "sys", "tmp", "usr", "volumes"];
+/// Links to the folders of these names in `/usr`.
+const LINKS: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
+const OPEN_FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+pub(crate) fn missing_programs() -> Option<String> {
+    let all = [("crun", "crun"), ("ip", "iproute2"), ("nft", "nftables")].into_iter();
+    let (programs, packages): (Vec<_>, Vec<_>) =
+        all.filter(|(name, _)| find_program(name.as_ref(), PATH.as_ref()).is_none()).unzip();
+    let (names, packages) = (programs.join("`, `"), packages.join(" "));
+    (!programs.is_empty())
+        .then(|| format!("cannot find `{names}` in /usr: run `apt install {packages}` on the node"))
+}
+
+pub(crate) fn stage(
+    folder: &Path,
+    data: &Path,
+    keeper: &Path,
+    plan: &Plan,
+    base: u32,
+) -> Result<()> {
+    if let Some(fault) = plan.app.validate().first() {
+        return Err(format!("the application is invalid: {}", fault.detail));
+    }
+    for name in plan.app.services.keys() {
+        let root = plan.images.get(name).map(|image| image.root.as_str()).unwrap_or_default();
+        if !is_volume_path(root) || root.contains('/') {
+            return Err(format!("service `{name}` has no unpacked image"));
+        }
+    }
+    let created = fs::create_dir_all(folder)
+        .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o750)))
+        .and_then(|()| chown(folder, Some(0), Some(base)));
+    created.cannot(format_args!("create {}", folder.display()))?;
+    let json = serde_json::to_vec(plan).cannot("encode the plan")?;
+    put(&folder.join(PLAN), &json)?;
+    let (rules, zone) = time_zone();
+    for (name, content) in [("localtime", rules), ("timezone", zone.map(String::into_bytes))] {
+        let path = folder.join(name);
+        content.map_or_else(|| remove(&path), |content| put(&path, &content))?;
+    }
+    put_program(keeper, &folder.join("scrap-keeper"))?;
+    create_root(data, base).cannot(format_args!("create the root folder in {}", data.display()))
+}
+
+/// Returns the contents for `/etc/localtime` and `/etc/timezone`.
+fn time_zone() -> (Option<Vec<u8>>, Option<String>) {
+    let link = fs::read_link("/etc/localtime").unwrap_or_default();
+    let name = link.to_str().and_then(|path| path.split_once("zoneinfo/"));
+    let name = name.map(|(_, name)| format!("{name}\n"));
+    (fs::read("/etc/localtime").ok(), name.or_else(|| fs::read_to_string("/etc/timezone").ok()))
+}
+
+/// Replaces a file in one step.
+fn put(path: &Path, content: &[u8]) -> Result<()> {
+    let new = path.with_file_name(".new");
+    remove(&new)?;
+    let written = File::create_new(&new).and_then(|mut file| {
+        file.write_all(content)?;
+        file.set_permissions(Permissions::from_mode(0o644))?;
+        fs::rename(&new, path)
+    });
+    written.cannot(format_args!("write {}", path.display()))
+}
+
+/// Links the program if possible, so that all supervisors share its memory with the keepers.
+fn put_program(keeper: &Path, path: &Path) -> Result<()> {
+    let work = format!("copy {} to {}", keeper.display(), path.display());
+    let keeper = fs::canonicalize(keeper).cannot(&work)?;
+    let source = fs::metadata(&keeper).cannot(&work)?;
+    let identity = |file: &fs::Metadata| (file.dev(), file.ino());
+    if fs::metadata(path).is_ok_and(|present| identity(&present) == identity(&source)) {
+        return Ok(());
+    }
+    let new = path.with_file_name(".new");
+    remove(&new)?;
+    if source.mode() & 0o7 != 0o5 || fs::hard_link(&keeper, &new).is_err() {
+        fs::copy(&keeper, &new).cannot(&work)?;
+        fs::set_permissions(&new, Permissions::from_mode(0o755)).cannot(&work)?;
+    }
+    fs::rename(&new, path).cannot(&work)
+}
+
+/// Creates the entries of the container's root that are missing. They get the owner of the root, so that all files have
+/// the ids that the marker beside them names.
+fn create_root(data: &Path, base: u32) -> io::Result<()> {
+    let first = if data.join(IDS_FILE).exists() { base } else { 0 };
+    let data = File::open(data)?;
+    create_folder(&data, "rootfs", (Uid::from_raw(first), Gid::from_raw(first)))?;
+    let root = File::from(openat(&data, "rootfs", OPEN_FOLDER, Mode::empty())?);
+    let about = root.metadata()?;
+    let (user, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
+    for name in FOLDERS {
+        create_folder(&root, name, (user, group))?;
+    }
+    for name in LINKS {
+        match rustix::fs::symlinkat(format!("usr/{name}"), &root, name) {
+            Ok(()) => chownat(&root, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?,
+            Err(Errno::EXIST) => (),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+fn create_folder(parent: &File, name: &str, (user, group): (Uid, Gid)) -> rustix::io::Result<()> {
+    match mkdirat(parent, name, Mode::RWXU) {
+        Ok(()) | Err(Errno::EXIST) => (),
+        Err(error) => return Err(error),
+    }
+    let folder = match openat(parent, name, OPEN_FOLDER, Mode::empty()) {
+        // The grain has replaced the folder.
+        Err(Errno::NOTDIR | Errno::LOOP) => return Ok(()),
+        folder => folder?,
+    };
+    // This also completes a folder whose creation was interrupted.
+    let about = rustix::fs::fstat(&folder)?;
+    if (about.st_uid, about.st_mode & 0o777) == (0, 0o700) {
+        fchmod(&folder, Mode::from_raw_mode(0o755))?;
+        fchown(&folder, Some(user), Some(group))?;
+    }
+    Ok(())
+}

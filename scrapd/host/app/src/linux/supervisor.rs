@@ -1,0 +1,295 @@
+//! The first process of the container. Its one thread sleeps until a process ends or writes, a client sends a request,
+//! or a deadline of a service is reached.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus};
+use scrap_schema::spec::app::ALL_SERVICES;
+
+use super::commands::{STARTED, exec_file};
+use super::network::Network;
+use super::output::log;
+use super::service::Unit;
+use super::status::{self, Activity, State};
+use super::{Context as _, RUN, Result, SOCKET, bundle, folder_of, limits, read_pid, volumes};
+use crate::Plan;
+
+/// Time for which a failed setup is reported. Then the supervisor ends, and the keeper starts the container again.
+const REPORT_FAILURE: Duration = Duration::from_secs(10);
+/// Further clients wait in the queue of the socket.
+const CLIENTS_MAX: usize = 512;
+
+struct Supervisor {
+    /// In the order of their start.
+    units: Vec<Unit>,
+    listener: UnixListener,
+    clients: Vec<(UnixStream, Request)>,
+    /// Processes of no known service. A service can end before crun has reported its pid.
+    unclaimed: Vec<(Pid, WaitStatus)>,
+    published: Vec<State>,
+    is_ending: bool,
+    _network: Network,
+}
+
+enum Request {
+    Unread,
+    /// The client with this pid runs a program in a service.
+    Exec(u32),
+    /// The client waits for the restart of this service.
+    Restart(String),
+}
+
+pub(super) fn main() -> ExitCode {
+    let ended = receive_signals().and_then(|signals| match Supervisor::new() {
+        Ok(supervisor) => {
+            supervisor.run(&signals);
+            Ok(ExitCode::SUCCESS)
+        }
+        Err(error) => {
+            log(&error);
+            status::publish(&[State::of_all(
+                Activity::Failed,
+                format!("unable to start ({error})"),
+            )]);
+            let until = Instant::now() + REPORT_FAILURE;
+            while !is_asked_to_end(&signals) && Instant::now() < until {
+                wait([signals.as_fd()].into_iter(), Some(until));
+            }
+            Ok(ExitCode::FAILURE)
+        }
+    });
+    ended.unwrap_or_else(super::report)
+}
+
+fn receive_signals() -> Result<SignalFd> {
+    if std::process::id() != 1 {
+        return Err("`supervise` runs only as the first process of a container".to_owned());
+    }
+    let signals: SigSet = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGCHLD].into_iter().collect();
+    signals.thread_block().cannot("block signals")?;
+    SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
+        .cannot("receive signals")
+}
+
+/// Reads all pending signals.
+fn is_asked_to_end(signals: &SignalFd) -> bool {
+    let all = std::iter::from_fn(|| signals.read_signal().ok().flatten());
+    all.filter(|signal| signal.ssi_signo != Signal::SIGCHLD as u32).count() > 0
+}
+
+/// Waits until a file is readable, or until the deadline.
+fn wait<'a>(files: impl Iterator<Item = BorrowedFd<'a>>, deadline: Option<Instant>) {
+    let mut files: Vec<_> =
+        files.map(|file| PollFd::from_borrowed_fd(file, PollFlags::IN)).collect();
+    let rest = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+    let _ = poll(&mut files, rest.and_then(|rest| Timespec::try_from(rest).ok()).as_ref());
+}
+
+impl Supervisor {
+    fn new() -> Result<Self> {
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o22));
+        // Each service needs five files.
+        let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
+        let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        DirBuilder::new().mode(0o700).create(RUN).cannot(format_args!("create {RUN}"))?;
+        let listener = UnixListener::bind(SOCKET).cannot(format_args!("listen on {SOCKET}"))?;
+        listener.set_nonblocking(true).cannot(format_args!("listen on {SOCKET}"))?;
+        let plan = Plan::load()?;
+        volumes::record_version(&plan)?;
+        volumes::create_missing(&plan)?;
+        for (name, service) in &plan.app.services {
+            fs::create_dir_all(folder_of(name)).cannot(format_args!("create a folder in {RUN}"))?;
+            limits::create(name, &service.process);
+            for notice in bundle::notices(&service.process) {
+                log(format_args!("{name} {}", super::output::summary(&notice)));
+            }
+        }
+        let network = Network::create(&plan.app)?;
+        let units = plan.app.start_order().into_iter().map(|name| {
+            let (service, image) = plan.service(name)?;
+            Unit::new(name, service, &image, network.address(name, service))
+        });
+        let units = units.collect::<Result<_>>()?;
+        let (clients, unclaimed, published) = (Vec::new(), Vec::new(), Vec::new());
+        Ok(Self {
+            units,
+            listener,
+            clients,
+            unclaimed,
+            published,
+            is_ending: false,
+            _network: network,
+        })
+    }
+
+    fn run(mut self, signals: &SignalFd) {
+        loop {
+            self.is_ending |= is_asked_to_end(signals);
+            for unit in &mut self.units {
+                unit.output.read();
+                unit.check_output.read();
+            }
+            self.reap();
+            self.read_requests();
+            self.advance();
+            // The status comes first, so that no client sees the state from before its restart.
+            self.publish();
+            self.answer_restarts();
+            if self.is_ending && !self.units.iter().any(Unit::has_processes) {
+                return;
+            }
+            let pipes = self.units.iter().flat_map(|it| [&it.output, &it.check_output]);
+            let files = pipes.map(|output| output.reader.as_fd()).chain([signals.as_fd()]);
+            let files = files.chain(self.clients.iter().map(|(socket, _)| socket.as_fd()));
+            let files =
+                files.chain((self.clients.len() < CLIENTS_MAX).then(|| self.listener.as_fd()));
+            wait(files, self.units.iter().filter_map(|it| it.deadline(self.is_ending)).min());
+        }
+    }
+
+    fn reap(&mut self) {
+        let units = &mut self.units;
+        let mut is_unclaimed =
+            |&(pid, status): &_| !units.iter_mut().any(|it| it.reap(pid, status));
+        let ended =
+            std::iter::from_fn(|| rustix::process::wait(WaitOptions::NOHANG).ok().flatten());
+        self.unclaimed.extend(ended.filter(&mut is_unclaimed));
+        self.unclaimed.retain(is_unclaimed);
+        if !self.units.iter().any(Unit::is_launching) {
+            self.unclaimed.clear();
+        }
+    }
+
+    /// Returns the first dependency of a service that is not met.
+    fn awaited<'a>(&self, unit: &'a Unit) -> Option<&'a str> {
+        let is_met = |name: &str, state| {
+            self.units.iter().any(|it| it.name == name && it.has_reached(state))
+        };
+        unit.depends_on
+            .iter()
+            .find(|(name, state)| !is_met(name, *state))
+            .map(|(name, _)| name.as_str())
+    }
+
+    fn advance(&mut self) {
+        for index in 0..self.units.len() {
+            let Some(unit) = self.units.get(index) else { continue };
+            let can_start = self.awaited(unit).is_none();
+            let must_stop = self.is_ending && !self.is_needed(unit);
+            let Some(unit) = self.units.get_mut(index) else { continue };
+            if must_stop {
+                unit.stop();
+            }
+            unit.advance(can_start, self.is_ending);
+        }
+    }
+
+    /// Returns whether a service with processes depends on this one, directly or through others.
+    fn is_needed(&self, unit: &Unit) -> bool {
+        let mut names = vec![&unit.name];
+        self.units.iter().any(|other| {
+            let depends = other.depends_on.iter().any(|(name, _)| names.contains(&name));
+            names.extend(depends.then_some(&other.name));
+            depends && other.has_processes()
+        })
+    }
+
+    fn publish(&mut self) {
+        let mut states: Vec<_> = self.units.iter().map(|it| it.state(self.awaited(it))).collect();
+        states.push(status::combine(&states));
+        if states != self.published && status::publish(&states) {
+            self.published = states;
+        }
+    }
+
+    fn read_requests(&mut self) {
+        while self.clients.len() < CLIENTS_MAX
+            && let Ok((socket, _)) = self.listener.accept()
+        {
+            if socket.set_nonblocking(true).is_ok() {
+                self.clients.push((socket, Request::Unread));
+            }
+        }
+        self.clients.retain_mut(|(socket, request)| {
+            // A client writes its one short line at once.
+            let mut buffer = [0; 128];
+            let line = match socket.read(&mut buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return true,
+                length => {
+                    String::from_utf8_lossy(buffer.get(..length.unwrap_or(0)).unwrap_or_default())
+                }
+            };
+            match (&*request, line.trim_end().split_once(' ')) {
+                (Request::Unread, Some(("exec", pid))) => {
+                    *request = Request::Exec(pid.parse().unwrap_or(0))
+                }
+                (Request::Unread, Some(("restart", name))) => {
+                    let units = self.units.iter_mut().filter(|unit| is_named(unit, name));
+                    units.for_each(|unit| unit.must_restart = true);
+                    *request = Request::Restart(name.to_owned());
+                }
+                (Request::Exec(client), _) => {
+                    end_exec(*client);
+                    return false;
+                }
+                (Request::Unread | Request::Restart(_), _) => return false,
+            }
+            true
+        });
+    }
+
+    fn answer_restarts(&mut self) {
+        let mut clients = std::mem::take(&mut self.clients);
+        clients.retain_mut(|(socket, request)| {
+            let Request::Restart(name) = request else { return true };
+            let Some(answer) = self.restart_result(name) else { return true };
+            let _ = socket.write_all(answer.as_bytes());
+            false
+        });
+        self.clients = clients;
+    }
+
+    /// Returns the answer to a restart, unless it is still in progress.
+    fn restart_result(&self, name: &str) -> Option<String> {
+        let mut answer = None;
+        for unit in self.units.iter().filter(|unit| is_named(unit, name)) {
+            if let Some(other) = self.awaited(unit).filter(|_| unit.is_waiting()) {
+                return Some(format!("service `{}` waits for `{other}`", unit.name));
+            }
+            if unit.must_restart || unit.is_launching() {
+                return None;
+            }
+            if let Some(why) = &unit.start_error {
+                return Some(format!("cannot start `{}`: {why}", unit.name));
+            }
+            answer = Some(STARTED.to_owned());
+        }
+        let all: Vec<&str> = self.units.iter().map(|unit| unit.name.as_str()).collect();
+        answer.or_else(|| Some(format!("there is no service `{name}`, only: {}", all.join(", "))))
+    }
+}
+
+fn is_named(unit: &Unit, name: &str) -> bool {
+    unit.name == name || name == ALL_SERVICES
+}
+
+/// Cleans up after a crun that has run a program in a service. If the program still runs, crun was killed.
+fn end_exec(client: u32) {
+    let program = read_pid(&exec_file(client, "pid"));
+    if let Some(pid) = program.filter(|pid| rustix::process::test_kill_process(*pid).is_ok()) {
+        let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
+        let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+    }
+    for extension in ["json", "pid"] {
+        let _ = fs::remove_file(exec_file(client, extension));
+    }
+}

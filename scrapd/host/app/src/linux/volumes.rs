@@ -1,0 +1,212 @@
+//! Creates the data of an application in the root of its grain: the volumes, and the record of its version.
+//!
+//! A volume gets its name when it is complete, so one that exists is never filled again.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, FileTimes, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use rustix::thread::{capabilities, set_capabilities};
+use scrap_schema::spec::app::{MountKind, PrivateValues, is_volume_path};
+use serde_json::json;
+
+use super::{Context as _, Result, remove};
+use crate::Plan;
+
+const VOLUMES: &str = "/volumes";
+/// Name of a volume while it is filled.
+const UNFINISHED: &str = ".scrap-unfinished";
+const VERSION: &str = "/app.json";
+
+/// A user and a group.
+pub(super) type Owner = (u32, u32);
+const ROOT: Owner = (0, 0);
+
+/// The first content of a volume.
+struct Content {
+    /// A folder or file of an image. Without one, the volume gets the files of the secret that are below its name.
+    original: Option<PathBuf>,
+    is_folder_of_project: bool,
+    owner: Owner,
+}
+
+impl Content {
+    /// Of several services that share a volume, the first one with the highest rank fills it.
+    fn rank(&self) -> (bool, bool) {
+        let entries = self.original.as_ref().and_then(|path| fs::read_dir(path).ok());
+        (entries.is_some_and(|mut all| all.next().is_some()), self.original.is_some())
+    }
+}
+
+/// Writes the architecture and the images to `/app.json`, if they have changed.
+pub(super) fn record_version(plan: &Plan) -> Result<()> {
+    let services = plan.app.services.iter();
+    let services: BTreeMap<_, _> = services
+        .map(|(name, it)| (name, json!({"image": it.image, "digest": it.digest})))
+        .collect();
+    let architecture = rustix::system::uname().machine().to_string_lossy().into_owned();
+    let text = format!("{:#}\n", json!({"architecture": architecture, "services": services}));
+    if fs::read_to_string(VERSION).is_ok_and(|present| present == text) {
+        return Ok(());
+    }
+    let new = format!("{VERSION}.new");
+    let written = File::create(&new).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, VERSION)?;
+        File::open("/")?.sync_all()
+    });
+    written.cannot(format_args!("write {VERSION}"))
+}
+
+/// Returns the path of a volume. Rejects links, which a service can create in a volume that contains another one.
+pub(super) fn path_of(source: &str) -> Result<PathBuf> {
+    let path = Path::new(VOLUMES).join(source);
+    match path.ancestors().find(|part| part.is_symlink()) {
+        Some(link) => Err(format!("cannot mount the link {}: remove it", link.display())),
+        None => Ok(path),
+    }
+}
+
+/// Creates the volumes that do not exist yet, outer ones first. No service may run.
+pub(super) fn create_missing(plan: &Plan) -> Result<()> {
+    let mut missing: BTreeMap<String, Content> = BTreeMap::new();
+    for name in plan.app.start_order() {
+        let (service, image) = plan.service(name)?;
+        for mount in image.mounts(name, service) {
+            let is_data = matches!(mount.kind, MountKind::Volume | MountKind::Folder);
+            if !is_data || path_of(&mount.source)?.exists() {
+                continue;
+            }
+            let is_folder_of_project = mount.kind == MountKind::Folder;
+            let original = image.resolve(&mount.target).filter(|_| !is_folder_of_project);
+            let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
+            let new =
+                Content { original, is_folder_of_project, owner: (account.user, account.group) };
+            if missing.get(&mount.source).is_none_or(|first| first.rank() < new.rank()) {
+                missing.insert(mount.source, new);
+            }
+        }
+    }
+    let values = plan.private_values()?;
+    for (source, content) in &missing {
+        // An outer volume may have brought it.
+        let path = path_of(source)?;
+        if !path.exists() {
+            create(&path, source, content, &values)
+                .cannot(format_args!("create the volume `{source}`"))?;
+        }
+    }
+    Ok(())
+}
+
+fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) -> io::Result<()> {
+    let (parent, new) = (path.parent().unwrap_or(path), path.with_file_name(UNFINISHED));
+    fs::create_dir_all(parent)?;
+    remove(&new).map_err(io::Error::other)?;
+    let about = fs::metadata(parent)?;
+    let chmod = |mode| as_owner((about.uid(), about.gid()), || set_mode(parent, mode));
+    chmod(about.mode() | 0o777)?;
+    let filled = match &content.original {
+        Some(original) => copy(original, &new),
+        None if content.is_folder_of_project && has_files(values, source) => {
+            write_files(values, source, &new, content.owner)
+        }
+        None => as_owner(content.owner, || fs::create_dir(&new)),
+    };
+    chmod(about.mode())?;
+    filled?;
+    let parent = File::open(parent)?;
+    if content.rank().0 || content.is_folder_of_project || new.is_file() {
+        rustix::fs::syncfs(&parent)?;
+    }
+    fs::rename(&new, path)?;
+    parent.sync_all()
+}
+
+/// Runs work whose new files belong to `owner`. On zfs-fuse, the root of a grain can neither change an owner nor write
+/// to the folders of other users. So files are created by their owner, in folders that are open to all at that time.
+fn as_owner<T>((user, group): Owner, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let before = capabilities(None)?;
+    let switch = |(user, group): Owner| {
+        setfsgid(Gid::from_raw(group));
+        setfsuid(Uid::from_raw(user));
+        set_capabilities(None, before)
+    };
+    switch((user, group))?;
+    // These calls return the previous id, and no error.
+    let is_switched = setfsuid(Uid::from_raw(user)).as_raw() == user
+        && setfsgid(Gid::from_raw(group)).as_raw() == group;
+    let result = if is_switched {
+        work()
+    } else {
+        let why = format!("the grain lacks the ids {user}:{group}: raise `resources.ids`");
+        Err(io::Error::other(why))
+    };
+    switch(ROOT)?;
+    result
+}
+
+fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    fs::set_permissions(path, Permissions::from_mode(mode & 0o7777))
+}
+
+/// Copies folders, files and links with their owners, modes and times. Follows no link.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let about = fs::symlink_metadata(from)?;
+    let owner = (about.uid(), about.gid());
+    let finish = |file: File| {
+        file.set_times(FileTimes::new().set_modified(about.modified()?))?;
+        file.set_permissions(about.permissions())
+    };
+    if about.is_dir() {
+        as_owner(owner, || fs::create_dir(to).and_then(|()| set_mode(to, 0o777)))?;
+        let names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
+        for name in names.collect::<io::Result<Vec<_>>>()? {
+            copy(&from.join(&name), &to.join(&name))?;
+        }
+        as_owner(owner, || finish(File::open(to)?))
+    } else if about.is_symlink() {
+        let target = fs::read_link(from)?;
+        as_owner(owner, || symlink(target, to))
+    } else if about.is_file() {
+        let mut original = File::open(from)?;
+        as_owner(owner, || {
+            let mut file = File::create_new(to)?;
+            io::copy(&mut original, &mut file)?;
+            finish(file)
+        })
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns whether the secret has a file with this path, or below it.
+pub(super) fn has_files(values: &PrivateValues, source: &str) -> bool {
+    values.files.keys().any(|name| Path::new(name).starts_with(source))
+}
+
+/// Writes the file `source` of the secret to `to`, or the files below `source` into the new folder `to`.
+pub(super) fn write_files(
+    values: &PrivateValues,
+    source: &str,
+    to: &Path,
+    owner: Owner,
+) -> io::Result<()> {
+    for (name, file) in values.files.iter().filter(|(name, _)| is_volume_path(name)) {
+        let Ok(rest) = Path::new(name).strip_prefix(source) else { continue };
+        let path = if name == source { to.to_owned() } else { to.join(rest) };
+        let content = base64::engine::general_purpose::STANDARD.decode(&file.base64);
+        let content = content.map_err(|_| io::Error::other(format!("`{name}` is not Base64")))?;
+        as_owner(owner, || {
+            path.parent().map_or(Ok(()), fs::create_dir_all)?;
+            fs::write(&path, content)?;
+            set_mode(&path, file.mode & 0o777)
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,431 @@
+//! Tests the supervisor of applications with real LXC and crun. Each service has a busybox root.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use scrap_host::app::{INSIDE, PROGRAM, Plan, PlannedImage, stage};
+use scrap_host::net::{GATEWAY4, Interface};
+use scrap_host::runtime::{
+    Activity, Exec, Listener, Mount, Runtime, ServiceState, Start, StopOutcome, System, Window,
+};
+use scrap_schema::spec::app::{ALL_SERVICES, App};
+use scrap_schema::unit::{Bytes, Span};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::bench::{Bench as _, WEB, start, wait_until};
+use crate::container::{LxcBench, contained, exec};
+
+/// A program that runs until it gets SIGTERM.
+const IDLE: &str = "trap 'exit 0' TERM; sleep 1000 & wait";
+
+mod contained_tests {
+    super::contained! {
+        services_start_in_order_and_stop_in_reverse
+        services_reach_each_other_and_publish_ports
+        published_port_shows_the_address_of_the_client
+        volumes_are_filled_once
+        failed_service_restarts_alone
+        service_that_cannot_start_fails_the_application
+        exec_runs_in_the_service_and_ends_with_its_client
+        service_has_its_limits_and_permissions
+    }
+}
+
+struct AppBench {
+    lxc: LxcBench,
+    plan: Plan,
+    interface: Option<Interface>,
+}
+
+fn script(text: &str) -> Value {
+    json!(["sh", "-c", text])
+}
+
+fn shift_owners(path: &Path, base: u32) {
+    let about = fs::symlink_metadata(path).unwrap();
+    if about.uid() < base {
+        lchown(path, Some(base + about.uid()), Some(base + about.gid())).unwrap();
+    }
+    if about.is_dir() {
+        fs::read_dir(path).unwrap().for_each(|entry| shift_owners(&entry.unwrap().path(), base));
+    }
+}
+
+impl AppBench {
+    /// Creates the roots. The key `config` of a service is the configuration of its image.
+    async fn new(mut services: Value) -> Self {
+        let lxc = LxcBench::new().await;
+        fs::remove_dir_all(lxc.data()).unwrap();
+        fs::create_dir(lxc.data()).unwrap();
+        let mut images = std::collections::BTreeMap::new();
+        for (name, service) in services.as_object_mut().unwrap() {
+            let config = json!({"config": service.as_object_mut().unwrap().remove("config")});
+            service["image"] = json!("busybox");
+            images.insert(name.clone(), PlannedImage { root: format!("root-{name}"), config });
+            let bin = lxc.root.path().join(format!("app/root-{name}/bin"));
+            fs::create_dir_all(&bin).unwrap();
+            fs::copy("/bin/busybox", bin.join("busybox")).unwrap();
+            let tools = "sh sleep cat echo id grep httpd wget nc touch test ps stty true";
+            tools.split(' ').for_each(|tool| symlink("busybox", bin.join(tool)).unwrap());
+        }
+        let app: App =
+            serde_json::from_value(json!({"services": services, "secret": "values"})).unwrap();
+        let bench = Self { lxc, plan: Plan { app, images }, interface: None };
+        fs::create_dir(bench.path("secrets")).unwrap();
+        bench.set_secret(&json!({}));
+        bench
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.lxc.root.path().join(path)
+    }
+
+    fn set_secret(&self, values: &Value) {
+        fs::write(self.path("secrets/values"), values.to_string()).unwrap();
+    }
+
+    /// Adds a file to the image of a service.
+    fn add_file(&self, service: &str, path: &str, text: &str) -> PathBuf {
+        let path = self.path(&format!("app/root-{service}{path}"));
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    async fn start(&self, epoch: u64) {
+        let (folder, data, ids) = (self.path("app"), self.lxc.data(), self.lxc.ids);
+        self.plan
+            .images
+            .values()
+            .for_each(|image| shift_owners(&folder.join(&image.root), ids.base));
+        stage(&folder, &data, &crate::program("scrap-keeper"), &self.plan, ids.base).unwrap();
+        self.lxc.runtime.prepare(WEB, &data, ids).await.unwrap();
+        let mounts = vec![
+            Mount { source: folder, target: INSIDE.to_owned(), is_writable: true },
+            Mount::read_only("/usr", "/usr"),
+            Mount::read_only(self.path("secrets"), "/run/secrets"),
+        ];
+        let system = System { mounts, interface: self.interface.clone(), ..self.lxc.system() };
+        let order = start(&[PROGRAM, "supervise"], &data, epoch);
+        let order = Start { system: Some(system), memory: Bytes(512 << 20), ..order };
+        self.lxc.runtime.start(order).await.unwrap();
+    }
+
+    async fn log(&self) -> String {
+        String::from_utf8(self.lxc.runtime.logs(WEB, 0, None, 1 << 20).await.unwrap().text).unwrap()
+    }
+
+    async fn wait_for(&self, name: &str, activity: Activity, words: &str) {
+        let limit = Instant::now() + Duration::from_secs(30);
+        let is_it = |it: &ServiceState| {
+            it.name == name && it.activity == activity && it.words.contains(words)
+        };
+        loop {
+            let states = self.lxc.runtime.services(WEB).await;
+            if states.iter().flatten().any(is_it) {
+                return;
+            }
+            assert!(Instant::now() < limit, "{states:#?}\n{}", self.log().await);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    async fn start_and_wait(&self, epoch: u64) {
+        self.start(epoch).await;
+        self.wait_for(ALL_SERVICES, Activity::Active, "up").await;
+    }
+
+    async fn shell(&self, service: &str, text: &str) -> String {
+        let command = [PROGRAM, "service", "exec", service, "--", "sh", "-c", text];
+        let (output, code) = self.lxc.run_inside(&command).await;
+        assert_eq!(code, Some(0), "{text}: {output}");
+        output
+    }
+
+    async fn stop(&self) {
+        let outcome = self.lxc.runtime.stop(WEB, Span::from_secs(20)).await.unwrap();
+        assert_eq!(outcome, StopOutcome::Ended);
+        self.lxc.assert_gone();
+    }
+}
+
+async fn get(mut connection: TcpStream) -> String {
+    connection.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await.unwrap();
+    response.rsplit('\n').next().unwrap().to_owned()
+}
+
+fn web_server(port: u16) -> Value {
+    let ports = json!([{"port": port, "target": 80}]);
+    json!({"command": ["httpd", "-fv", "-h", "/www"], "user": "33", "ports": ports, "process": {"init": true}})
+}
+
+async fn services_start_in_order_and_stop_in_reverse() {
+    let check = json!({"Test": ["CMD-SHELL", "test -e /ready || { echo not yet; exit 1; }"]});
+    let bench = AppBench::new(json!({
+        "db": {"config": {
+            "Entrypoint": ["sh", "-c"], "Cmd": ["trap 'echo bye; exit' USR1; sleep 1000 & wait"],
+            "StopSignal": "SIGUSR1", "Healthcheck": check, "Volumes": null,
+        }},
+        "migrate": {"command": ["echo", "-n", "done"], "restart": "never", "dependsOn": {"db": "healthy"}},
+        "app": {"command": script(IDLE), "dependsOn": {"migrate": "completed"}},
+    }))
+    .await;
+    bench.start(1).await;
+    let words =
+        "db is starting (its check ended with exit status 1: not yet); migrate is waiting for db";
+    bench.wait_for(ALL_SERVICES, Activity::Changing, words).await;
+    bench.shell("db", "touch /ready").await;
+    bench.wait_for(ALL_SERVICES, Activity::Active, "up").await;
+    bench.stop().await;
+    let log = bench.log().await;
+    let lines = [
+        "scrap | db is healthy",
+        "migrate | done\n",
+        "started app",
+        "app has ended",
+        "stopping db",
+        "db | bye\n",
+    ];
+    let places = lines.map(|line| log.find(line));
+    assert!(places[0].is_some() && places.is_sorted(), "{log}");
+    let version: Value =
+        serde_json::from_slice(&fs::read(bench.lxc.rootfs().join("app.json")).unwrap()).unwrap();
+    assert_eq!(version["services"]["db"]["image"], "busybox");
+}
+
+async fn services_reach_each_other_and_publish_ports() {
+    let mut services = json!({
+        "a": web_server(8001),
+        "b": web_server(8002),
+        "own": web_server(8003),
+        "side": {"command": script(IDLE), "network": {"mode": "service:a"}},
+        "off": {"command": script(IDLE), "network": {"mode": "none"}},
+    });
+    services["a"]["network"] = json!({"hosts": {"grain": "host-gateway"}, "dns": ["127.0.0.9"]});
+    services["b"]["network"] =
+        json!({"aliases": ["second"], "sysctls": {"net.core.somaxconn": "77"}});
+    services["own"]["network"] = json!({"mode": "grain"});
+    let bench = AppBench::new(services).await;
+    for name in ["a", "b", "own"] {
+        bench.add_file(name, "/www/index.html", name);
+    }
+    bench.start_and_wait(1).await;
+    for (port, name) in [(8001, "a"), (8002, "b"), (8003, "own")] {
+        assert_eq!(bench.lxc.runtime.listener(WEB, port, None).await.unwrap(), Listener::Grain);
+        let addresses = vec!["::1".parse().unwrap(), IpAddr::V4(Ipv4Addr::LOCALHOST)];
+        assert_eq!(get(bench.lxc.runtime.connect(WEB, port, addresses).await.unwrap()).await, name);
+    }
+    for (from, to, name) in [
+        ("a", "second", "b"),
+        ("a", "grain:8001", "a"),
+        ("a", "grain:8002", "b"),
+        ("b", "own", "own"),
+        ("own", "a", "a"),
+        ("side", "127.0.0.1", "a"),
+    ] {
+        assert_eq!(bench.shell(from, &format!("wget -qO- http://{to}/")).await, name);
+    }
+    assert_eq!(
+        bench.shell("a", "cat /etc/hostname /etc/resolv.conf").await,
+        "a\nnameserver 127.0.0.9\n"
+    );
+    assert_eq!(bench.shell("b", "cat /proc/sys/net/core/somaxconn").await, "77\n");
+    bench.shell("off", "! grep eth0 /proc/net/dev").await;
+    bench.stop().await;
+}
+
+async fn published_port_shows_the_address_of_the_client() {
+    let mut bench = AppBench::new(json!({"web": web_server(8080)})).await;
+    let address = Ipv4Addr::new(10, 99, 45, 2);
+    bench.interface = Some(Interface {
+        host: "scr00000000a991".to_owned(),
+        guest: "eth0".to_owned(),
+        mac: [2, 0, 0, 0, 0xa9, 0x91],
+        v4: Some((address, 32)),
+        v6: None,
+        second: Vec::new(),
+        gateway4: Some(GATEWAY4),
+        gateway6: None,
+        name_servers: Vec::new(),
+    });
+    bench.add_file("web", "/www/index.html", "hello");
+    bench.start_and_wait(1).await;
+    let connection = TcpStream::connect((address, 8080)).await.unwrap();
+    let client = connection.local_addr().unwrap().ip();
+    assert_eq!(get(connection).await, "hello");
+    wait_until(async || bench.log().await.contains(&format!("{client}]"))).await;
+    assert_eq!(
+        get(bench.lxc.runtime.connect(WEB, 8080, vec![address.into()]).await.unwrap()).await,
+        "hello"
+    );
+    assert_eq!(bench.shell("web", &format!("wget -qO- http://{address}:8080/")).await, "hello");
+    let server = TcpListener::bind((client, 0)).await.unwrap();
+    let call = format!("nc {client} {}", server.local_addr().unwrap().port());
+    let (_, peer) =
+        tokio::join!(bench.shell("web", &call), async { server.accept().await.unwrap().1 });
+    assert_eq!(peer.ip(), address);
+    bench.stop().await;
+}
+
+async fn volumes_are_filled_once() {
+    let mount = |kind, source, target| json!({"kind": kind, "source": source, "target": target});
+    let mounts = [
+        mount("volume", "data", "/data"),
+        mount("folder", "site", "/site"),
+        mount("project", "site/page", "/etc/page"),
+        mount("tmpfs", "", "/tmp"),
+        mount("time-zone", "", "/etc/localtime"),
+    ];
+    let bench = AppBench::new(json!({
+        "a": {"command": script(IDLE), "mounts": [mount("volume", "data", "/other")]},
+        "b": {
+            "command": script(IDLE), "mounts": mounts, "env": {"KEY": "${KEY}\n$$"},
+            "process": {"readOnly": true}, "config": {"User": "www", "Volumes": {"/var/state/": {}}},
+        },
+    }))
+    .await;
+    let file = bench.add_file("b", "/real/first", "image\n");
+    for path in [&file, file.parent().unwrap()] {
+        lchown(path, Some(33), Some(34)).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o750)).unwrap();
+    }
+    let users = bench.add_file("b", "/etc/users", "www:x:33:34::/home/www:/bin/sh\n");
+    symlink("/etc/users", users.with_file_name("passwd")).unwrap();
+    symlink("/real", bench.path("app/root-b/data")).unwrap();
+    let secret = |page: &str| {
+        let file = json!({"mode": 0o600, "base64": base64::engine::general_purpose::STANDARD.encode(page)});
+        json!({"variables": {"KEY": "hidden"}, "files": {"site/page": file}})
+    };
+    bench.set_secret(&secret("old\n"));
+    bench.start_and_wait(1).await;
+    assert_eq!(bench.shell("a", "cat /other/first").await, "image\n");
+    assert_eq!(bench.shell("b", "echo \"$KEY\" $HOME; id -g").await, "hidden\n$ /home/www\n34\n");
+    bench.shell("b", "echo changed >/data/first && echo kept >/var/state/x && touch /tmp/x").await;
+    bench.shell("b", "grep ' / [^ ]* ro,' /proc/mounts").await;
+    bench.stop().await;
+    let about = fs::metadata(bench.lxc.rootfs().join("volumes/data")).unwrap();
+    assert_eq!((about.uid() - bench.lxc.ids.base, about.mode() & 0o777), (33, 0o750));
+    assert!(bench.lxc.rootfs().join("volumes/.image/b/var/state/x").exists());
+    bench.set_secret(&secret("new\n"));
+    bench.start_and_wait(2).await;
+    let text = bench
+        .shell("b", "cat /data/first /var/state/x /site/page /etc/page; test ! -e /tmp/x")
+        .await;
+    assert_eq!(text, "changed\nkept\nold\nnew\n");
+    bench.stop().await;
+}
+
+async fn failed_service_restarts_alone() {
+    let health =
+        json!({"command": ["test", "!", "-e", "/dev/shm/sick"], "every": "100ms", "retries": 2});
+    let bench = AppBench::new(json!({
+        "calm": {"command": script(IDLE)},
+        "sick": {"command": script(IDLE), "health": health},
+        "crash": {"command": script("exit 3")},
+    }))
+    .await;
+    bench.start(1).await;
+    let starts =
+        async |name| bench.log().await.matches(&format!("scrap | started {name}\n")).count();
+    bench.wait_for("sick", Activity::Active, "healthy").await;
+    bench.shell("sick", "touch /dev/shm/sick").await;
+    wait_until(async || starts("sick").await == 2).await;
+    bench
+        .wait_for(
+            ALL_SERVICES,
+            Activity::Failed,
+            "crash is failing (3 ends in a row, the last: exit status 3)",
+        )
+        .await;
+    assert_eq!(starts("calm").await, 1);
+    bench.lxc.runtime.restart_service(WEB, "calm").await.unwrap();
+    wait_until(async || starts("calm").await == 2).await;
+    let error = bench.lxc.runtime.restart_service(WEB, "other").await.unwrap_err();
+    assert!(format!("{error:?}").contains("only: calm, crash, sick"), "{error:?}");
+    bench.stop().await;
+}
+
+async fn service_that_cannot_start_fails_the_application() {
+    let bench = AppBench::new(json!({
+        "absent": {"command": ["/bin/absent"]},
+        "stranger": {"command": ["true"], "user": "stranger"},
+        "once": {"command": script("exit 4"), "restart": "never"},
+        "slow": {"command": script(IDLE), "health": {"command": ["sleep", "1000"], "timeout": "200ms"}},
+    }))
+    .await;
+    bench.start(1).await;
+    for words in [
+        "`/bin/absent` not found",
+        "the image has no user `stranger`",
+        "once is failed (exit status 4)",
+        "longer than 200ms",
+    ] {
+        bench.wait_for(ALL_SERVICES, Activity::Failed, words).await;
+    }
+    for (name, words) in
+        [("once", "does not run"), ("other", "no service `other`"), ("", "`--service`")]
+    {
+        let (text, code) =
+            bench.lxc.run_inside(&[PROGRAM, "service", "exec", name, "--", "true"]).await;
+        assert!(
+            code == Some(125) && text.contains(words) && text.contains("absent, once"),
+            "{text}"
+        );
+    }
+    bench.stop().await;
+}
+
+async fn exec_runs_in_the_service_and_ends_with_its_client() {
+    let bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+    bench.start_and_wait(1).await;
+    let order = |text| {
+        exec(&[
+            PROGRAM, "service", "exec", "--user", "7:8", "--env", "A=b", "", "--", "sh", "-c", text,
+        ])
+    };
+    let spawn = async |order| bench.lxc.runtime.exec(order).await.unwrap();
+    let mut child = spawn(order("cat; id -u; echo $A >&2; exit 9")).await.child;
+    child.stdin.take().unwrap().write_all(b"in\n").await.unwrap();
+    let output = child.wait_with_output().await.unwrap();
+    assert_eq!(
+        (&*output.stdout, &*output.stderr, output.status.code()),
+        (&b"in\n7\n"[..], &b"b\n"[..], Some(9))
+    );
+    let tty = Some(Window { rows: 31, columns: 97 });
+    let mut shell = spawn(Exec { tty, ..order("stty size </dev/tty; exit 5") }).await;
+    let mut text = String::new();
+    shell.terminal.take().unwrap().read_to_string(&mut text).await.unwrap();
+    assert_eq!((text.trim(), shell.child.wait().await.unwrap().code()), ("31 97", Some(5)));
+    let sleeper = spawn(order("sleep 777; true")).await;
+    wait_until(async || bench.shell("", "ps").await.contains("sleep 777")).await;
+    drop(sleeper);
+    wait_until(async || !bench.shell("", "ps").await.contains("sleep 777")).await;
+    bench.stop().await;
+}
+
+async fn service_has_its_limits_and_permissions() {
+    let process = json!({
+        "memory": "64MiB", "pids": 30, "cpu": 0.5, "shmSize": "1MiB", "noNewPrivileges": true,
+        "capDrop": ["ALL"], "capAdd": ["net_admin", "SYS_MODULE"], "ulimits": {"nofile": [100, 200], "memlock": [-1, -1]},
+    });
+    let bench = AppBench::new(json!({"one": {"command": script(IDLE), "process": process}})).await;
+    bench.start_and_wait(1).await;
+    let text = bench.shell("one", "cat /proc/1/status /proc/mounts; echo files $(ulimit -n)").await;
+    for part in ["CapEff:\t0000000000001000", "NoNewPrivs:\t1", "size=1024k", "files 100\n"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    let limits = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes pids.max pids/pids.max 2>&-; true";
+    assert_eq!(bench.shell("one", limits).await, "67108864\n30\n");
+    assert!(bench.log().await.contains("scrap | one runs without SYS_MODULE"));
+    let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; do test -w $it && exit 1; done; true";
+    assert_eq!(bench.lxc.run_inside(&["sh", "-c", raise]).await.1, Some(0));
+    bench.stop().await;
+}
