@@ -67,7 +67,7 @@ pub(crate) fn main() -> Option<ExitCode> {
         ["service", "init"] => commands::init(),
         _ => Err(commands::USAGE.to_owned()),
     };
-    Some(result.map_or_else(report, |()| ExitCode::SUCCESS))
+    Some(result.unwrap_or_else(report))
 }
 
 fn report(error: String) -> ExitCode {

@@ -345,6 +345,8 @@ async fn failed_service_restarts_alone() {
             "crash is failing (3 ends in a row, the last: exit status 3)",
         )
         .await;
+    bench.lxc.runtime.restart_service(WEB, ALL_SERVICES).await.unwrap();
+    wait_until(async || starts("crash").await > 3).await;
     assert_eq!(starts("calm").await, 1);
     bench.lxc.runtime.restart_service(WEB, "calm").await.unwrap();
     wait_until(async || starts("calm").await == 2).await;

@@ -1,18 +1,22 @@
-//! The commands of `scrap-keeper service`. Most of them become crun, so the supervisor neither waits for crun nor keeps
-//! the secret in its memory.
+//! The commands of `scrap-keeper service`. They are processes of their own, so the supervisor neither waits for crun
+//! nor expands the values of the secret.
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{ExitCode, Stdio};
 
 use nix::sys::signal::{SigSet, Signal, kill};
+use rustix::fs::{Mode, OFlags};
 use rustix::process::WaitOptions;
+use rustix::termios::{tcgetwinsize, tcsetwinsize};
 use serde_json::{Value, json};
 
 use super::bundle::Bundle;
-use super::{Context as _, RUN, Result, SOCKET, crun, folder_of, limits, remove, write};
+use super::{
+    Context as _, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of, limits, read_pid, remove, write,
+};
 use crate::Plan;
 
 pub(super) const USAGE: &str =
@@ -26,23 +30,23 @@ pub(super) fn exec_file(client: u32, extension: &str) -> PathBuf {
 }
 
 /// Starts a service in the background. Its first process becomes a child of the supervisor.
-pub(super) fn run(name: &str) -> Result<()> {
-    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o22));
+pub(super) fn run(name: &str) -> Result<ExitCode> {
     Bundle::new(&Plan::load()?, name)?.write()?;
     remove(&Path::new(RUN).join("crun").join(name))?;
     let (mut crun, folder) = (crun(), folder_of(name));
     crun.args(["run", "--detach", "--no-new-keyring", "--pid-file"]).arg(folder.join("pid"));
-    become_crun(name, crun.arg("--bundle").arg(folder))
+    enter(name)?;
+    Err(crun.arg("--bundle").arg(folder).arg(name).exec()).cannot("run `crun`")
 }
 
 /// Runs the health check of a service once.
-pub(super) fn check(name: &str) -> Result<()> {
+pub(super) fn check(name: &str) -> Result<ExitCode> {
     let plan = Plan::load()?;
     let bundle = Bundle::new(&plan, name)?;
     run_inside(name, &bundle.process(&bundle.check_command()?, None, &[], false)?)
 }
 
-pub(super) fn exec(mut words: &[&str]) -> Result<()> {
+pub(super) fn exec(mut words: &[&str]) -> Result<ExitCode> {
     let (mut user, mut env) = (None, Vec::new());
     let (name, command) = loop {
         match words {
@@ -58,9 +62,7 @@ pub(super) fn exec(mut words: &[&str]) -> Result<()> {
     let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
     let terminal = io::stdin().is_terminal();
     let mut process = Bundle::new(&plan, name)?.process(&command, user, &env, terminal)?;
-    if let (Ok(size), Some(process)) =
-        (rustix::termios::tcgetwinsize(io::stdin()), process.as_object_mut())
-    {
+    if let (Ok(size), Some(process)) = (tcgetwinsize(io::stdin()), process.as_object_mut()) {
         process
             .insert("consoleSize".to_owned(), json!({"height": size.ws_row, "width": size.ws_col}));
     }
@@ -88,30 +90,48 @@ fn request(line: &str) -> Result<UnixStream> {
     Ok(socket)
 }
 
-fn run_inside(name: &str, process: &Value) -> Result<()> {
-    // The process would outlive a crun that is killed. So crun inherits a connection, at whose end the supervisor kills
-    // the process and removes the files.
+fn run_inside(name: &str, process: &Value) -> Result<ExitCode> {
+    // The program would outlive this process. When the connection ends, the supervisor kills it and removes the files.
     let client = std::process::id();
-    let socket = request(&format!("exec {client}"))?;
-    rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::empty()).cannot("keep a socket open")?;
-    write(&exec_file(client, "json"), process.to_string())?;
+    let _connection = request(&format!("exec {client}"))?;
+    let (description, pid_file) = (exec_file(client, "json"), exec_file(client, "pid"));
+    write(&description, process.to_string())?;
+    enter(name)?;
     let mut crun = crun();
-    crun.args(["exec", "--process"]).arg(exec_file(client, "json")).stdin(Stdio::inherit());
-    become_crun(name, crun.arg("--pid-file").arg(exec_file(client, "pid")))
+    crun.args(["exec", "--process"]).arg(description).arg("--pid-file").arg(&pid_file).arg(name);
+    let mut child = crun.stdin(Stdio::inherit()).spawn().cannot("run `crun`")?;
+    let signals: SigSet = [Signal::SIGCHLD, Signal::SIGWINCH].into_iter().collect();
+    signals.thread_block().cannot("block signals")?;
+    loop {
+        if let Some(status) = child.try_wait().cannot("wait for `crun`")? {
+            let code = status.code().and_then(|code| u8::try_from(code).ok());
+            return Ok(ExitCode::from(code.unwrap_or(OWN_ERROR)));
+        }
+        if signals.wait() == Ok(Signal::SIGWINCH) {
+            copy_window_size(&pid_file);
+        }
+    }
 }
 
-fn become_crun(name: &str, crun: &mut Command) -> Result<()> {
+/// Passes a new size to the terminal of a program, which older versions of crun omit.
+fn copy_window_size(pid_file: &Path) -> Option<()> {
+    let path = format!("/proc/{}/fd/0", read_pid(pid_file)?);
+    let terminal = rustix::fs::open(path, OFlags::NOCTTY | OFlags::NONBLOCK, Mode::empty()).ok()?;
+    tcsetwinsize(terminal, tcgetwinsize(io::stdin()).ok()?).ok()
+}
+
+/// Prepares this process to start crun.
+fn enter(name: &str) -> Result<()> {
     limits::enter(name)?;
     // The supervisor blocks signals, which its children inherit.
-    SigSet::all().thread_unblock().cannot("unblock signals")?;
-    Err(crun.arg(name).exec()).cannot("run `crun`")
+    SigSet::all().thread_unblock().cannot("unblock signals")
 }
 
-pub(super) fn restart(name: &str) -> Result<()> {
+pub(super) fn restart(name: &str) -> Result<ExitCode> {
     let mut answer = String::new();
     request(&format!("restart {name}"))?.read_to_string(&mut answer).cannot("read the answer")?;
     if answer == STARTED {
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
     // The runtime of the node reads only stdout.
     let _ =
@@ -121,7 +141,7 @@ pub(super) fn restart(name: &str) -> Result<()> {
 
 /// Runs as the first process in the namespace of a service with `init`. It has the files of the grain, because the
 /// image may lack the libraries of this program.
-pub(super) fn init() -> Result<()> {
+pub(super) fn init() -> Result<ExitCode> {
     let signals = SigSet::all();
     signals.thread_block().cannot("block signals")?;
     loop {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus};
+use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus, getpgid};
 use scrap_schema::spec::app::ALL_SERVICES;
 
 use super::commands::{STARTED, exec_file};
@@ -49,10 +49,10 @@ enum Request {
 }
 
 pub(super) fn main() -> ExitCode {
-    let ended = receive_signals().and_then(|signals| match Supervisor::new() {
+    let ended = receive_signals().map(|signals| match Supervisor::new() {
         Ok(supervisor) => {
             supervisor.run(&signals);
-            Ok(ExitCode::SUCCESS)
+            ExitCode::SUCCESS
         }
         Err(error) => {
             log(&error);
@@ -64,7 +64,7 @@ pub(super) fn main() -> ExitCode {
             while !is_asked_to_end(&signals) && Instant::now() < until {
                 wait([signals.as_fd()].into_iter(), Some(until));
             }
-            Ok(ExitCode::FAILURE)
+            ExitCode::FAILURE
         }
     });
     ended.unwrap_or_else(super::report)
@@ -232,8 +232,15 @@ impl Supervisor {
                 (Request::Unread, Some(("exec", pid))) => {
                     *request = Request::Exec(pid.parse().unwrap_or(0))
                 }
+                // The agent requests this if the health check of the application fails for too long.
+                (Request::Unread, Some(("restart", ALL_SERVICES))) => {
+                    let is_down = |unit: &&mut Unit| unit.state(None).activity != Activity::Active;
+                    self.units.iter_mut().filter(is_down).for_each(|unit| unit.must_restart = true);
+                    let _ = socket.write_all(STARTED.as_bytes());
+                    return false;
+                }
                 (Request::Unread, Some(("restart", name))) => {
-                    let units = self.units.iter_mut().filter(|unit| is_named(unit, name));
+                    let units = self.units.iter_mut().filter(|unit| unit.name == name);
                     units.for_each(|unit| unit.must_restart = true);
                     *request = Request::Restart(name.to_owned());
                 }
@@ -260,34 +267,25 @@ impl Supervisor {
 
     /// Returns the answer to a restart, unless it is still in progress.
     fn restart_result(&self, name: &str) -> Option<String> {
-        let mut answer = None;
-        for unit in self.units.iter().filter(|unit| is_named(unit, name)) {
-            if let Some(other) = self.awaited(unit).filter(|_| unit.is_waiting()) {
-                return Some(format!("service `{}` waits for `{other}`", unit.name));
-            }
-            if unit.must_restart || unit.is_launching() {
-                return None;
-            }
-            if let Some(why) = &unit.start_error {
-                return Some(format!("cannot start `{}`: {why}", unit.name));
-            }
-            answer = Some(STARTED.to_owned());
+        let Some(unit) = self.units.iter().find(|unit| unit.name == name) else {
+            let all: Vec<&str> = self.units.iter().map(|unit| unit.name.as_str()).collect();
+            return Some(format!("there is no service `{name}`, only: {}", all.join(", ")));
+        };
+        match (self.awaited(unit).filter(|_| unit.is_waiting()), &unit.start_error) {
+            (Some(other), _) => Some(format!("service `{name}` waits for `{other}`")),
+            _ if unit.must_restart || unit.is_launching() => None,
+            (None, Some(why)) => Some(format!("cannot start `{name}`: {why}")),
+            (None, None) => Some(STARTED.to_owned()),
         }
-        let all: Vec<&str> = self.units.iter().map(|unit| unit.name.as_str()).collect();
-        answer.or_else(|| Some(format!("there is no service `{name}`, only: {}", all.join(", "))))
     }
 }
 
-fn is_named(unit: &Unit, name: &str) -> bool {
-    unit.name == name || name == ALL_SERVICES
-}
-
-/// Cleans up after a crun that has run a program in a service. If the program still runs, crun was killed.
+/// Cleans up after a client that has run a program in a service. If the program still runs, the client was killed.
 fn end_exec(client: u32) {
-    let program = read_pid(&exec_file(client, "pid"));
-    if let Some(pid) = program.filter(|pid| rustix::process::test_kill_process(*pid).is_ok()) {
-        let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+    // crun has put the program into a process group of its own.
+    let group = read_pid(&exec_file(client, "pid")).and_then(|pid| getpgid(Some(pid)).ok());
+    if let Some(group) = group.filter(|group| !group.is_init()) {
+        let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
     }
     for extension in ["json", "pid"] {
         let _ = fs::remove_file(exec_file(client, extension));

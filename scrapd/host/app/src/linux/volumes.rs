@@ -92,6 +92,9 @@ pub(super) fn create_missing(plan: &Plan) -> Result<()> {
             }
         }
     }
+    if missing.is_empty() {
+        return Ok(());
+    }
     let values = plan.private_values()?;
     for (source, content) in &missing {
         // An outer volume may have brought it.

@@ -84,6 +84,8 @@ pub(super) struct Description<'a> {
     pub(super) machine: &'a HostFeatures,
     /// Whether lxcfs runs on this machine.
     pub(super) lxcfs: bool,
+    /// Whether LXC mounts the cgroups of the container.
+    pub(super) mounts_cgroups: bool,
 }
 
 /// The configuration, line by line.
@@ -234,9 +236,10 @@ impl Description<'_> {
 
     fn security_options(&self, lines: &mut Lines) -> Result<(), InvalidValue> {
         lines.add("lxc.autodev", 1);
-        // Without `force`, LXC leaves the cgroups to the init, and only systemd mounts them. crun and Docker need them.
-        // The files with the limits of the grain belong to the root of the node.
-        lines.add("lxc.mount.auto", "proc:mixed sys:ro cgroup:mixed:force");
+        // Without `force`, LXC leaves the cgroups to the init. crun and Docker need them. The files with the limits of
+        // the grain belong to the root of the node.
+        let force = if self.mounts_cgroups { ":force" } else { "" };
+        lines.add("lxc.mount.auto", format_args!("proc:mixed sys:ro cgroup:mixed{force}"));
         for mount in MOUNTS {
             lines.add("lxc.mount.entry", mount);
         }

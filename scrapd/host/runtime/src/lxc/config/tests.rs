@@ -51,6 +51,7 @@ fn text(
         system,
         machine: &HostFeatures::with(unified),
         lxcfs: true,
+        mounts_cgroups: true,
     };
     description.text()
 }
@@ -92,6 +93,7 @@ fn unenforceable_limit_is_rejected() {
         system: &system("web", "sg1"),
         machine: &HostFeatures::default(),
         lxcfs: false,
+        mounts_cgroups: true,
     };
     let refused = description.text().unwrap_err().to_string();
     assert!(refused.contains("memory") && refused.contains("controller"), "{refused}");
@@ -117,6 +119,7 @@ fn replaced_limits_are_those_of_a_new_configuration() {
             system: &new_system,
             machine: &machine,
             lxcfs: true,
+            mounts_cgroups: true,
         };
         let files = limit_files(limits, &[0, 2], &machine).unwrap();
         let replaced = replace_limits(&old, limits.memory, &files);
@@ -141,6 +144,7 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
             system: &system,
             machine: &machine,
             lxcfs,
+            mounts_cgroups: true,
         };
         description.text().unwrap()
     };
