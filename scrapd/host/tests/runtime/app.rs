@@ -402,10 +402,14 @@ async fn exec_runs_in_the_service_and_ends_with_its_client() {
         (&b"in\n7\n"[..], &b"b\n"[..], Some(9))
     );
     let tty = Some(Window { rows: 31, columns: 97 });
-    let mut shell = spawn(Exec { tty, ..order("stty size </dev/tty; exit 5") }).await;
+    // crun 1.8 sets the size only after it has started the program.
+    let wait = "until stty size </dev/tty 2>&1 | grep '31 97'; do :; done; exit 5";
+    let mut shell = spawn(Exec { tty, ..order(wait) }).await;
     let mut text = String::new();
-    shell.terminal.take().unwrap().read_to_string(&mut text).await.unwrap();
-    assert_eq!((text.trim(), shell.child.wait().await.unwrap().code()), ("31 97", Some(5)));
+    let read = shell.terminal.as_mut().unwrap().read_to_string(&mut text);
+    tokio::time::timeout(Duration::from_secs(30), read).await.unwrap().unwrap();
+    assert!(text.contains("31 97"), "{text}");
+    assert_eq!(shell.child.wait().await.unwrap().code(), Some(5));
     let sleeper = spawn(order("sleep 777; true")).await;
     wait_until(async || bench.shell("", "ps").await.contains("sleep 777")).await;
     drop(sleeper);
@@ -416,7 +420,8 @@ async fn exec_runs_in_the_service_and_ends_with_its_client() {
 async fn service_has_its_limits_and_permissions() {
     let process = json!({
         "memory": "64MiB", "pids": 30, "cpu": 0.5, "shmSize": "1MiB", "noNewPrivileges": true,
-        "capDrop": ["ALL"], "capAdd": ["net_admin", "SYS_MODULE"], "ulimits": {"nofile": [100, 200], "memlock": [-1, -1]},
+        "capDrop": ["ALL"], "capAdd": ["net_admin", "SYS_MODULE"],
+        "ulimits": {"nofile": [100, 200], "memlock": [-1, -1]},
     });
     let bench = AppBench::new(json!({"one": {"command": script(IDLE), "process": process}})).await;
     bench.start_and_wait(1).await;
@@ -427,7 +432,8 @@ async fn service_has_its_limits_and_permissions() {
     let limits = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes pids.max pids/pids.max 2>&-; true";
     assert_eq!(bench.shell("one", limits).await, "67108864\n30\n");
     assert!(bench.log().await.contains("scrap | one runs without SYS_MODULE"));
-    let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; do test -w $it && exit 1; done; true";
+    let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; \
+        do test -w $it && exit 1; done; true";
     assert_eq!(bench.lxc.run_inside(&["sh", "-c", raise]).await.1, Some(0));
     bench.stop().await;
 }

@@ -224,7 +224,7 @@ impl Network {
             }
         }
         let (v4, v6) = (format!("{}/{}", self.subnet, self.prefix), format!("{SUBNET6}/96"));
-        // Answers to the loopback interface, and to a neighbour on the bridge, must pass the grain to be translated back.
+        // Answers to the loopback interface or to a neighbour must pass the grain, which translates them back.
         // `route_localnet` must not let services reach what only listens on the loopback interface of the grain.
         format!(
             r#"table inet services {{

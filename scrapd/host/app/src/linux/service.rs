@@ -171,7 +171,7 @@ impl Unit {
         }
     }
 
-    /// Does the work that is due. `can_start` states whether its dependencies are met, `is_ending` whether the grain stops.
+    /// Does the work that is due. `can_start`: its dependencies are met. `is_ending`: the grain stops.
     pub(super) fn advance(&mut self, can_start: bool, is_ending: bool) {
         let now = Instant::now();
         match self.phase {

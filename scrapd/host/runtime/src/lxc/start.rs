@@ -85,7 +85,7 @@ impl Containers {
         })
     }
 
-    /// Returns whether LXC mounts the cgroups of a container. systemd mounts them itself, in the version that it supports.
+    /// Returns whether LXC mounts the cgroups of a container. systemd mounts them itself, and chooses their version.
     /// With cgroup v1, the mount adds a writable tmpfs at `/sys/fs/cgroup`, so only applications get it.
     fn mounts_cgroups(&self, start: &Start) -> bool {
         let program = start.command.first().map_or(INIT, String::as_str);
