@@ -25,6 +25,7 @@ mod backups;
 mod bodies;
 mod file_mode;
 mod grains;
+mod images;
 mod join;
 mod lease;
 mod login;
@@ -53,6 +54,7 @@ pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
 };
 
+pub use images::{ImageView, PrunedView, PullBody, PullEvent};
 pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
@@ -460,6 +462,9 @@ pub struct ExecBody {
     /// The user inside the grain that runs the program. The default is root.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The service of an application in which the program runs. It can be left out if there is only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
 }
 
 /// How a program ended that was started by `exec`.

@@ -140,6 +140,12 @@ impl GrainSpec {
         self.resources.pids.unwrap_or(if self.template.is_isolated() { PIDS_OF_SYSTEM } else { 0 })
     }
 
+    /// Returns the processor architecture of an application.
+    #[must_use]
+    pub fn architecture(&self) -> Option<&str> {
+        self.app.as_ref()?.architecture.as_deref()
+    }
+
     /// Returns the number of user and group ids of a container.
     #[must_use]
     pub fn ids(&self) -> u32 {

@@ -1,6 +1,7 @@
 //! Defines the command line as clap types. Contains no defaults from the environment, no I/O and no decisions.
 
 mod access;
+mod app;
 mod backup;
 mod cluster;
 mod context;
@@ -18,6 +19,7 @@ use scrap_schema::kind;
 use scrap_schema::unit::Span;
 
 pub(crate) use access::*;
+pub(crate) use app::*;
 pub(crate) use backup::*;
 pub(crate) use cluster::*;
 pub(crate) use context::*;
@@ -188,8 +190,8 @@ pub(crate) enum ScrapctlCommand {
     #[command(visible_alias = "show")]
     Info(GrainArgs),
     /// Create a grain and start it
-    Launch(LaunchArgs),
-    /// Create and change objects from manifests, all in one change
+    Launch(Box<LaunchArgs>),
+    /// Create and change objects from manifests and compose files, all in one change
     Apply(ApplyArgs),
     /// Show what `apply` would change; exit status 1 if there are changes
     Diff(DiffArgs),
@@ -211,7 +213,7 @@ pub(crate) enum ScrapctlCommand {
     /// Stop grains and keep them stopped
     Stop(GrainsWaitArgs),
     /// Stop grains and start them again on the same node
-    Restart(GrainsWaitArgs),
+    Restart(RestartArgs),
     /// Postpone restarts because of failed health checks while you work on a grain
     Maintenance(MaintenanceArgs),
     /// Print the output of a grain's program
@@ -264,6 +266,12 @@ pub(crate) enum ScrapctlCommand {
     /// Manage templates, the base images of grains
     #[command(subcommand)]
     Template(TemplateCommand),
+    /// Check compose files; `apply` runs them
+    #[command(subcommand)]
+    Compose(ComposeCommand),
+    /// List and prune the OCI images of applications
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage networks, the address ranges of grains
     #[command(subcommand)]
     Network(ObjectCommand<kind::Networks>),
@@ -322,6 +330,7 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
             | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
             | ScrapctlCommand::Network(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
+            | ScrapctlCommand::Image(ImageCommand::Ls(_))
             | ScrapctlCommand::Secret(SecretCommand::Ls(_))
             | ScrapctlCommand::Token(TokenCommand::Ls(_))
             | ScrapctlCommand::Op(OpCommand::Ls(_))

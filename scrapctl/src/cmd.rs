@@ -2,10 +2,12 @@
 //! reads.
 
 pub(crate) mod api;
+mod app;
 pub(crate) mod audit;
 mod backup;
 mod changed_grain;
 pub(crate) mod cluster;
+mod compose;
 mod context;
 pub(crate) mod event;
 pub(crate) mod exec;
@@ -13,8 +15,10 @@ pub(crate) mod files;
 pub(crate) mod forward;
 pub(crate) mod grain;
 pub(crate) mod grain_content;
+mod image;
 pub(crate) mod inventory;
 pub(crate) mod kinds;
+mod launch;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
@@ -49,7 +53,7 @@ use scrap_schema::problem::Exit;
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
 
-use crate::cli::{Output, ScrapctlCommand};
+use crate::cli::{ComposeCommand, Output, ScrapctlCommand};
 use crate::client::call::ApiCall;
 use crate::client::{ApiClient, without_scheme};
 use crate::failure::CommandFailure;
@@ -166,7 +170,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Status => status::status(ctx).await,
         ScrapctlCommand::Ls(args) => grain::ls(ctx, &args).await,
         ScrapctlCommand::Info(args) => grain::info(ctx, &args.grain).await,
-        ScrapctlCommand::Launch(args) => grain::launch(ctx, args).await,
+        ScrapctlCommand::Launch(args) => launch::launch(ctx, *args).await,
         ScrapctlCommand::Apply(args) => manifest::apply(ctx, &args).await,
         ScrapctlCommand::Diff(args) => manifest::diff(ctx, &args).await,
         ScrapctlCommand::Get(args) => object::get(ctx, &args).await,
@@ -177,7 +181,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Rename(args) => rename::rename(ctx, &args).await,
         ScrapctlCommand::Start(args) => grain::power(ctx, "start", &args).await,
         ScrapctlCommand::Stop(args) => grain::power(ctx, "stop", &args).await,
-        ScrapctlCommand::Restart(args) => grain::power(ctx, "restart", &args).await,
+        ScrapctlCommand::Restart(args) => grain::restart(ctx, &args).await,
         ScrapctlCommand::Maintenance(args) => maintenance::maintenance(ctx, &args).await,
         ScrapctlCommand::Logs(args) => logs::grain(ctx, &args).await,
         ScrapctlCommand::Services(args) => grain_content::services(ctx, &args).await,
@@ -201,6 +205,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Node(command) => node::run(ctx, command).await,
         ScrapctlCommand::Policy(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Template(command) => template::run(ctx, command).await,
+        ScrapctlCommand::Compose(ComposeCommand::Check(args)) => compose::check(ctx, &args.files),
+        ScrapctlCommand::Image(command) => image::run(ctx, command).await,
         ScrapctlCommand::Network(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Secret(command) => secret::run(ctx, command).await,
         ScrapctlCommand::Token(command) => token::run(ctx, command).await,

@@ -109,6 +109,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
     copy_preparation::start(&local, &tasks, &shutdown);
+    tasks.spawn(crate::grains::apps::prepare_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(backup::run(local.clone(), shutdown.clone()));
     while !shutdown.is_cancelled() {
         let now = clock::now();

@@ -21,6 +21,7 @@ mod daemon;
 mod error;
 mod events;
 mod grains;
+mod images;
 mod input;
 mod kinds;
 mod manifests;
@@ -152,6 +153,9 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(orphans::files::copy))
         .add(OPERATOR, routes!(orphans::view, orphans::unmount))
         .add(ADMIN, routes!(nodes::logs::node_logs))
+        .add(HANDLE, routes!(grains::services::restart))
+        .add(OPERATOR, routes!(images::pull))
+        .add(OPERATOR, routes!(images::import))
         .add(ADMIN, routes!(templates::import))
         .add(ADMIN, routes!(nodes::power::fence_test))
         .add(OPERATOR, routes!(nodes::battery::wake))
@@ -219,6 +223,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(VIEWER, routes!(templates::list))
         .add(VIEWER, routes!(templates::get))
         .add(ADMIN, routes!(templates::delete))
+        .add(ADMIN, routes!(images::prune))
         .add(RequiredRole::Some(Role::Viewer), routes!(operations::list))
         .add(RequiredRole::Some(Role::Viewer), routes!(operations::get))
         .add(RequiredRole::Some(Role::Owner), routes!(operations::cancel))

@@ -2,6 +2,7 @@
 //!
 //! **Invariant:** `plan_node` or a request of a user has asked for everything that these modules change.
 
+pub(crate) mod apps;
 pub(crate) mod grain_log;
 pub mod orphans;
 pub mod snapshots;

@@ -2,6 +2,7 @@
 //! host, and the connections to the cluster.
 
 pub mod agent_state;
+pub mod app_files;
 pub(crate) mod datasets;
 pub mod facts;
 pub(crate) mod grain_network;
@@ -42,6 +43,8 @@ pub struct Host {
     pub guard: AnyGuard,
     /// The folders for work on backup targets.
     pub backups: BackupDirs,
+    /// The images, and the roots of applications.
+    pub apps: app_files::AppFiles,
 }
 
 /// The node on which this daemon runs.

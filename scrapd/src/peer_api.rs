@@ -31,11 +31,12 @@ use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
+use tokio_util::io::ReaderStream;
 
 use crate::agent::refresh_child_datasets;
 use crate::consensus::require_cluster_node;
 use crate::grains::transfer::{self, CATCH_UP, IDLE};
-use crate::grains::{grain_log, snapshots};
+use crate::grains::{apps, grain_log, snapshots};
 use crate::leader::{self, LeaderState};
 use crate::local::LocalNode;
 use crate::logging::chain;
@@ -67,6 +68,8 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
         .route("/peer/pool-features", get(pool_features))
         .route("/peer/streams/{grain}", post(stream).layer(DefaultBodyLimit::disable()))
         .route("/peer/templates/{template}", get(template))
+        .route("/peer/blobs/{digest}", get(blob))
+        .route("/peer/prune-images/{known}", post(prune_images))
         .route("/peer/secrets/{grain}/{known}", get(secrets_of))
         .route("/peer/logs/{grain}", get(log_of))
         .route("/peer/targets/{target}/{known}", get(backups::target_keys))
@@ -281,6 +284,24 @@ async fn template(
     let features = features.and_then(|header| serde_json::from_slice(header.as_bytes()).ok());
     let body = transfer::offer_template(local, id, is_needed, features).await;
     Ok(body.map_err(|error| reject(StatusCode::CONFLICT, chain(error.as_ref())))?.into_response())
+}
+
+/// Returns a part of an image.
+async fn blob(State(local): State<Arc<LocalNode>>, Path(digest): Path<String>) -> Answer {
+    let file = local.host.apps.store.blob(&parse(&digest)?).map_err(conflict)?;
+    let pieces = ReaderStream::with_capacity(tokio::fs::File::from_std(file), 256 << 10);
+    Ok(Body::from_stream(pieces).into_response())
+}
+
+/// Removes unused images, according to a state that is at least as new as the log index `applied`.
+async fn prune_images(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path(applied): Path<u64>,
+) -> Answer {
+    let is_leader = |_: &Cluster, node| local.consensus.leadership().borrow().leader == Some(node);
+    authorize(&local, caller, applied, is_leader, "the images").await.map_err(Rejection)?;
+    Ok(Json(apps::images::prune(&local).await.map_err(conflict)?).into_response())
 }
 
 async fn stream(

@@ -237,6 +237,7 @@ fn spec(id: u64) -> GrainSpec {
     GrainSpec {
         backup: None,
         template: Template::Process,
+        app: None,
         command: vec!["serve".to_owned()],
         env: BTreeMap::new(),
         secrets: Vec::new(),

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "the tests print measurements")]
 
 mod announced;
+mod apps;
 mod backups;
 mod by_hand;
 mod chaos;

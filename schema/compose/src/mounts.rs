@@ -205,7 +205,7 @@ impl Reader<'_> {
             self.refuse(definition, &format!("`{name}` is not a name for a volume"), hint);
         }
         self.unused(definition, "volumes.", "labels name");
-        let push = "copy existing data to `/volumes/NAME` of the grain with `scrapctl push`";
+        let push = "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/NAME`";
         if self.is_external(definition) {
             self.note_item(
                 definition,
@@ -332,7 +332,7 @@ impl Reader<'_> {
             _ => {
                 let area = if path.starts_with('/') { "_host" } else { "_home" };
                 let hint = format!(
-                    "copy existing data below `/volumes/{area}` of the grain with `scrapctl push`"
+                    "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/{area}/PATH`"
                 );
                 self.note_item(at, "these folders of the host become empty volumes", path, &hint);
                 return Some(mount);

@@ -75,7 +75,7 @@ impl Reader<'_> {
             self.refuse(
                 at,
                 &message,
-                "bind its folder, and copy the file there with `scrapctl push`",
+                "bind its folder, and copy it with `scrapctl push FILE GRAIN:/volumes/_project/DIR`",
             );
         } else if spend(&mut self.budget, content.len()).is_some() {
             self.state.private.files.insert(source.to_owned(), file(mode, content));
@@ -150,8 +150,7 @@ impl Reader<'_> {
     pub(crate) fn fill_folders(&mut self, root: &Node) {
         let used = serde_json::to_vec(&self.state.private).map_or(usize::MAX, |json| json.len());
         let Some(mut room) = SECRET_BYTES_MAX.checked_sub(used).filter(|_| self.budget > 0) else {
-            let hint =
-                "bind the folders of large files, and copy the files there with `scrapctl push`";
+            let hint = "bind the folders of large files, and use `scrapctl push FILE GRAIN:/volumes/_project/DIR`";
             let message = if self.budget > 0 { NO_ROOM } else { TOO_LARGE };
             return self.refuse(&Node::at(&root.source, 0), message, hint);
         };
@@ -163,15 +162,15 @@ impl Reader<'_> {
                     self.state.private.files.extend(files);
                     let message = "these folders are copied to the grain only at their first use";
                     let hint =
-                        "copy later changes below `/volumes` of the grain with `scrapctl push`";
+                        "copy later changes with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR`";
                     self.note_item(&at, message, &path, hint);
                 }
                 Err(reason) => {
                     let message =
                         format!("cannot copy the folder `{path}` with the project: {reason}");
                     let hint = format!(
-                        "move it away, apply the project, and copy its content to `/volumes/{source}` \
-                         of the grain with `scrapctl push`"
+                        "move it away, apply the project, and copy its content with \
+                         `scrapctl push DIR/. GRAIN:/volumes/{source}`"
                     );
                     self.state.missing.add(&at, "", &message, &hint);
                 }

@@ -48,7 +48,7 @@ code_list! {
             GrainStarted: "A grain runs.",
             GrainStopped: "A grain is stopped.",
             GrainCrashed: "The program of a grain has ended by itself." => "scrapctl logs {}",
-            GrainOutOfMemory: "The kernel has killed a process of a grain for lack of memory." => "raise `resources.memory`: scrapctl edit grain {}",
+            GrainOutOfMemory: "The kernel has killed a process of a grain for lack of memory." => "raise `resources.memory`, or the limit of its service: scrapctl edit grain {}",
             GrainUnhealthy: "The health check of a grain fails." => "scrapctl logs {}",
             GrainHealthy: "The health check of a grain passes again.",
             GrainRestarting: "A grain or one of its services restarts, because a check fails." => "scrapctl logs {}",

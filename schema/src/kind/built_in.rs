@@ -22,6 +22,9 @@ impl Kind for Grains {
         if spec.app.is_some() && spec.template.name().is_none() {
             spec.template = Template::Oci;
             spec.health.get_or_insert_with(app::default_health);
+            let secret = spec.app.as_ref().and_then(|app| app.secret.clone());
+            let secret = secret.filter(|secret| !spec.secrets.contains(secret));
+            spec.secrets.extend(secret);
         }
     }
 

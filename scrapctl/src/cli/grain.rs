@@ -6,9 +6,12 @@ use std::path::PathBuf;
 use clap::Args;
 use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
+use scrap_schema::image::ImageReference;
+use scrap_schema::spec::app;
 use scrap_schema::spec::{Ports, Template};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
+use super::app::parse_published;
 use super::{ListArgs, WaitArgs};
 use crate::cmd::names;
 use crate::complete;
@@ -51,6 +54,16 @@ pub(crate) struct GrainsWaitArgs {
     pub(crate) wait: WaitArgs,
 }
 
+/// Arguments of `restart`.
+#[derive(Debug, Args)]
+pub(crate) struct RestartArgs {
+    #[command(flatten)]
+    pub(crate) all: GrainsWaitArgs,
+    /// Restart only this service inside the grain
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+}
+
 /// Arguments of `maintenance`.
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceArgs {
@@ -68,14 +81,28 @@ pub(crate) struct MaintenanceArgs {
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples: scrapctl launch debian-13 mail --network grains --expose 25/tcp\n          \
+                  scrapctl launch --image docker.io/vaultwarden/server:1.32.0 vault --publish 80\n          \
                   scrapctl launch process web --health-port 8080 --env PORT=8080 -- python3 -m http.server 8080"
 )]
 pub(crate) struct LaunchArgs {
-    /// Template to start from (`template ls`), or `process` for a program without isolation
+    /// Template to start from (`template ls`), or `process` for a program without isolation; left out with `--image`
     #[arg(value_parser = template, add = ArgValueCandidates::new(complete::kinds))]
     pub(crate) template: Template,
     /// Name of the new grain
-    pub(crate) name: Name,
+    #[arg(required_unless_present = "image", conflicts_with = "image")]
+    pub(crate) name: Option<Name>,
+    /// Run this OCI image instead of a template: its name in a registry, `oci:DIR` or `docker-archive:FILE`
+    #[arg(long, value_name = "IMAGE")]
+    pub(crate) image: Option<String>,
+    /// Port of the image that accepts connections, such as `80`, `8080:80`, `53/udp`; may be repeated
+    #[arg(long, value_name = "[PORT:]TARGET", value_parser = parse_published, requires = "image")]
+    pub(crate) publish: Vec<app::PublishedPort>,
+    /// Path whose data are kept, in addition to the volumes that the image declares; may be repeated
+    #[arg(long, value_name = "PATH", requires = "image")]
+    pub(crate) volume: Vec<String>,
+    /// Secret with `user:password` for the registry
+    #[arg(long, value_name = "SECRET", requires = "image", add = complete::name(names::SECRET))]
+    pub(crate) pull_secret: Option<Name>,
     /// Limit and reservation of cores, such as `0.5`; by default 1 for a container
     #[arg(long, value_name = "CORES")]
     pub(crate) cpu: Option<MilliCpu>,
@@ -132,7 +159,12 @@ pub(crate) struct PublishedPort {
 }
 
 fn template(text: &str) -> Result<Template, String> {
-    text.parse::<Template>().map_err(|error| error.to_string())
+    text.parse::<Template>().map_err(|error| match text.parse::<ImageReference>() {
+        Ok(_) if text.contains([':', '/']) => {
+            format!("it is an image, not a template\n  tip: scrapctl launch --image {text} NAME")
+        }
+        Ok(_) | Err(_) => error.to_string(),
+    })
 }
 
 /// Parses `80`, `80/tcp` or `8000-8010/udp`.
@@ -215,6 +247,9 @@ pub(crate) struct LogsArgs {
     /// Print no times on a terminal
     #[arg(short = 'T', long)]
     pub(crate) no_timestamps: bool,
+    /// Print only the lines of this service of an application; `--tail` counts those of all
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
 }
 
 /// Arguments of `services`.
@@ -249,6 +284,9 @@ pub(crate) struct ExecArgs {
     /// Environment variable in addition to those of the grain; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) env: Vec<(String, String)>,
+    /// Service of an application in which the program runs
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
     /// Wait up to this time, such as `5m`, while the grain is starting or moving
     #[arg(long, value_name = "TIME")]
     pub(crate) wait: Option<Span>,

@@ -65,6 +65,9 @@ pub(crate) struct ShellArgs {
     /// User inside the grain; by default root
     #[arg(long)]
     pub(crate) user: Option<String>,
+    /// Service of an application in which the shell runs
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
     /// Program to run instead of `/bin/sh -l`
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,

@@ -130,8 +130,16 @@ fn quantities_need_their_units() {
 }
 
 /// Values for placeholders: a name, an id, a role, a time, a number, and a path in a snapshot.
-const VALUES: [&str; 6] =
-    ["web", "01k2x4f7m8n9p0q1r2s3t4v5w6", "viewer", "10m", "65536", "web@14:00:/path"];
+const VALUES: [&str; 8] = [
+    "web",
+    "01k2x4f7m8n9p0q1r2s3t4v5w6",
+    "viewer",
+    "10m",
+    "65536",
+    "web@14:00:/path",
+    "80",
+    "web:/path",
+];
 
 /// Adds the source files below a folder, without tests.
 fn add_sources(folder: &Path, files: &mut Vec<PathBuf>) {

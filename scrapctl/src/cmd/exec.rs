@@ -73,8 +73,9 @@ pub(crate) async fn shell(ctx: &Ctx, args: ShellArgs) -> Result<(), CommandFailu
         false => args.command,
     };
     let tty = ctx.settings.environment.stdin_tty;
-    let (grain, user) = (args.grain, args.user);
-    let args = ExecArgs { grain, tty, no_tty: !tty, user, env: Vec::new(), wait: None, command };
+    let (grain, user, service) = (args.grain, args.user, args.service);
+    let args =
+        ExecArgs { grain, tty, no_tty: !tty, user, service, env: Vec::new(), wait: None, command };
     exec(ctx, args).await
 }
 
@@ -137,6 +138,7 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
         command: args.command.clone(),
         env: args.env.iter().cloned().collect(),
         user: args.user.clone(),
+        service: args.service.clone(),
         ..ExecBody::default()
     };
     // While a grain stops, its node answers only when it has stopped.

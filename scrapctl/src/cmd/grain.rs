@@ -1,6 +1,5 @@
 //! Implements the commands for grains: list, show, create, remove, start, stop, place, move.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use scrap_schema::api::{
@@ -8,17 +7,12 @@ use scrap_schema::api::{
 };
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
-use scrap_schema::manifest::API_VERSION;
 use scrap_schema::problem::{Code, Exit};
-use scrap_schema::spec::Resources;
-use scrap_schema::unit::{Bytes, MilliCpu};
-use serde_json::{Map, Value, json};
 
-use super::names::{GRAIN, NODE, POLICY};
+use super::names::{GRAIN, NODE};
 use super::{Ctx, operation, show, snapshots, trash};
 use crate::cli::{
-    FailoverArgs, GrainsWaitArgs, LaunchArgs, LsArgs, MigrateArgs, Output, PlaceArgs,
-    PublishedPort, RmArgs,
+    FailoverArgs, GrainsWaitArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RestartArgs, RmArgs,
 };
 use crate::client::call::ApiCall;
 use crate::client::{ApiResponse, REQUEST_LIMIT};
@@ -26,10 +20,8 @@ use crate::failure::CommandFailure;
 use crate::render::text::{LocalClock, Theme, clean};
 use crate::render::{grains, place as placement, plan};
 
-/// Size of a container if `launch` gets none: enough for a whole system with one service. The defaults of manifests are
-/// smaller. They cannot change, because they also apply to existing grains.
-const SYSTEM_CPU: MilliCpu = MilliCpu(1000);
-const SYSTEM_MEMORY: Bytes = Bytes(512 << 20);
+/// Time limit for the restart of a service.
+const SERVICE_LIMIT: Duration = Duration::from_secs(180);
 
 /// Lists grains.
 pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
@@ -58,127 +50,21 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> 
     show_one(ctx, &view)
 }
 
-/// Creates a grain.
-pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFailure> {
-    let wait = args.wait;
-    let (name, policy) = (args.name.clone(), args.policy.clone());
-    // A container always has limits.
-    let has_limits = args.cpu.is_some() || args.memory.is_some();
-    let limited = (has_limits && !args.template.is_isolated()).then(|| args.name.clone());
-    let default = Resources::default();
-    let has_default = args.cpu == Some(default.cpu) || args.memory == Some(default.memory);
-    let call = ApiCall::post(&["grains"]).json(&launch_manifest(args));
-    let begun = ctx.client.send_for_json(&call).await;
-    let names: Vec<(Noun, &Name)> = policy.iter().map(|name| (POLICY, name)).collect();
-    let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
-    trash::note_removed_data(ctx, &name).await;
-    operation::finish_start(ctx, vec![begun], wait).await?;
-    if let Some(grain) = limited.filter(|_| !wait.no_wait) {
-        note_missing_limits(ctx, &grain, has_default).await;
+/// Restarts grains, or one service in each of them.
+pub(crate) async fn restart(ctx: &Ctx, args: &RestartArgs) -> Result<(), CommandFailure> {
+    let Some(service) = &args.service else { return power(ctx, "restart", &args.all).await };
+    for grain in &args.all.grains.grains {
+        let call = ApiCall::post(&["grains", grain.as_str(), "services", "restart"]);
+        let call = call.query("service", service).send_at_most_once();
+        ctx.send_about(
+            GRAIN,
+            grain,
+            &call.with_total_limit(SERVICE_LIMIT).with_node_limit(SERVICE_LIMIT),
+        )
+        .await?;
+        ctx.print.note(&format!("service {service} of {grain} is restarted"));
     }
     Ok(())
-}
-
-/// Prints a note if limits of a new program do not apply: on its node, or because one of them is a default value.
-async fn note_missing_limits(ctx: &Ctx, grain: &Name, has_default: bool) {
-    let call = ApiCall::get(&["grains", grain.as_str()]);
-    // If the request fails, the grain was still created.
-    let read: Result<GrainView, CommandFailure> = ctx.client.send_for_json(&call).await;
-    let note = match read.map(|view| view.status.limits_error) {
-        Err(_) => format!("no node reported whether the limits apply: scrapctl info {grain}"),
-        Ok(Some(why)) => format!("the limits of {grain} do not apply: {}", clean(&why)),
-        Ok(None) if has_default => {
-            let Resources { cpu, memory, .. } = Resources::default();
-            format!(
-                "the defaults of {cpu} cores and {memory} do not limit a program: choose other values"
-            )
-        }
-        Ok(None) => return,
-    };
-    ctx.print.note(&note);
-}
-
-/// Creates the manifest. It contains what the user specified, and the size of a container. The cluster adds the other
-/// defaults.
-fn launch_manifest(args: LaunchArgs) -> Value {
-    let mut spec = Map::new();
-    let mut set = |key: &str, value: Value| {
-        spec.insert(key.to_owned(), value);
-    };
-    set("template", json!(args.template));
-    if !args.command.is_empty() {
-        set("command", json!(args.command));
-    }
-    if let Some(network) = &args.network {
-        let (network, ingress) = network_and_ingress(network, &args.ip, &args.expose);
-        set("network", network);
-        if !args.expose.is_empty() {
-            set("ingress", ingress);
-        }
-    }
-    let mut resources = Map::new();
-    let is_isolated = args.template.is_isolated();
-    let sizes = [
-        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
-        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
-        ("disk", args.disk.map(|size| json!(size))),
-        ("ids", args.ids.map(|ids| json!(ids))),
-    ];
-    for (key, value) in sizes {
-        if let Some(value) = value {
-            resources.insert(key.to_owned(), value);
-        }
-    }
-    if !resources.is_empty() {
-        set("resources", Value::Object(resources));
-    }
-    let pairs = |pairs: Vec<(String, String)>| {
-        Value::Object(pairs.into_iter().map(|(key, value)| (key, json!(value))).collect())
-    };
-    if !args.env.is_empty() {
-        set("env", pairs(args.env));
-    }
-    match (args.health_port, args.health_path) {
-        (Some(port), Some(path)) => set("health", json!({"http": {"port": port, "path": path}})),
-        // Without a network, a container has no address for a connection.
-        (Some(port), None) if is_isolated && args.network.is_none() => {
-            set("health", json!({"listen": {"port": port}}));
-        }
-        (Some(port), None) => set("health", json!({"tcp": {"port": port}})),
-        (None, _) => (),
-    }
-    if let Some(policy) = args.policy {
-        // The API calls the key `protect`.
-        set("protect", json!(policy));
-    }
-    if args.stopped {
-        set("running", json!(false));
-    }
-    let mut metadata = json!({"name": args.name});
-    if let Some(metadata) = metadata.as_object_mut()
-        && !args.label.is_empty()
-    {
-        metadata.insert("labels".to_owned(), pairs(args.label));
-    }
-    json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
-}
-
-/// Returns the network section and the ingress rules.
-fn network_and_ingress(
-    network: &Name,
-    addresses: &[IpAddr],
-    exposed: &[PublishedPort],
-) -> (Value, Value) {
-    let mut wish = Map::from_iter([("name".to_owned(), json!(network))]);
-    for address in addresses {
-        let key = if address.is_ipv4() { "address" } else { "address6" };
-        wish.insert(key.to_owned(), json!(address));
-    }
-    let rules = exposed.iter().map(|exposed| match &exposed.ports {
-        Ok(port) => json!({"port": port, "protocol": exposed.protocol}),
-        Err(ports) => json!({"ports": ports, "protocol": exposed.protocol}),
-    });
-    (Value::Object(wish), rules.collect())
 }
 
 /// Starts, stops or restarts grains.
@@ -473,6 +359,3 @@ fn show_plan_as(
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests;

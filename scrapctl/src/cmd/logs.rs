@@ -39,6 +39,9 @@ struct StreamEnd {
 /// Prints the output of a grain's program.
 pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailure> {
     let name = &args.grain.grain;
+    if let Some(service) = &args.service {
+        require_service(ctx, name, service).await?;
+    }
     let is_terminal = ctx.settings.environment.stdout_tty;
     let mut part = LogPart {
         tail: args.tail,
@@ -47,7 +50,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailu
         timestamps: args.timestamps || is_terminal && !args.no_timestamps,
     };
     loop {
-        let end = match print_part(ctx, name, part).await {
+        let end = match print_part(ctx, name, part, args.service.as_deref()).await {
             Ok(end) => end,
             // A node of the first release supports neither times nor epochs.
             Err(CommandFailure::Problem { problem, .. })
@@ -88,11 +91,27 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailu
     }
 }
 
+/// Fails unless the grain is an application with this service.
+async fn require_service(ctx: &Ctx, name: &Name, service: &str) -> Result<(), CommandFailure> {
+    let read = ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await;
+    let view: GrainView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+    let (message, hint) = match view.spec.app {
+        Some(app) if app.services.contains_key(service) => return Ok(()),
+        Some(_) => (
+            format!("grain {name} has no service `{}`", crate::render::text::clean(service)),
+            format!("list them: scrapctl services {name}"),
+        ),
+        None => (format!("grain {name} is no application"), "leave out --service".to_owned()),
+    };
+    Err(CommandFailure::usage_with_hint(message, hint))
+}
+
 /// Prints a part of the log. Returns `None` if the client follows the log and no node has one at present.
 async fn print_part(
     ctx: &Ctx,
     name: &Name,
     part: LogPart,
+    service: Option<&str>,
 ) -> Result<Option<StreamEnd>, CommandFailure> {
     let mut call = ApiCall::get(&["grains", name.as_str(), "logs"])
         .header("accept", "text/plain")
@@ -123,7 +142,12 @@ async fn print_part(
     // People read local times, programs get those of the API.
     let is_local = part.timestamps && ctx.settings.environment.stdout_tty;
     let times = is_local.then(|| LogTimes::new(ctx.clock()));
-    Ok(Some(StreamEnd { epoch, broken: copy(ctx, response, times).await? }))
+    let filter = service.map(|name| ServiceFilter {
+        prefix: format!("{name} | "),
+        has_times: part.timestamps,
+        rest: Vec::new(),
+    });
+    Ok(Some(StreamEnd { epoch, broken: copy(ctx, response, times, filter).await? }))
 }
 
 /// Prints the log of the daemon on a node.
@@ -141,7 +165,7 @@ pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<(), CommandFa
     let opened = ctx.client.open(&call).await;
     let response = ctx.with_name_hint(opened, &[(NODE, &name)]).await?;
     let times = ctx.settings.environment.stdout_tty.then(|| LogTimes::new(ctx.clock()));
-    match copy(ctx, response, times).await? {
+    match copy(ctx, response, times, None).await? {
         None => Ok(()),
         Some(outcome) => Err(CommandFailure::local(format!("the log is incomplete: {outcome}"))),
     }
@@ -161,18 +185,49 @@ fn has_ended(state: GrainState) -> bool {
     }
 }
 
+/// Selects the lines of one service, which begin with its name.
+struct ServiceFilter {
+    prefix: String,
+    /// Whether a time and a space come before the name.
+    has_times: bool,
+    /// The beginning of an incomplete line.
+    rest: Vec<u8>,
+}
+
+impl ServiceFilter {
+    fn select(&mut self, bytes: &[u8]) -> Vec<u8> {
+        self.rest.extend_from_slice(bytes);
+        let end = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let complete: Vec<u8> = self.rest.drain(..end).collect();
+        let is_selected = |line: &&[u8]| {
+            let text = line.splitn(1 + usize::from(self.has_times), |byte| *byte == b' ').last();
+            text.is_some_and(|text| text.starts_with(self.prefix.as_bytes()))
+        };
+        complete
+            .split_inclusive(|byte| *byte == b'\n')
+            .filter(is_selected)
+            .flatten()
+            .copied()
+            .collect()
+    }
+}
+
 /// Copies a stream to stdout. Returns the reason if the connection broke before the stream ended.
 async fn copy(
     ctx: &Ctx,
     mut response: reqwest::Response,
     mut times: Option<LogTimes>,
+    mut filter: Option<ServiceFilter>,
 ) -> Result<Option<String>, CommandFailure> {
     loop {
         match response.chunk().await {
-            Ok(Some(bytes)) => match &mut times {
-                Some(times) => ctx.print.out_bytes(&times.convert(&bytes))?,
-                None => ctx.print.out_bytes(&bytes)?,
-            },
+            Ok(Some(bytes)) => {
+                let bytes = filter.as_mut().map_or_else(|| bytes.to_vec(), |it| it.select(&bytes));
+                match &mut times {
+                    Some(times) => ctx.print.out_bytes(&times.convert(&bytes))?,
+                    None => ctx.print.out_bytes(&bytes)?,
+                }
+            }
             Ok(None) => return Ok(None),
             Err(error) => return Ok(Some(crate::client::retry::describe(&error))),
         }

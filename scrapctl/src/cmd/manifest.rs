@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use scrap_compose::is_compose;
 use scrap_schema::api::ApplyView;
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
@@ -11,7 +12,7 @@ use scrap_schema::operation::OperationState;
 use scrap_schema::problem::{Exit, FieldError};
 use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 
-use super::{Ctx, changed_grain, operation, show};
+use super::{Ctx, app, changed_grain, compose, operation, show};
 use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -19,7 +20,8 @@ use crate::render::changes;
 
 /// Applies the manifests in one change.
 pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFailure> {
-    let mut call = call(&args.files)?.query_if("checkIndex", args.check_index);
+    let mut call =
+        call(ctx, &args.files, args.dry_run).await?.query_if("checkIndex", args.check_index);
     if args.dry_run {
         call = call.query("dryRun", true);
     }
@@ -78,7 +80,7 @@ pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
 
 /// Shows what `apply` would change.
 pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailure> {
-    let call = call(&args.files)?.query("dryRun", true);
+    let call = call(ctx, &args.files, true).await?.query("dryRun", true);
     let applied: ApplyView = ctx.client.send_for_json(&call).await?;
     print_notes(ctx, &applied);
     match ctx.settings.output {
@@ -95,10 +97,57 @@ pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailur
     if applied.changed { Err(CommandFailure::Status(Exit::Failed.code())) } else { Ok(()) }
 }
 
-fn call(files: &FilesArgs) -> Result<ApiCall, CommandFailure> {
-    let manifests = read(&files.file, files.recursive)?;
+/// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
+async fn call(ctx: &Ctx, files: &FilesArgs, is_dry: bool) -> Result<ApiCall, CommandFailure> {
+    let (composed, texts): (Vec<_>, _) = read_texts(&files.file, files.recursive)?
+        .into_iter()
+        .partition(|(_, text)| is_compose(text));
+    let mut manifests = parse_texts(texts)?;
+    let mut secrets = Vec::new();
+    for project in projects(ctx, composed, &files.file)? {
+        let (manifest, values) = compose::for_cluster(ctx, &project).await?;
+        secrets.push((manifest.clone(), values));
+        manifests.push(manifest);
+    }
+    for manifest in &mut manifests {
+        app::pin_images(ctx, manifest, !is_dry).await?;
+    }
+    for (manifest, values) in secrets.iter().filter(|_| !is_dry) {
+        app::store_secret(ctx, manifest, values).await?;
+    }
     let prune = files.prune.as_ref().map(|(key, value)| format!("{key}={value}"));
     Ok(ApiCall::post(&["apply"]).json(&manifests).query_if("prune", prune))
+}
+
+/// Groups compose files into projects. A file with a default name begins a project, and other files of the command line
+/// override the one before them.
+fn projects(
+    ctx: &Ctx,
+    files: Vec<(String, String)>,
+    named: &[PathBuf],
+) -> Result<Vec<Vec<PathBuf>>, CommandFailure> {
+    let mut projects: Vec<Vec<PathBuf>> = Vec::new();
+    for file in files.into_iter().map(|(name, _)| PathBuf::from(name)) {
+        if file.as_os_str() == "-" {
+            let message = "a compose file cannot come from stdin, because it needs its folder";
+            return Err(CommandFailure::usage_with_hint(
+                message,
+                "name the file: scrapctl apply -f compose.yaml",
+            ));
+        }
+        let stem = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        match (stem.trim_start_matches("docker-"), named.contains(&file), projects.last_mut()) {
+            ("compose", _, _) | (_, true, None) => projects.push(vec![file]),
+            (_, true, Some(project)) => project.push(file),
+            // Its project reads it.
+            ("compose.override", false, _) => (),
+            (_, false, _) => ctx.print.note(&format!(
+                "note: {} is left out; to apply it, name it with -f",
+                file.display()
+            )),
+        }
+    }
+    Ok(projects)
 }
 
 /// Reads a file that contains exactly one grain.
@@ -115,10 +164,14 @@ pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest, CommandFailure>
 
 /// Reads all manifests from files, directories and stdin. Reports all errors at once.
 pub(crate) fn read(paths: &[PathBuf], recursive: bool) -> Result<Vec<Manifest>, CommandFailure> {
+    parse_texts(read_texts(paths, recursive)?)
+}
+
+fn parse_texts(texts: Vec<(String, String)>) -> Result<Vec<Manifest>, CommandFailure> {
     let mut manifests = Vec::new();
     let mut faults = Vec::new();
     let mut seen: BTreeMap<(String, String), String> = BTreeMap::new();
-    for (name, text) in read_texts(paths, recursive)? {
+    for (name, text) in texts {
         match parse(&name, &text) {
             Ok(parsed) => {
                 for manifest in parsed {

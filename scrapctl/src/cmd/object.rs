@@ -11,7 +11,7 @@ use scrap_schema::manifest::schema::{self, Explanation};
 use serde::Serialize;
 
 use super::kinds::Object;
-use super::{Ctx, changed_grain, manifest, operation, show};
+use super::{Ctx, app, changed_grain, manifest, operation, show};
 use crate::cli::{EditArgs, GetArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -76,11 +76,15 @@ async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailu
     let file = create_edit_file(noun, name, &text)?;
     let changed = match run_editor(ctx, &file).and_then(|()| changed_manifest(&before, &file)) {
         Ok(None) => Ok(false),
-        Ok(Some(after)) => {
-            if noun == Grains::NOUN {
-                manifest::note_change(ctx, &after).await;
+        Ok(Some(mut after)) => {
+            async {
+                app::pin_images(ctx, &mut after, true).await?;
+                if noun == Grains::NOUN {
+                    manifest::note_change(ctx, &after).await;
+                }
+                ctx.client.send(&ApiCall::put(&path, &etag).json(&after)).await.map(|_| true)
             }
-            ctx.client.send(&ApiCall::put(&path, &etag).json(&after)).await.map(|_| true)
+            .await
         }
         Err(failure) => Err(failure),
     };

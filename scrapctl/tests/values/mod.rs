@@ -79,6 +79,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
     let spec = GrainSpec {
         backup: None,
         template: Template::Process,
+        app: None,
         command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
         env: BTreeMap::new(),
         secrets: Vec::new(),

@@ -262,6 +262,7 @@ pub(crate) fn text(name: &str) -> GrainDefinition {
     let spec = GrainSpec {
         backup: None,
         template: Template::Process,
+        app: None,
         command: vec!["serve".to_owned()],
         env: BTreeMap::new(),
         secrets: Vec::new(),

@@ -66,6 +66,7 @@ struct CheckTarget {
     /// The addresses of the grain, IPv4 first. Empty for a container without a network.
     addresses: Vec<IpAddr>,
     is_in_maintenance: bool,
+    is_app: bool,
     /// Whether it is the copy of a restore test, which has only its loopback address.
     is_isolated: bool,
 }
@@ -88,6 +89,7 @@ impl CheckTarget {
                 generation: grain.generation,
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
+                is_app: grain.spec.app.is_some(),
                 is_isolated: grain.backups.is_test,
             })
         })
@@ -185,6 +187,11 @@ impl Watcher {
             Ok(()) => {
                 (self.services, self.installing_since) = (ServiceStatus::default(), None);
                 (Ok(()), true)
+            }
+            // Its error contains the state of the services already.
+            Err(failure) if target.is_app => {
+                let counts = self.prober.has_failed_service || run.should_answer(grace, now);
+                (Err(failure), counts && !target.is_in_maintenance)
             }
             Err(failure) if run.should_answer(grace, now) => {
                 let failure = self.services.append_to_error(local, self.grain, failure).await;

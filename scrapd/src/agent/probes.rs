@@ -7,6 +7,7 @@ use std::time::Duration;
 use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::{Activity, Exec, Listener, Runtime, ServiceState};
 use scrap_schema::id::GrainId;
+use scrap_schema::spec::app::ALL_SERVICES;
 use scrap_schema::spec::{Health, Probe};
 use scrap_schema::unit::Span;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -48,13 +49,15 @@ pub(super) struct Prober {
     grain: GrainId,
     /// Whether connections are opened inside the network of the grain, because it has no interface.
     pub(super) from_inside: bool,
+    /// Whether the last check has found a service of an application that has failed for good.
+    pub(super) has_failed_service: bool,
     /// The checks that have succeeded, with the address. From then on, they must succeed at this address.
     answered: BTreeSet<(String, IpAddr)>,
 }
 
 impl Prober {
     pub(super) fn new(grain: GrainId) -> Self {
-        Self { grain, from_inside: false, answered: BTreeSet::new() }
+        Self { grain, from_inside: false, has_failed_service: false, answered: BTreeSet::new() }
     }
 
     /// Forgets which addresses have answered, because a service was restarted. It may have another configuration.
@@ -79,6 +82,8 @@ impl Prober {
             true => list_services(runtime, self.grain, health.timeout).await,
             false => Ok(Vec::new()),
         };
+        let all = services.as_ref().ok().and_then(|services| find_service(services, ALL_SERVICES));
+        self.has_failed_service = all.is_some_and(|all| all.activity == Activity::Failed);
         for probe in health.each() {
             let addresses: &[IpAddr] = match probe {
                 Probe::Tcp(_) | Probe::Http(_) => addresses,
@@ -185,6 +190,7 @@ fn describe(probe: Probe<'_>) -> String {
             format!("exec {}", exec.command.first().map_or("", String::as_str))
         }
         Probe::Listen(listen) => format!("listen port {}", listen.port),
+        Probe::Service(all) if all.name == ALL_SERVICES => "services".to_owned(),
         Probe::Service(service) => format!("service {}", service.name),
     }
 }
@@ -252,6 +258,7 @@ fn lacks_service(services: &Services, probe: Probe<'_>) -> bool {
 fn check_service(services: &Services, name: &str) -> Result<(), String> {
     match find_service(services.as_ref().map_err(Clone::clone)?, name) {
         Some(service) if service.activity == Activity::Active => Ok(()),
+        Some(all) if name == ALL_SERVICES => Err(all.words.chars().take(5 * WORD_MAX).collect()),
         Some(service) => {
             Err(format!("it is {}", service.words.chars().take(WORD_MAX).collect::<String>()))
         }

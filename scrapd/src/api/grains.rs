@@ -87,6 +87,7 @@ pub(super) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) 
     let definition = grain_definition(request.manifest()?)?;
     request.principal.check_labels(&definition.labels)?;
     request.principal.check_secrets(&definition.spec.secrets, &[])?;
+    request.principal.check_images(definition.spec.app.as_ref(), None)?;
     let (grain, operation) = (GrainId(new_id()), fresh_operation());
     let command = Command::CreateGrain { grain, operation, definition: definition.clone() };
     let outcome = api.try_propose(&request, command).await?;
@@ -168,8 +169,11 @@ async fn update(
 ) -> ApiResult<ApiResult> {
     let GrainDefinition { name: _, labels, annotations, spec } = definition;
     request.principal.check_labels(&labels)?;
-    let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.secrets.clone()));
-    request.principal.check_secrets(&spec.secrets, &has.unwrap_or_default())?;
+    let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.clone()));
+    request.principal.check_secrets(&spec.secrets, has.as_ref().map_or(&[], |it| &it.secrets))?;
+    request
+        .principal
+        .check_images(spec.app.as_ref(), has.as_ref().and_then(|it| it.app.as_ref()))?;
     let command = Command::UpdateGrain { grain, if_index, labels, annotations, spec };
     Ok(match api.try_propose(request, command).await? {
         Ok(_) => show_id(api, grain),

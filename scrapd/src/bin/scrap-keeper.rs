@@ -4,5 +4,8 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    scrap_host::runtime::jail::main().unwrap_or_else(scrap_host::runtime::keeper::main)
+    let helper = scrap_host::app::main().or_else(scrap_host::image::root::main);
+    helper
+        .or_else(scrap_host::runtime::jail::main)
+        .unwrap_or_else(scrap_host::runtime::keeper::main)
 }

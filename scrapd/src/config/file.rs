@@ -33,6 +33,8 @@ pub(super) struct ConfigFile {
     pub(super) network: NetworkSection,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) second_networks: BTreeMap<Name, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) registries: BTreeMap<String, Vec<String>>,
     pub(super) fence: FenceDirs,
     pub(super) reserve: Reserve,
     pub(super) limits: ApiLimits,
@@ -59,6 +61,7 @@ pub(super) struct HostSection {
     pub(super) watchdog: Option<PathBuf>,
     pub(super) dataset: Option<String>,
     pub(super) mount: Option<PathBuf>,
+    pub(super) images: Option<PathBuf>,
     pub(super) scrub_every: Option<Span>,
 }
 

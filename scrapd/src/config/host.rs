@@ -1,5 +1,7 @@
 //! Checks the sections about the host backends: storage, runtime, network and fencing.
 
+use std::collections::BTreeMap;
+
 use scrap_host::os::sys::advice::LIST_INTERFACES;
 use scrap_host::runtime::jail::IS_EMULATED;
 use scrap_host::storage::zfs::bad_root;
@@ -24,6 +26,7 @@ pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig
         ("/host/guard", host.guard.as_ref()),
         ("/host/watchdog", host.watchdog.as_ref()),
         ("/host/mount", host.mount.as_ref()),
+        ("/host/images", host.images.as_ref()),
         ("/fence/settings", Some(&fence.settings)),
         ("/fence/agents", Some(&fence.agents)),
         ("/fence/hooks", Some(&fence.hooks)),
@@ -37,6 +40,7 @@ pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig
         keeper: host.keeper.clone(),
         guard: host.guard.clone(),
         watchdog: host.watchdog.clone(),
+        images: host.images.clone(),
         zfs: zfs(file, faults),
     }
 }
@@ -61,6 +65,26 @@ fn zfs(file: &mut ConfigFile, faults: &mut Faults<'_>) -> Option<ZfsConfig> {
     }
     let mount = host.mount.get_or_insert(file.data_dir.as_ref()?.join("pool")).clone();
     Some(ZfsConfig { dataset, mount, scrub_every: *host.scrub_every.get_or_insert(SCRUB_EVERY) })
+}
+
+pub(super) fn registries(
+    file: &ConfigFile,
+    faults: &mut Faults<'_>,
+) -> BTreeMap<String, Vec<String>> {
+    let is_url = |text: &String| {
+        reqwest::Url::parse(text).is_ok_and(|it| ["http", "https"].contains(&it.scheme()))
+    };
+    for (name, _) in
+        file.registries.iter().filter(|(_, urls)| urls.is_empty() || !urls.iter().all(is_url))
+    {
+        let hint = "list its base URLs, such as [\"https://mirror.example.org\"]";
+        faults.add(
+            &key_in("registries", name),
+            format!("registry `{name}` has no valid addresses"),
+            hint,
+        );
+    }
+    file.registries.clone()
 }
 
 pub(super) fn network(file: &ConfigFile, faults: &mut Faults<'_>) -> NetworkConfig {

@@ -112,7 +112,7 @@ fn minimal_configuration_needs_two_keys() {
 #[test]
 fn example_contains_every_key() {
     let all = serde_json::to_value(file::ConfigFile::default()).unwrap();
-    let mut known = vec!["peers".to_owned(), "second_networks".to_owned()];
+    let mut known = ["peers", "second_networks", "registries"].map(str::to_owned).to_vec();
     for (name, value) in all.as_object().unwrap() {
         let keys = value.as_object().into_iter().flat_map(|section| section.keys());
         known.extend(keys.map(|key| format!("{name}.{key}")).chain([name.clone()]));

@@ -41,6 +41,8 @@ pub struct Config {
     pub host: HostConfig,
     /// The network of the grains.
     pub network: NetworkConfig,
+    /// The base URLs that replace each of some registries of images.
+    pub registries: BTreeMap<String, Vec<String>>,
     /// The folders of the programs and settings that cut the power of other nodes.
     pub fence: FenceDirs,
     /// Values that replace measured facts.
@@ -84,6 +86,8 @@ pub struct HostConfig {
     pub guard: Option<PathBuf>,
     /// The watchdog device that the guard feeds. `None`: there is none.
     pub watchdog: Option<PathBuf>,
+    /// The folder for images and for the roots of applications. `None`: `images` in the data folder.
+    pub images: Option<PathBuf>,
     /// The settings of the `zfs` backend. `None` for other backends.
     pub zfs: Option<ZfsConfig>,
 }

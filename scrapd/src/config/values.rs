@@ -31,6 +31,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
     let (listen, advertise) = addresses(&mut file, &mut interfaces, faults);
     let peers = peers(&file.peers, faults);
     let (host, network) = (host::host(&mut file, faults), host::network(&file, faults));
+    let registries = host::registries(&file, faults);
     let login = login::login(&mut file.login, faults);
     let (timing, raft) = (timing(&mut file.timing, faults), raft(&mut file.raft, faults));
     labels(&file.labels, faults);
@@ -48,6 +49,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
         labels: file.labels,
         listen,
         advertise,
+        registries,
         interfaces,
         peers,
         host,

@@ -7,8 +7,10 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use scrap_host::backup::RepositoryLock;
 use scrap_schema::id::{BootId, GrainId, Name, NodeId, TemplateId};
+use scrap_schema::image::Digest;
 use scrap_schema::node::{Renewal, RenewalAnswer};
 use scrap_schema::snapshot::Guid;
+use scrap_schema::unit::Bytes;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
@@ -344,6 +346,28 @@ impl PeerClient {
         let features = serde_json::to_string(features).unwrap_or_default();
         let request = self.http.get(url).header(HEADER_FEATURES, features);
         self.open_stream(node, "a template request", request).await
+    }
+
+    /// Requests a part of an image.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached, or does not have it.
+    pub async fn blob(
+        &self,
+        node: NodeId,
+        digest: &Digest,
+    ) -> Result<reqwest::Response, PeerError> {
+        let request = self.http.get(self.url(node, &format!("/peer/blobs/{digest}"))?);
+        self.open_stream(node, "a request for an image", request).await
+    }
+
+    /// Lets another node remove its unused images as soon as it has applied this log index. Returns their size.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached, or if its version does not support this.
+    pub async fn prune_images(&self, node: NodeId, applied: u64) -> Result<Bytes, PeerError> {
+        let request = self.http.post(self.url(node, &format!("/peer/prune-images/{applied}"))?);
+        self.parse_answer(node, "a removal of images", request.timeout(ASK)).await
     }
 
     /// Requests what another node has written to the log of a grain that this node owns, or only the last `tail` lines.

@@ -43,6 +43,7 @@ use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::consensus::Consensus;
 use crate::local::Host;
 use crate::local::agent_state::handle::Handle;
+use crate::local::app_files::{self, AppFiles};
 use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
 use crate::{agent, peer_api};
@@ -279,6 +280,13 @@ fn classify_error(error: anyhow::Error) -> OpenFailure {
 /// Opens the backends that the configuration names.
 async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let backups = BackupDirs::of(&config.run_dir, &config.data_dir);
+    let images =
+        config.host.images.clone().unwrap_or_else(|| config.data_dir.join(app_files::FOLDER));
+    // A node without a keeper runs no applications, but it can pull their images.
+    let apps =
+        AppFiles::open(&images, keeper(config).unwrap_or_default(), config.registries.clone());
+    let apps =
+        apps.with_context(|| format!("cannot open the folder for images {}", images.display()))?;
     if config.role == NodeRole::Witness {
         // A witness only votes. It needs no storage, no containers and no keeper, regardless of `[host]`.
         let datasets = AnyDatasets::Mem(MemDatasets::new(std::process::id().into()));
@@ -289,6 +297,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
             net: AnyNet::Off,
             guard: AnyGuard::Off,
             backups,
+            apps,
         });
     }
     // In parallel, because the lease of the previous daemon expires meanwhile.
@@ -296,7 +305,15 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let (datasets, runtime) = (datasets?, runtime?);
     let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
     let (net, guard) = (net(config)?, guard(config, timing).await?);
-    Ok(Host { secrets: SecretsDir::of(&config.run_dir), datasets, runtime, net, guard, backups })
+    Ok(Host {
+        secrets: SecretsDir::of(&config.run_dir),
+        datasets,
+        runtime,
+        net,
+        guard,
+        backups,
+        apps,
+    })
 }
 
 async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {

@@ -55,6 +55,7 @@ const ADMINS: &[&str] = &[
     "/v1/policies",
     "/v1/networks",
     "/v1/templates",
+    "/v1/images/prune",
     "/v1/cluster",
     "/v1/tokens",
     "/v1/targets",

@@ -256,6 +256,12 @@ fn trust(files: &Files, node: NodeId) -> Trust {
 /// Returns backends in memory.
 fn memory_host(dir: &std::path::Path, number: u64) -> Host {
     Host {
+        apps: scrapd::local::app_files::AppFiles::open(
+            &dir.join("images"),
+            Default::default(),
+            Default::default(),
+        )
+        .unwrap(),
         secrets: SecretsDir::of(dir),
         backups: scrap_host::backup::BackupDirs::of(dir, dir),
         guard: scrap_host::runtime::guard::AnyGuard::Off,

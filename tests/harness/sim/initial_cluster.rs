@@ -144,6 +144,7 @@ impl GrainSetting {
         let spec = GrainSpec {
             backup: None,
             template: self.template.clone(),
+            app: None,
             command: vec!["serve".to_owned()],
             env: BTreeMap::new(),
             secrets: Vec::new(),

@@ -50,6 +50,8 @@ TOML
   if [ "$backend" = lxc ]; then
     printf '\n[network]\nuplink = "eth0"\n'
   fi
+  # Tests start a registry there.
+  printf '\n[registries]\n"docker.io" = ["http://%s:5000"]\n' "$LAN4.$CLIENT"
   # All clients of the lab use the same token and therefore share its limit.
   printf '\n[limits]\nrequests = 100000\n\n[log]\nfilter = "%s"\n' "$LOG_FILTER"
   case $TIMING in

@@ -198,7 +198,7 @@ fn what_the_user_must_supply_is_listed() {
         ("ports: ['1:${PORT:?choose one}']", "`PORT` needs a value: choose one"),
         ("volumes: ['${DATA:?}:/data']", "`DATA` needs a value"),
         ("\n|  b: {image: 'x:${TAG?}'}", "`TAG` needs a value"),
-        ("volumes: [./data:/data]", "`/volumes/_project/data`"),
+        ("volumes: [./data:/data]", "GRAIN:/volumes/_project/data`"),
     ] {
         let project = accepted(run(with(keys), &[("data/a", &large), ("data/b", &large)]));
         assert!(text(&project.missing).contains(expected), "{}", text(&project.missing));

@@ -133,7 +133,7 @@ impl Validate for Service {
             ));
         }
         if let Some(Err(error)) = self.digest.as_deref().map(str::parse::<Digest>) {
-            faults.push(fault("/digest", error.to_string(), "remove it: `scrapctl apply` adds it"));
+            faults.push(fault("/digest", error.to_string(), "remove it, and scrapctl adds it"));
         }
         for name in self.env.keys().filter(|name| name.is_empty() || name.contains('=')) {
             let detail = format!("`{}` is not a name for a variable", truncate(name));

@@ -171,6 +171,7 @@ fn quorum_report_shows_different_versions() {
             `restic.region`, `sftp://` and the output of `ssh-keyscan` in targets
             kept backups, `timeZone`, `appendOnly` and `readOnly`
             verification of targets, `target init` and `scrapd recover --from`
+            applications from OCI images and compose files
             the kinds of objects that were added after 0.1.5
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));

@@ -37,7 +37,7 @@ impl Allocation {
     ) -> Result<Self, Refusal> {
         let mut allocation = held.map(Self::held).unwrap_or_default();
         allocation.template = template(cluster, held, spec)?;
-        if allocation.template.is_some() {
+        if spec.template.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
         }
         if let Some(requested) = &spec.network {
@@ -116,11 +116,31 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
     }
 }
 
+/// Keeps an application on one architecture, because a database can give wrong answers with the files of another one.
+fn require_architecture(held: Option<&Grain>, spec: &GrainSpec) -> Result<(), Refusal> {
+    let Some(app) = &spec.app else { return Ok(()) };
+    let before = held.filter(|grain| grain.has_dataset).and_then(|grain| grain.spec.architecture());
+    let why = match (before, &app.architecture) {
+        (_, None) => {
+            "`app.architecture` is missing: apply the manifest with `scrapctl`, which adds it"
+                .to_owned()
+        }
+        (Some(before), Some(new)) if before != new => {
+            format!(
+                "the data were written on {before}, so `app.architecture` cannot be changed: create another grain and copy the data into it"
+            )
+        }
+        (_, Some(_)) => return Ok(()),
+    };
+    Err(Refusal::Invalid { why })
+}
+
 fn template(
     cluster: &Cluster,
     held: Option<&Grain>,
     spec: &GrainSpec,
 ) -> Result<Option<TemplateId>, Refusal> {
+    require_architecture(held, spec)?;
     if let Some(grain) = held {
         if grain.spec.template == spec.template {
             return Ok(grain.template);

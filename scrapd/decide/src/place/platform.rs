@@ -64,28 +64,39 @@ pub(super) fn lacks_platform(
     template: Option<&TemplateState>,
     facts: &NodeFacts,
 ) -> Option<Unfit> {
-    let Some(template) = template else {
+    let Some((os, arch)) = platform(spec, template) else {
         // A grain whose template does not exist runs nowhere.
         let fits = facts.runtimes.contains(&RuntimeKind::Process) && !spec.template.is_isolated();
         return (!fits).then_some(Unfit::Template);
     };
     let systems = || facts.runtimes.iter().filter_map(|kind| kind.runs_systems_of());
-    if !systems().any(|os| os == template.os) {
-        let other = |has: &str| Unfit::System { has: has.to_owned(), needs: template.os.clone() };
+    if !systems().any(|has| has == os) {
+        let other = |has: &str| Unfit::System { has: has.to_owned(), needs: os.to_owned() };
         return Some(systems().next().map_or(Unfit::Template, other));
     }
-    (facts.arch != template.arch)
-        .then(|| Unfit::Arch { has: facts.arch.clone(), needs: template.arch.clone() })
+    let needs = arch.filter(|arch| facts.arch != *arch)?;
+    Some(Unfit::Arch { has: facts.arch.clone(), needs: needs.to_owned() })
+}
+
+/// Returns the operating system and the architecture that the template or the images of a grain need.
+fn platform<'a>(
+    spec: &'a GrainSpec,
+    template: Option<&'a TemplateState>,
+) -> Option<(&'a str, Option<&'a str>)> {
+    match &spec.app {
+        Some(app) => Some((RuntimeKind::Lxc.runs_systems_of()?, app.architecture.as_deref())),
+        None => template.map(|it| (it.os.as_str(), Some(it.arch.as_str()))),
+    }
 }
 
 /// Describes the node that a grain needs: ``a node with `runtime = "lxc"` on x86_64``.
 pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
-    let template = template_for(cluster, Some(grain), &grain.spec);
-    let runs = |kind: &RuntimeKind| kind.runs_systems_of() == template.map(|it| it.os.as_str());
-    let kind = [RuntimeKind::Lxc, RuntimeKind::Jail].into_iter().find(runs);
+    let (os, arch) = platform(&grain.spec, template_for(cluster, Some(grain), &grain.spec)).unzip();
+    let kind =
+        [RuntimeKind::Lxc, RuntimeKind::Jail].into_iter().find(|it| it.runs_systems_of() == os);
     let runtime =
         format!("a data node with `runtime = \"{}\"`", kind.unwrap_or(RuntimeKind::Process));
-    let arch = template.map(|it| format!(" on {}", it.arch)).unwrap_or_default();
+    let arch = arch.flatten().map(|arch| format!(" on {arch}")).unwrap_or_default();
     let networks = if grain.spec.network.is_some() { " that has its networks" } else { "" };
     format!("{runtime}{arch}{networks}")
 }
@@ -110,7 +121,7 @@ pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> 
             .then(|| format!("no node with a copy can run it: bring node {owner} back{detour}"));
     }
     let has_others = cluster.present_nodes().any(|node| Some(node.id) != grain.owner);
-    let has_template = !grain.spec.template.is_isolated()
+    let has_template = grain.spec.template.name().is_none()
         || template_for(cluster, Some(grain), &grain.spec).is_some();
     let other = if grain.owner.is_some() { "other " } else { "" };
     (has_others && has_template && !runs_elsewhere(cluster, grain))

@@ -15,7 +15,9 @@ fn failure(context: GrainContext<'_>) -> Option<String> {
     let health = context.grain.spec.health.as_ref()?;
     let run = context.run.filter(|run| run.alive && run.epoch == context.grain.epoch)?;
     let generation = context.grain.generation;
-    let counts = context.now.boot.since(run.since) >= health.grace
+    // A service that has failed for good counts during the grace period, too.
+    let counts = (context.now.boot.since(run.since) >= health.grace
+        || context.grain.spec.app.is_some())
         && context.grain.maintenance.is_none()
         && run.checked_generation.is_none_or(|checked| checked == generation);
     let fails = run.healthy == Some(false) && run.failing >= UNHEALTHY_AFTER;
@@ -27,7 +29,8 @@ fn failure(context: GrainContext<'_>) -> Option<String> {
 /// Returns what the owner restarts because the grain is unhealthy: the service that the failed check names, once,
 /// and then the whole grain.
 pub(super) fn restart_target(context: GrainContext<'_>) -> Option<RestartTarget> {
-    failure(context)?;
+    // The supervisor of an application restarts each service alone.
+    failure(context).filter(|_| context.grain.spec.app.is_none())?;
     // Other checks can fail until the service has started again.
     if context.host.busy.contains(&ActionLock::Service(context.grain.id)) {
         return None;
@@ -46,6 +49,9 @@ pub(super) fn restart_target(context: GrainContext<'_>) -> Option<RestartTarget>
 /// Returns why the grain is unhealthy, unless the restart of a service can still help.
 pub(super) fn lasting_failure(context: GrainContext<'_>) -> Option<String> {
     let why = failure(context)?;
+    if context.grain.spec.app.is_some() {
+        return Some(why);
+    }
     let grace = context.grain.spec.health.as_ref()?.grace;
     let is_lasting = match restart_target(context) {
         Some(RestartTarget::Grain) => true,

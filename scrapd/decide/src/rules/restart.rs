@@ -21,6 +21,7 @@ pub(crate) fn changes_needing_restart(
     let old = &grain.spec;
     // All fields are listed, so that a new one needs a decision here.
     let GrainSpec {
+        app,
         command,
         env,
         secrets,
@@ -41,6 +42,7 @@ pub(crate) fn changes_needing_restart(
     // Nodes of version 0.1.0 set these limits only when a grain starts.
     let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
     let changes = [
+        ("/spec/app", old.app != *app),
         ("/spec/command", old.command != *command),
         ("/spec/env", old.env != *env),
         ("/spec/secrets", old.secrets != *secrets),

@@ -68,6 +68,18 @@ pub fn stage(folder: &Path, data: &Path, keeper: &Path, plan: &Plan, base: u32) 
     }
 }
 
+/// Removes a folder that a grain has written to, if it exists. `rm` handles any depth of folders, unlike the standard
+/// library, which could overflow the stack of the daemon. Blocks.
+///
+/// # Errors
+/// Returns the message of `rm`.
+#[expect(clippy::disallowed_methods, reason = "a fixed program of the node, which ends by itself")]
+pub fn remove_tree(path: &Path) -> io::Result<()> {
+    let output = std::process::Command::new("/bin/rm").args(["-rf", "--"]).arg(path).output()?;
+    let message = String::from_utf8_lossy(&output.stderr).chars().take(300).collect::<String>();
+    output.status.success().then_some(()).ok_or_else(|| io::Error::other(message))
+}
+
 /// Returns why this node cannot run applications, with the packages to install.
 #[must_use]
 pub fn missing_programs() -> Option<String> {

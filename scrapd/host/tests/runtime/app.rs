@@ -179,8 +179,7 @@ async fn services_start_in_order_and_stop_in_reverse() {
     }))
     .await;
     bench.start(1).await;
-    let words =
-        "db is starting (its check ended with exit status 1: not yet); migrate is waiting for db";
+    let words = "db is starting (its check ended with exit status 1); migrate is waiting for db";
     bench.wait_for(ALL_SERVICES, Activity::Changing, words).await;
     bench.shell("db", "touch /ready").await;
     bench.wait_for(ALL_SERVICES, Activity::Active, "up").await;

@@ -1,5 +1,7 @@
 //! Starts and stops grains. Collects everything that a start needs from the replicated state.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use scrap_decide::cluster::Grain;
@@ -14,6 +16,7 @@ use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
+use crate::grains::apps;
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::datasets::id_range;
 use crate::local::grain_network::{after_start, before_start};
@@ -77,6 +80,10 @@ pub(super) async fn start(
     let Some(desired) = desired else { return Ok(Vec::new()) };
     begin_start(local, &desired, index).await;
     host.datasets.ensure_head_mounted(grain).await?;
+    let (command, mut mounts) = match desired.spec.app {
+        Some(_) => apps::stage(local, grain).await?,
+        None => (desired.spec.command.clone(), Vec::new()),
+    };
     prepare(local, grain).await?;
     let users = local.consensus.read(|cluster| id_range(cluster, grain));
     let secrets = match desired.spec.secrets.is_empty() {
@@ -86,6 +93,7 @@ pub(super) async fn start(
                 .await?,
         ),
     };
+    mounts.extend(secrets.iter().map(|folder| Mount::read_only(folder, INSIDE)));
     // The firewall rules must exist before the interface does.
     let interface = before_start(local, grain).await?;
     let system = users.map(|ids| System {
@@ -93,32 +101,18 @@ pub(super) async fn start(
         ids,
         pids: desired.spec.pids(),
         interface,
-        mounts: secrets.iter().map(|folder| Mount::read_only(folder, INSIDE)).collect(),
+        mounts,
         devices: Vec::new(),
     });
     let data = host.datasets.path(grain);
     let limits = desired.spec.limits();
     let limits = if system.is_some() { limits.map(Limits::during_start) } else { limits };
     let Limits { cpu, memory, pids } = limits.unwrap_or_default();
-    let mut env = desired.spec.env.clone();
-    let instance_env = [
-        ("SCRAP_GRAIN", desired.name.to_string()),
-        ("SCRAP_GRAIN_ID", grain.to_string()),
-        ("SCRAP_EPOCH", epoch.to_string()),
-        ("SCRAP_NODE", local.consensus.read(|cluster| cluster.node_name(local.me))),
-        // A container does not see the path of its data on the node.
-        ("SCRAP_DATA", if system.is_some() { "/".into() } else { data.display().to_string() }),
-    ];
-    env.extend(instance_env.map(|(key, value)| (key.to_owned(), value)));
-    if let Some(folder) = secrets {
-        let folder =
-            if system.is_some() { INSIDE.to_owned() } else { folder.display().to_string() };
-        env.insert("SCRAP_SECRETS".to_owned(), folder);
-    }
+    let env = environment(local, &desired, epoch, secrets);
     let order = Start {
         grain,
         epoch,
-        command: desired.spec.command.clone(),
+        command,
         env,
         data,
         memory,
@@ -134,6 +128,32 @@ pub(super) async fn start(
     // A program also starts if its limits cannot be set. The agent sets them again, and reports the error.
     let limits = limits.filter(|_| users.is_some());
     Ok(vec![Update::Started(grain, epoch, deadline.is_some()), Update::Limits(grain, limits)])
+}
+
+/// Returns the environment of a grain. `secrets` is the folder with its secrets on this node.
+fn environment(
+    local: &LocalNode,
+    desired: &Grain,
+    epoch: Epoch,
+    secrets: Option<PathBuf>,
+) -> BTreeMap<String, String> {
+    let (grain, is_isolated) = (desired.id, desired.spec.template.is_isolated());
+    let data = local.host.datasets.path(grain);
+    let mut env = desired.spec.env.clone();
+    let instance_env = [
+        ("SCRAP_GRAIN", desired.name.to_string()),
+        ("SCRAP_GRAIN_ID", grain.to_string()),
+        ("SCRAP_EPOCH", epoch.to_string()),
+        ("SCRAP_NODE", local.consensus.read(|cluster| cluster.node_name(local.me))),
+        // A container does not see the path of its data on the node.
+        ("SCRAP_DATA", if is_isolated { "/".into() } else { data.display().to_string() }),
+    ];
+    env.extend(instance_env.map(|(key, value)| (key.to_owned(), value)));
+    if let Some(folder) = secrets {
+        let folder = if is_isolated { INSIDE.to_owned() } else { folder.display().to_string() };
+        env.insert("SCRAP_SECRETS".to_owned(), folder);
+    }
+    env
 }
 
 /// Records when the start of a grain begins, and where its output begins in the log. `index` is the log index of the

@@ -5,6 +5,7 @@ use scrap_decide::refusal::Refusal;
 use scrap_schema::access::Role;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::problem::Code;
+use scrap_schema::spec::app::{App, Service};
 use scrap_schema::spec::{Labels, has_all, selector};
 
 use crate::api::error::{ApiError, ApiResult};
@@ -148,6 +149,28 @@ impl Principal {
             }
             refusal => refusal,
         }
+    }
+
+    /// Checks that the client may run these images in a grain that runs the application `has`. Images have no labels,
+    /// and nodes contact their registries, so clients that are limited to some grains may not add any.
+    ///
+    /// # Errors
+    /// If it may not.
+    pub(crate) fn check_images(&self, wanted: Option<&App>, has: Option<&App>) -> ApiResult<()> {
+        let present = || has.iter().flat_map(|app| app.services.values());
+        let is_new = |it: &Service| {
+            !present().any(|old| (&old.image, &old.digest) == (&it.image, &it.digest))
+        };
+        if self.grains.is_empty()
+            || !wanted.iter().flat_map(|app| app.services.values()).any(is_new)
+        {
+            return Ok(());
+        }
+        let (who, grains) = (&self.who, selector(&self.grains));
+        let detail =
+            format!("{who} is limited to grains with {grains}, and may not add images to them");
+        Err(ApiError::new(Code::Forbidden, detail)
+            .hint("let an operator whose token is not limited to some grains do it"))
     }
 
     /// Checks that the client may add secrets to a grain that already has the secrets `has`. Secrets have no labels, so

@@ -3,6 +3,7 @@
 
 use axum::body::Body;
 use axum::extract::Request;
+use scrap_host::app;
 use scrap_host::runtime::{Exec, Runtime, RuntimeCause, RuntimeError};
 use scrap_schema::api::{ExecBody, ExecEnd};
 use scrap_schema::problem::Code;
@@ -43,7 +44,7 @@ pub(crate) async fn exec(
     let mut input = request.into_body().into_data_stream();
     let (line, rest) = first_line(&mut input).await?;
     closing.check_access(&name)?;
-    let ExecBody { command, env, tty, window, user } = strict_json(&line)?;
+    let ExecBody { command, env, tty, window, user, service } = strict_json(&line)?;
     let faults = validate_program(&command, &env);
     if let Some(first) = faults.first() {
         let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
@@ -55,7 +56,14 @@ pub(crate) async fn exec(
     api.daemon.audit_buffer.record(&who, &format!("run {program} in grain {name}"), None);
     let is_session = tty || user.is_some();
     let tty = tty.then(|| window.unwrap_or_default());
-    let started = api.daemon.host.runtime.exec(Exec { grain, command, env, tty, user }).await;
+    let mut order = Exec { grain, command, env, tty, user };
+    if api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.spec.app.is_some())) {
+        order = in_service(order, service.unwrap_or_default());
+    } else if service.is_some() {
+        let detail = format!("grain `{name}` is no application");
+        return Err(ApiError::new(Code::BadRequest, detail).hint("leave out the service"));
+    }
+    let started = api.daemon.host.runtime.exec(order).await;
     if is_session {
         return terminal::attach(&name, started, (rest, input), closing);
     }
@@ -76,4 +84,14 @@ pub(crate) async fn exec(
         Err(error) => return Err(from_runtime(&error, &name)),
     };
     Ok(frames_response(body))
+}
+
+/// Returns the order that lets the supervisor of an application run a program in one of its services.
+fn in_service(order: Exec, service: String) -> Exec {
+    let mut command = [app::PROGRAM, "service", "exec"].map(str::to_owned).to_vec();
+    command.extend(order.user.into_iter().flat_map(|user| ["--user".to_owned(), user]));
+    // The values stay in the environment, because all users of the node can read arguments.
+    command.extend(order.env.keys().flat_map(|name| ["--env".to_owned(), name.clone()]));
+    command.extend([service, "--".to_owned()].into_iter().chain(order.command));
+    Exec { command, user: None, ..order }
 }

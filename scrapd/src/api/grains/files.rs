@@ -50,6 +50,8 @@ struct CopyProgram {
     child: Child,
     /// Whether the grain is an ordinary program, which shares the file system of its node.
     on_host: bool,
+    /// Whether the grain is an application, whose services have file systems of their own.
+    is_app: bool,
     name: String,
     path: String,
 }
@@ -87,7 +89,16 @@ pub(crate) async fn upload(
         Err(failure) if failure.problem.code == Code::NotRunning => {
             let data = DataAtRest::reserve(&api, grain, failure).await?;
             let child = data.start_copy(&name, &copy).await?.child;
-            (Some(data), CopyProgram { child, on_host: true, name, path: copy.path().to_owned() })
+            (
+                Some(data),
+                CopyProgram {
+                    child,
+                    on_host: true,
+                    is_app: false,
+                    name,
+                    path: copy.path().to_owned(),
+                },
+            )
         }
         started => (None, started?),
     };
@@ -244,10 +255,11 @@ impl CopyProgram {
     async fn start(api: &Api, grain: GrainId, name: String, copy: &FileCopy) -> ApiResult<Self> {
         let started = api.daemon.host.runtime.copy(grain, copy).await;
         let started = started.map_err(|error| from_runtime(&error, &name))?;
-        let on_host = api.read(|cluster| {
-            cluster.grains.get(&grain).is_some_and(|grain| !grain.spec.template.is_isolated())
+        let (on_host, is_app) = api.read(|cluster| {
+            let spec = cluster.grains.get(&grain).map(|grain| &grain.spec);
+            spec.map_or((false, false), |it| (!it.template.is_isolated(), it.app.is_some()))
         });
-        Ok(Self { child: started.child, on_host, name, path: copy.path().to_owned() })
+        Ok(Self { child: started.child, on_host, is_app, name, path: copy.path().to_owned() })
     }
 
     /// Writes a request body to the program, and waits until it has ended.
@@ -278,7 +290,7 @@ impl CopyProgram {
             }
             ended => {
                 let failure = self.failure(&ended, &messages);
-                Err(match failure.problem.code == Code::NotFound {
+                Err(match failure.problem.code == Code::NotFound && !self.is_app {
                     true => failure.hint(self.missing_folder_hint()),
                     false => failure,
                 })
@@ -343,6 +355,11 @@ impl CopyProgram {
         let failure = ApiError::new(Code::NotFound, detail);
         if *on_host {
             return failure.hint("`/` is the data directory of the grain, not that of its node");
+        }
+        if self.is_app {
+            return failure.hint(
+                "only volumes can be copied: they are in /volumes/NAME, and bound folders in /volumes/_project/DIR",
+            );
         }
         failure
     }

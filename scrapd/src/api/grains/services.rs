@@ -2,11 +2,14 @@
 
 use axum::Json;
 use axum::extract::Request;
+use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_host::runtime::{Activity, Runtime, ServiceState};
 use scrap_schema::api::{ServiceActivity, ServiceView, ServicesView};
+use scrap_schema::spec::app::ALL_SERVICES;
 
-use crate::api::error::{ApiResult, from_runtime};
+use crate::api::access::authorization;
+use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
 use crate::api::server::owner_proxy::{Routed, route_to_owner};
 use crate::api::state::Api;
@@ -22,8 +25,38 @@ pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> 
     };
     let reported = api.daemon.host.runtime.services(grain).await;
     let reported = reported.map_err(|error| from_runtime(&error, &name))?;
-    Ok(Json(ServicesView { services: reported.into_iter().map(service_view).collect() })
-        .into_response())
+    let reported = reported.into_iter().filter(|service| service.name != ALL_SERVICES);
+    Ok(Json(ServicesView { services: reported.map(service_view).collect() }).into_response())
+}
+
+/// Restarts one service inside a grain.
+#[utoipa::path(post, path = "/v1/grains/{name}/services/restart", operation_id = "restart_service", tag = "grains",
+    params(("service" = String, Query, description = "Name of the service")),
+    responses((status = 204, description = "The init system has restarted it")))]
+pub(crate) async fn restart(api: Api, Named(name): Named, request: Request) -> ApiResult {
+    let query = QueryParams::of(request.uri(), &["service"])?;
+    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+        Routed::Here { grain, name, request } => (grain, name, request),
+        Routed::Answered(response) => return Ok(response),
+    };
+    let (runtime, service) = (&api.daemon.host.runtime, query.text("service").unwrap_or_default());
+    let known = runtime.services(grain).await.map_err(|error| from_runtime(&error, &name))?;
+    if !known
+        .iter()
+        .any(|it| it.name == service || it.name.strip_suffix(".service") == Some(service))
+    {
+        let short: String = service.chars().take(80).collect();
+        return Err(ApiError::not_found("service", short)
+            .hint(format!("list them: scrapctl services {name}")));
+    }
+    let who = authorization::count_audited_action(&api, &request)?;
+    api.daemon.audit_buffer.record(
+        &who,
+        &format!("restart service {service} in grain {name}"),
+        None,
+    );
+    runtime.restart_service(grain, service).await.map_err(|error| from_runtime(&error, &name))?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 fn service_view(reported: ServiceState) -> ServiceView {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::cluster::{Cluster, Outcome};
+use scrap_decide::cluster::{Cluster, Outcome, SecretState};
 use scrap_decide::health::apply_notes;
 use scrap_decide::preview;
 use scrap_decide::refusal::Refusal;
@@ -121,6 +121,16 @@ fn dry_run(
     command: Command,
 ) -> ApiResult<Result<(u64, Vec<ApplyResult>), Refusal>> {
     let mut copy = before.clone();
+    // `scrapctl` stores the secret of an application only when it really applies the manifest.
+    let items = if let Command::Apply { items, .. } = &command { items.as_slice() } else { &[] };
+    for item in items {
+        if let ApplyItem::Grain { definition, .. } = item
+            && let Some(name) = definition.spec.app.as_ref().and_then(|app| app.secret.clone())
+        {
+            let (sealed, key, by) = Default::default();
+            copy.secrets.entry(name).or_insert(SecretState { sealed, key, by, set: clock::wall() });
+        }
+    }
     let proposal = Proposal::own(clock::wall(), command);
     let next = copy.index.saturating_add(1);
     let outcome = scrap_decide::apply::apply(&mut copy, next, &proposal).outcome;

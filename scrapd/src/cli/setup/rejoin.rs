@@ -8,7 +8,7 @@ use scrap_schema::id::NodeId;
 use super::refusal::refusal;
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::local::restarts;
+use crate::local::{app_files, restarts};
 use crate::startup::identity::{FILE, RECOVERING, STALE_GENERATION, UNFINISHED};
 use crate::startup::last_run;
 use crate::trust::{Authority, Files, is_trust_file};
@@ -40,9 +40,11 @@ fn is_identity_file(name: &str) -> bool {
         || databases.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Returns whether a file must never be removed by a setup command: data of grains, and files of earlier identities.
+/// Returns whether a file must never be removed by a setup command: data and images of grains, and earlier identities.
 pub(super) fn must_keep(name: &str) -> bool {
-    name == "pool" || name.starts_with("former-") || name.starts_with("before-recovery-")
+    ["pool", app_files::FOLDER].contains(&name)
+        || name.starts_with("former-")
+        || name.starts_with("before-recovery-")
 }
 
 fn is_known(name: &str) -> bool {

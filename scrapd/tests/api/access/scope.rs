@@ -92,3 +92,23 @@ async fn scoped_token_cannot_add_secrets() {
     let (status, output) = send("PUT", "/v1/grains/web", with("db").replace("1000", "2000")).await;
     assert_eq!(status, 200, "{output}");
 }
+
+/// Images have no labels either, and nodes contact their registries.
+#[tokio::test(flavor = "multi_thread")]
+async fn scoped_token_cannot_add_images() {
+    let lab = Lab::one().await;
+    let bearer = token(&lab, "ana", "operator", json!({"app": "web"})).await;
+    let service =
+        json!({"image": "localhost/web:1", "digest": format!("sha256:{}", "0".repeat(64))});
+    let app = json!({"architecture": "x86_64", "services": {"web": service}});
+    let spec = json!({"app": app, "resources": {"cpu": 1, "memory": "1GiB", "disk": "1GiB"}});
+    let metadata = json!({"name": "web", "labels": {"app": "web"}});
+    let manifest =
+        json!({"apiVersion": "scrap/v1", "kind": "Grain", "metadata": metadata, "spec": spec});
+    let request = Request::builder().method("POST").uri("/v1/grains").extension(Caller::Anonymous);
+    let request = request.header("content-type", "application/json");
+    let request = request.header("authorization", format!("Bearer {bearer}"));
+    let request = request.body(Body::from(manifest.to_string())).unwrap();
+    let (status, output) = send_request(&lab.nodes[0], request).await;
+    assert!(status == 403 && output.contains("may not add images"), "{status} {output}");
+}

@@ -97,6 +97,7 @@ fn require_restorable(
     let (name, backed_up) = (&grain.name, &record.definition.spec);
     let as_new = format!("restore it as a new grain: scrapctl backup restore {name} --as NEW");
     if backed_up.template.is_isolated() != grain.spec.template.is_isolated()
+        || backed_up.architecture() != grain.spec.architecture()
         || backed_up.ids() > grain.spec.ids()
     {
         let why = format!("the backup is of another kind of grain than {name} is now");

@@ -51,7 +51,10 @@ pub(super) fn exec(mut words: &[&str]) -> Result<ExitCode> {
     let (name, command) = loop {
         match words {
             ["--user", name, ..] => user = Some(*name),
-            ["--env", variable, ..] if variable.contains('=') => env.push(*variable),
+            ["--env", variable, ..] if variable.contains('=') => env.push((*variable).to_owned()),
+            ["--env", name, ..] => {
+                env.push(format!("{name}={}", std::env::var(name).unwrap_or_default()))
+            }
             [name, "--", command @ ..] if !command.is_empty() => break (*name, command),
             _ => return Err(USAGE.to_owned()),
         }
@@ -60,6 +63,7 @@ pub(super) fn exec(mut words: &[&str]) -> Result<ExitCode> {
     let plan = Plan::load()?;
     let name = select(&plan, name)?;
     let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
+    let env: Vec<&str> = env.iter().map(String::as_str).collect();
     let terminal = io::stdin().is_terminal();
     let mut process = Bundle::new(&plan, name)?.process(&command, user, &env, terminal)?;
     if let (Ok(size), Some(process)) = (tcgetwinsize(io::stdin()), process.as_object_mut()) {

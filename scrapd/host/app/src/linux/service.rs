@@ -357,11 +357,12 @@ impl Unit {
         let problem = match self.run.due {
             _ if status.exit_status() == Some(0) => None,
             None => Some(format!("its check took longer than {:?}", timing.timeout)),
-            Some(_) if line.is_empty() => {
-                Some(format!("its check ended with {}", describe(status)))
-            }
-            Some(_) => Some(format!("its check ended with {}: {line}", describe(status))),
+            Some(_) => Some(format!("its check ended with {}", describe(status))),
         };
+        // The output can contain a password, and viewers read the problem but not the log.
+        if problem.as_ref().is_some_and(|new| *new != self.run.problem) && !line.is_empty() {
+            log(format_args!("the check of {} fails: {line}", self.name));
+        }
         self.count_check(timing, problem);
     }
 

@@ -19,8 +19,9 @@ const BASE: u32 = 1_900_000_000;
 #[unsafe(link_section = ".init_array")]
 static CHILD: extern "C" fn() = {
     extern "C" fn run() {
-        if let Some(code) = super::main() {
-            std::process::exit(i32::from(code != ExitCode::SUCCESS));
+        let status = super::main().map(|code| i32::from(code != ExitCode::SUCCESS));
+        if let Some(status) = status {
+            std::process::exit(status);
         }
     }
     run

@@ -11,8 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use scrap_host_os::processes::Process;
-use scrap_host_os::sys::Mounts;
-use scrap_host_os::sys::files::{is_in_memory, open_in_root};
+use scrap_host_os::sys::files::is_in_memory;
 
 /// Maximum number of bytes that are read of a file.
 const TEXT_MAX: u64 = 4 << 20;
@@ -29,16 +28,6 @@ pub(super) fn has_executed_init(init: Process, maker: &Path) -> bool {
         Err(error) => return error.kind() == io::ErrorKind::PermissionDenied,
     };
     fs::metadata(maker).map_or(true, |maker| (runs.dev(), runs.ino()) != (maker.dev(), maker.ino()))
-}
-
-/// Returns whether a program in a root file system is systemd.
-pub(super) fn is_systemd(root: &Path, program: &str) -> bool {
-    let resolve = || {
-        let root = open(root, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
-        let flags = OFlags::PATH | OFlags::CLOEXEC;
-        fs::read_link(path_of(&open_in_root(root, program, flags, Mode::empty(), Mounts::Cross)?))
-    };
-    resolve().is_ok_and(|path| path.ends_with("systemd"))
 }
 
 /// Opens a path as the container would, only to identify the file.
@@ -139,16 +128,6 @@ pub(super) fn find_program(init: Process, program: &str) -> io::Result<()> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
-
-    #[test]
-    fn systemd_is_found_through_the_links_of_its_root() {
-        let root = tempfile::tempdir().unwrap();
-        for (link, program, expected) in [("one", "systemd", true), ("two", "busybox", false)] {
-            fs::write(root.path().join(program), "").unwrap();
-            std::os::unix::fs::symlink(format!("/{program}"), root.path().join(link)).unwrap();
-            assert_eq!(is_systemd(root.path(), link), expected);
-        }
-    }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the test needs a process that exits")]

@@ -13,7 +13,6 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::config::{Description, is_in_run};
-use super::machine::Controller;
 use super::{Containers, idmap, machine, rootfs, seccomp, supervisor};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
@@ -85,15 +84,6 @@ impl Containers {
         })
     }
 
-    /// Returns whether LXC mounts the cgroups of a container. systemd mounts them itself, and chooses their version.
-    /// With cgroup v1, the mount adds a writable tmpfs at `/sys/fs/cgroup`, so only applications get it.
-    fn mounts_cgroups(&self, start: &Start) -> bool {
-        let program = start.command.first().map_or(INIT, String::as_str);
-        let is_unified = matches!(self.machine.controller("memory"), Controller::Second);
-        program == supervisor::PROGRAM
-            || (is_unified && !rootfs::is_systemd(&start.data.join("rootfs"), program))
-    }
-
     /// Writes the files that LXC reads.
     fn write_config(&self, start: &Start, system: &System) -> CauseResult<()> {
         let folder = self.lxc_folder().join(start.grain.to_string());
@@ -111,7 +101,7 @@ impl Containers {
             system,
             machine: &self.machine,
             lxcfs: machine::has_lxcfs(),
-            mounts_cgroups: self.mounts_cgroups(start),
+            mounts_cgroups: start.command.first().is_some_and(|it| it == supervisor::PROGRAM),
         };
         let text = description.text().map_err(|invalid| RuntimeCause::NotReady {
             what: invalid.to_string(),

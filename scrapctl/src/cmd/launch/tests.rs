@@ -10,7 +10,7 @@ use crate::cli::{ScrapctlArgs, ScrapctlCommand};
 fn check(line: &str, expected: Expect) {
     let cli = ScrapctlArgs::try_parse_from(line.split(' ')).unwrap();
     let ScrapctlCommand::Launch(args) = cli.command else { panic!("{line}") };
-    let manifest = super::launch_manifest(args);
+    let manifest = super::launch_manifest(&args.name.clone().unwrap(), *args);
     expected.assert_eq(&manifest.to_string());
     // The schema must accept every manifest that `launch` creates.
     manifest::parse("-", &manifest.to_string()).unwrap();

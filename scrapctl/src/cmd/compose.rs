@@ -1,0 +1,162 @@
+//! Reads compose projects: implements `compose check`, and makes the manifest of a project for `apply`.
+
+use std::io::{self, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use scrap_compose::{Entry, Files, Project, Remark};
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
+use scrap_schema::problem::{Exit, FieldError};
+use scrap_schema::spec::app::PrivateValues;
+use serde_json::{Value, json};
+
+use super::{Ctx, app, show};
+use crate::failure::CommandFailure;
+use crate::render::text::clean;
+
+/// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
+const FILE_MAX: u64 = 16 << 20;
+
+/// The folder of a project on this machine.
+struct Folder(PathBuf);
+
+impl Files for Folder {
+    fn read(&self, path: &str) -> io::Result<Entry> {
+        let path = self.0.join(path);
+        let about = std::fs::metadata(&path)?;
+        if about.is_dir() {
+            let names = std::fs::read_dir(path)?
+                .map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
+            return names.collect::<io::Result<_>>().map(Entry::Folder);
+        }
+        if !about.is_file() {
+            return Err(io::Error::other("it is neither a file nor a folder"));
+        }
+        let mut content = Vec::new();
+        std::fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut content)?;
+        Ok(Entry::File { mode: about.permissions().mode() & 0o777, content })
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}
+
+/// Reads the project of a compose file and of the files that override it.
+pub(super) fn read(files: &[PathBuf]) -> Result<Project, CommandFailure> {
+    let first = files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
+    let absolute =
+        |path: &Path| std::path::absolute(path).map_err(|it| CommandFailure::unreadable(path, it));
+    let folder = absolute(first)?.parent().unwrap_or(Path::new("/")).to_owned();
+    let mut names = Vec::new();
+    for file in files {
+        std::fs::metadata(file).map_err(|error| CommandFailure::unreadable(file, error))?;
+        let path = absolute(file)?;
+        names.push(path.strip_prefix(&folder).unwrap_or(&path).to_string_lossy().into_owned());
+    }
+    let resolved = folder.canonicalize().unwrap_or_else(|_| folder.clone());
+    let name = resolved.file_name().unwrap_or_default().to_string_lossy();
+    scrap_compose::translate(&names, &name, &Folder(folder)).map_err(refusal)
+}
+
+fn refusal(remarks: Vec<Remark>) -> CommandFailure {
+    let fault = |Remark { file, line, message, hint }| {
+        (file, FieldError { line, hint, ..FieldError::new("", message) })
+    };
+    CommandFailure::Manifests { faults: remarks.into_iter().map(fault).collect() }
+}
+
+fn describe(word: &str, remark: &Remark) -> String {
+    let hint =
+        remark.hint.as_deref().map(|hint| format!("\n  hint: {}", clean(hint))).unwrap_or_default();
+    format!("{word}: {}{hint}", clean(&remark.to_string()))
+}
+
+/// Checks a project without a cluster.
+pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
+    let checked = read(files).and_then(|project| Ok((manifest(&project, None, None)?, project)));
+    let (_, project) = match checked {
+        Ok(checked) => checked,
+        Err(failure) => {
+            let (clock, theme) = (ctx.clock(), ctx.print.err_theme());
+            ctx.print.err(&crate::render::failure::text(&failure, false, &clock, theme));
+            return Err(CommandFailure::Status(Exit::Usage.code()));
+        }
+    };
+    let list = |all: &[Remark]| {
+        let item = |it: &Remark| json!({"file": it.file, "line": it.line, "message": it.message, "hint": it.hint});
+        all.iter().map(item).collect::<Vec<_>>()
+    };
+    let services: Vec<&str> = project.app.services.keys().map(String::as_str).collect();
+    let result = json!({"grain": project.name, "services": services, "notices": list(&project.notices), "missing": list(&project.missing)});
+    show::text(ctx, &result, |_| {
+        let notices = project.notices.iter().map(|it| describe("note", it) + "\n");
+        let missing = project.missing.iter().map(|it| describe("missing", it) + "\n");
+        let when =
+            if project.missing.is_empty() { "" } else { ", when nothing is missing any more" };
+        let verdict =
+            format!("SCRAP can run it as grain {} ({}){when}\n", project.name, services.join(", "));
+        notices.chain(missing).chain([verdict]).collect()
+    })
+}
+
+/// Returns the manifest of a project for this cluster, and the content of its secret.
+pub(super) async fn for_cluster(
+    ctx: &Ctx,
+    files: &[PathBuf],
+) -> Result<(Manifest, PrivateValues), CommandFailure> {
+    let project = read(files)?;
+    if !project.missing.is_empty() {
+        return Err(refusal(project.missing));
+    }
+    let present = app::present_grain(ctx, &project.name).await?;
+    let has_network = present.is_some() || project.extension.contains_key("network");
+    let network = match has_network {
+        true => None,
+        false => {
+            app::default_network(ctx, "add `x-scrap: {network: {name: NAME}}` to the compose file")
+                .await?
+        }
+    };
+    let manifest = manifest(&project, present.as_ref(), network.map(|name| json!({"name": name})))?;
+    project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
+    Ok((manifest, project.private))
+}
+
+/// Creates the manifest. An existing grain keeps all settings that the project does not contain.
+fn manifest(
+    project: &Project,
+    present: Option<&Manifest>,
+    network: Option<Value>,
+) -> Result<Manifest, CommandFailure> {
+    let new = || {
+        let spec = json!({"resources": app::default_resources(&project.app), "network": network});
+        json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": project.name}, "spec": spec})
+    };
+    let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
+    let mut services = project.app.clone();
+    services.secret = app::secret_name(&project.name, &project.private);
+    let before = document.pointer("/spec/app").cloned().unwrap_or_default();
+    services.pull_secret = serde_json::from_value(before["pullSecret"].clone()).ok();
+    let secrets = document.pointer("/spec/secrets").and_then(Value::as_array).into_iter().flatten();
+    let secrets: Vec<_> = secrets.filter(|name| **name != before["secret"]).collect();
+    let rest = json!({"secrets": secrets, "ingress": null, "app": null});
+    merge(&mut document, &json!({"spec": rest}));
+    merge(&mut document, &json!({"spec": {"app": services}}));
+    if project.extension.contains_key("network") || !document["spec"]["network"].is_null() {
+        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&project.app)}}));
+    }
+    merge(&mut document, &json!({"spec": project.extension}));
+    app::parse_manifest("x-scrap", &document)
+}
+
+/// Applies a merge patch: `null` removes a key, and lists are replaced.
+fn merge(document: &mut Value, patch: &Value) {
+    let (Value::Object(into), Value::Object(changes)) = (&mut *document, patch) else {
+        return document.clone_from(patch);
+    };
+    for (key, change) in changes {
+        merge(into.entry(key).or_insert(Value::Null), change);
+    }
+    into.retain(|_, value| !value.is_null());
+}

@@ -1,0 +1,177 @@
+//! Implements the `image` commands, and brings images into the cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use scrap_schema::api::{GrainView, ImageView, PrunedView, PullBody, PullEvent};
+use scrap_schema::id::Name;
+use scrap_schema::image::{Digest, ImageReference};
+use scrap_schema::problem::Exit;
+use scrap_schema::unit::Bytes;
+use serde::Serialize;
+
+use super::{Ctx, show};
+use crate::cli::{ImageCommand, ListArgs};
+use crate::client::call::ApiCall;
+use crate::client::{sse, upload};
+use crate::failure::CommandFailure;
+use crate::render::grid::{Cell, Column, Grid};
+use crate::render::text::clean;
+use crate::settings::ProgressDisplay;
+
+/// Time limit for an upload, unless `--timeout` is shorter.
+const IMPORT_LIMIT: Duration = Duration::from_secs(6 * 3600);
+const COLUMNS: &[Column] = &[
+    Column::new("IMAGE", "name"),
+    Column::new("GRAIN", "grain"),
+    Column::new("SERVICE", "service"),
+    Column::new("DIGEST", "digest"),
+];
+
+/// The image of one service.
+#[derive(Serialize)]
+struct UsedImage<'a> {
+    image: &'a str,
+    grain: &'a Name,
+    service: &'a str,
+    digest: Option<&'a str>,
+}
+
+/// Runs an `image` command.
+pub(super) async fn run(ctx: &Ctx, command: ImageCommand) -> Result<(), CommandFailure> {
+    match command {
+        ImageCommand::Ls(list) => ls(ctx, &list).await,
+        ImageCommand::Prune => prune(ctx).await,
+    }
+}
+
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+    let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
+    let mut all = Vec::new();
+    for view in &grains {
+        for (service, it) in view.spec.app.iter().flat_map(|app| &app.services) {
+            all.push(UsedImage {
+                image: &it.image,
+                grain: &view.metadata.name,
+                service,
+                digest: it.digest.as_deref(),
+            });
+        }
+    }
+    all.sort_by_key(|it| it.image);
+    let row = |it: &UsedImage<'_>| {
+        let digest = it.digest.unwrap_or_default();
+        let short =
+            Cell::raw(digest.chars().skip("sha256:".len()).take(12).collect::<String>(), digest);
+        vec![Cell::new(it.image), Cell::new(it.grain.as_str()), Cell::new(it.service), short]
+    };
+    let grid = |_| Grid::new(COLUMNS, all.iter().map(row).collect());
+    show::list(
+        ctx,
+        &all,
+        grid,
+        list,
+        "no grain uses an image; `scrapctl launch --help` shows how to run one",
+    )
+}
+
+async fn prune(ctx: &Ctx) -> Result<(), CommandFailure> {
+    let all: Vec<PrunedView> =
+        ctx.client.send_for_json(&ApiCall::post(&["images", "prune"])).await?;
+    let line = |it: &PrunedView| match (&it.error, it.freed.unwrap_or_default().rounded()) {
+        (Some(error), _) => format!("{}: not pruned: {}\n", it.node, clean(error)),
+        (None, freed) => format!("{}: {freed} freed\n", it.node),
+    };
+    show::text(ctx, &all, |_| all.iter().map(line).collect())?;
+    match all.iter().any(|it| it.error.is_some()) {
+        true => Err(CommandFailure::Status(Exit::Failed.code())),
+        false => Ok(()),
+    }
+}
+
+/// Uploads an OCI layout or an archive of an image.
+pub(super) async fn import(
+    ctx: &Ctx,
+    path: &Path,
+    architectures: &[String],
+) -> Result<ImageView, CommandFailure> {
+    let about = std::fs::metadata(path).map_err(|error| CommandFailure::unreadable(path, error))?;
+    let source = match about.is_dir() {
+        true => upload::folder(path.to_owned(), upload::Packed::System, Arc::default()),
+        false => upload::file(Vec::new(), path.to_owned(), Arc::default()),
+    };
+    ctx.print.note(&format!("uploading {}", clean(&path.display().to_string())));
+    let call = ApiCall::post(&["images"]).query("architectures", architectures.join(","));
+    let call = call.streamed(source).send_at_most_once();
+    ctx.client
+        .send_for_json(&call.with_total_limit(IMPORT_LIMIT).with_node_limit(IMPORT_LIMIT))
+        .await
+}
+
+/// Lets a node pull an image, and shows the progress of each layer.
+pub(super) async fn pull(
+    ctx: &Ctx,
+    image: &str,
+    architectures: Vec<String>,
+    secret: Option<Name>,
+) -> Result<ImageView, CommandFailure> {
+    let image: ImageReference =
+        image.parse().map_err(|error| CommandFailure::usage(format!("{error}")))?;
+    let failed = |why: &str, hint| CommandFailure::Local {
+        message: match why.starts_with("cannot pull ") {
+            true => clean(why).to_string(),
+            false => format!("cannot pull {image}: {}", clean(why)),
+        },
+        hint,
+    };
+    let again = || Some("repeat the command: complete layers are kept".to_owned());
+    let body = PullBody { image: image.clone(), architectures, secret };
+    let mut response = ctx.client.open(&ApiCall::post(&["images", "pull"]).json(&body)).await?;
+    ctx.print.note(&format!("pulling {image}"));
+    let (mut parser, mut layers) = (sse::Parser::default(), Layers::default());
+    loop {
+        let chunk = response.chunk().await.ok().flatten();
+        let chunk = chunk.ok_or_else(|| failed("the connection to the node has ended", again()))?;
+        for message in parser.push(&chunk).map_err(|error| failed(&error.to_string(), None))? {
+            match serde_json::from_str(&message.data) {
+                Ok(PullEvent::Layer { digest, done, total }) => {
+                    layers.show(ctx, digest, done, total)
+                }
+                Ok(PullEvent::Pulled(view)) => return Ok(view),
+                Ok(PullEvent::Failed { detail, hint }) => return Err(failed(&detail, hint)),
+                // An event of a newer version.
+                Err(_) => (),
+            }
+        }
+    }
+}
+
+/// The progress bars of a pull.
+#[derive(Default)]
+struct Layers {
+    all: MultiProgress,
+    bars: BTreeMap<Digest, ProgressBar>,
+}
+
+impl Layers {
+    fn show(&mut self, ctx: &Ctx, digest: Digest, done: Bytes, total: Bytes) {
+        let short: String = digest.hex().chars().take(12).collect();
+        match ctx.settings.progress {
+            ProgressDisplay::Live => {
+                let bar = self.bars.entry(digest).or_insert_with(|| {
+                    let style = ProgressStyle::with_template("  {msg}: {bytes} of {total_bytes}");
+                    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+                    self.all.add(ProgressBar::new(total.0).with_style(style).with_message(short))
+                });
+                bar.set_position(done.0);
+            }
+            ProgressDisplay::Plain if done == total => {
+                ctx.print.note(&format!("  {short}: {}", total.rounded()))
+            }
+            ProgressDisplay::Plain | ProgressDisplay::Json | ProgressDisplay::None => (),
+        }
+    }
+}

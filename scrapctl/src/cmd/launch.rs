@@ -1,0 +1,215 @@
+//! Implements `launch`: creates a grain from a template, a program or an image.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use scrap_schema::api::{GrainView, OperationView};
+use scrap_schema::id::Name;
+use scrap_schema::kind::Noun;
+use scrap_schema::manifest::API_VERSION;
+use scrap_schema::spec::app::{App, MountKind, PrivateValues, Service, ServiceMount, escape};
+use scrap_schema::spec::{Resources, Template};
+use scrap_schema::unit::{Bytes, MilliCpu};
+use serde_json::{Map, Value, json};
+
+use super::names::POLICY;
+use super::{Ctx, app, image, operation, trash};
+use crate::cli::{LaunchArgs, PublishedPort};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::text::clean;
+
+/// Size of a container if `launch` gets none: enough for a whole system with one service. The defaults of manifests are
+/// smaller. They cannot change, because they also apply to existing grains.
+const SYSTEM_CPU: MilliCpu = MilliCpu(1000);
+const SYSTEM_MEMORY: Bytes = Bytes(512 << 20);
+
+/// Creates a grain.
+pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFailure> {
+    let wait = args.wait;
+    // With `--image`, the only word is the name.
+    let name = args.name.clone().map_or_else(|| args.template.to_string().parse(), Ok);
+    let (name, policy): (Name, _) =
+        (name.map_err(|error| CommandFailure::usage(format!("{error}")))?, args.policy.clone());
+    // A container always has limits.
+    let has_limits = args.cpu.is_some() || args.memory.is_some();
+    let limited = (has_limits && !args.template.is_isolated()).then(|| name.clone());
+    let default = Resources::default();
+    let has_default = args.cpu == Some(default.cpu) || args.memory == Some(default.memory);
+    let manifest = match args.image.clone() {
+        Some(image) => image_manifest(ctx, &name, &image, args).await?,
+        None => launch_manifest(&name, args),
+    };
+    let call = ApiCall::post(&["grains"]).json(&manifest);
+    let begun = ctx.client.send_for_json(&call).await;
+    let names: Vec<(Noun, &Name)> = policy.iter().map(|name| (POLICY, name)).collect();
+    let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
+    trash::note_removed_data(ctx, &name).await;
+    operation::finish_start(ctx, vec![begun], wait).await?;
+    if let Some(grain) = limited.filter(|_| !wait.no_wait) {
+        note_missing_limits(ctx, &grain, has_default).await;
+    }
+    Ok(())
+}
+
+/// Creates the manifest of an application with one service. Gets its image into the cluster, and stores its variables
+/// as a secret.
+async fn image_manifest(
+    ctx: &Ctx,
+    name: &Name,
+    image: &str,
+    mut args: LaunchArgs,
+) -> Result<Value, CommandFailure> {
+    if app::present_grain(ctx, name).await?.is_some() {
+        let hint = format!("choose another name, or change it: scrapctl edit grain {name}");
+        return Err(CommandFailure::usage_with_hint(format!("grain {name} exists already"), hint));
+    }
+    let values =
+        PrivateValues { variables: args.env.drain(..).collect(), ..PrivateValues::default() };
+    let volume = |path: &String| ServiceMount {
+        kind: MountKind::Volume,
+        source: path.trim_matches('/').to_owned(),
+        target: path.trim_end_matches('/').to_owned(),
+        read_only: false,
+        size: None,
+    };
+    let command: Vec<String> = args.command.drain(..).map(|word| escape(&word)).collect();
+    let mut service = Service {
+        image: image.to_owned(),
+        command: Some(command).filter(|words| !words.is_empty()),
+        env: values.variables.keys().map(|key| (key.clone(), format!("${{{key}}}"))).collect(),
+        mounts: args.volume.iter().map(volume).collect(),
+        ports: args.publish.clone(),
+        ..Service::default()
+    };
+    let (secret, pull_secret) = (app::secret_name(name, &values), args.pull_secret.clone());
+    let mut app = App { secret, pull_secret, ..App::default() };
+    if let Some(path) = image.strip_prefix("oci:").or_else(|| image.strip_prefix("docker-archive:"))
+    {
+        let imported = image::import(ctx, Path::new(path), &app::architectures(ctx).await?).await?;
+        (service.image, service.digest) =
+            (format!("localhost/{name}"), Some(imported.digest.to_string()));
+        app.architecture = Some(imported.architecture);
+    }
+    app.services.insert(name.to_string(), service);
+    if args.network.is_none() {
+        let network = app::default_network(ctx, "choose one with `--network`").await?;
+        args.network = network.and_then(|name| name.parse().ok());
+    }
+    let mut ingress = if args.network.is_some() { app::ingress(&app) } else { Vec::new() };
+    (args.template, args.disk) = (Template::Oci, args.disk.or(Some(app::DISK)));
+    let mut document = launch_manifest(name, args);
+    if let Some(Value::Object(spec)) = document.get_mut("spec") {
+        ingress.extend(spec.get("ingress").and_then(Value::as_array).cloned().unwrap_or_default());
+        spec.extend([("app".to_owned(), json!(app)), ("ingress".to_owned(), json!(ingress))]);
+    }
+    let mut manifest = app::parse_manifest("the options", &document)?;
+    app::pin_images(ctx, &mut manifest, true).await?;
+    app::store_secret(ctx, &manifest, &values).await?;
+    Ok(json!(manifest))
+}
+
+/// Prints a note if limits of a new program do not apply: on its node, or because one of them is a default value.
+async fn note_missing_limits(ctx: &Ctx, grain: &Name, has_default: bool) {
+    let call = ApiCall::get(&["grains", grain.as_str()]);
+    // If the request fails, the grain was still created.
+    let read: Result<GrainView, CommandFailure> = ctx.client.send_for_json(&call).await;
+    let note = match read.map(|view| view.status.limits_error) {
+        Err(_) => format!("no node reported whether the limits apply: scrapctl info {grain}"),
+        Ok(Some(why)) => format!("the limits of {grain} do not apply: {}", clean(&why)),
+        Ok(None) if has_default => {
+            let Resources { cpu, memory, .. } = Resources::default();
+            format!(
+                "the defaults of {cpu} cores and {memory} do not limit a program: choose other values"
+            )
+        }
+        Ok(None) => return,
+    };
+    ctx.print.note(&note);
+}
+
+/// Creates the manifest. It contains what the user specified, and the size of a container. The cluster adds the other
+/// defaults.
+fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
+    let mut spec = Map::new();
+    let mut set = |key: &str, value: Value| {
+        spec.insert(key.to_owned(), value);
+    };
+    set("template", json!(args.template));
+    if !args.command.is_empty() {
+        set("command", json!(args.command));
+    }
+    if let Some(network) = &args.network {
+        let (network, ingress) = network_and_ingress(network, &args.ip, &args.expose);
+        set("network", network);
+        if !args.expose.is_empty() {
+            set("ingress", ingress);
+        }
+    }
+    let mut resources = Map::new();
+    let is_isolated = args.template.is_isolated();
+    let sizes = [
+        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
+        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
+        ("disk", args.disk.map(|size| json!(size))),
+        ("ids", args.ids.map(|ids| json!(ids))),
+    ];
+    for (key, value) in sizes {
+        if let Some(value) = value {
+            resources.insert(key.to_owned(), value);
+        }
+    }
+    if !resources.is_empty() {
+        set("resources", Value::Object(resources));
+    }
+    let pairs = |pairs: Vec<(String, String)>| {
+        Value::Object(pairs.into_iter().map(|(key, value)| (key, json!(value))).collect())
+    };
+    if !args.env.is_empty() {
+        set("env", pairs(args.env));
+    }
+    match (args.health_port, args.health_path) {
+        (Some(port), Some(path)) => set("health", json!({"http": {"port": port, "path": path}})),
+        // Without a network, a container has no address for a connection.
+        (Some(port), None) if is_isolated && args.network.is_none() => {
+            set("health", json!({"listen": {"port": port}}));
+        }
+        (Some(port), None) => set("health", json!({"tcp": {"port": port}})),
+        (None, _) => (),
+    }
+    if let Some(policy) = args.policy {
+        // The API calls the key `protect`.
+        set("protect", json!(policy));
+    }
+    if args.stopped {
+        set("running", json!(false));
+    }
+    let mut metadata = json!({"name": name});
+    if let Some(metadata) = metadata.as_object_mut()
+        && !args.label.is_empty()
+    {
+        metadata.insert("labels".to_owned(), pairs(args.label));
+    }
+    json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
+}
+
+/// Returns the network section and the ingress rules.
+fn network_and_ingress(
+    network: &Name,
+    addresses: &[IpAddr],
+    exposed: &[PublishedPort],
+) -> (Value, Value) {
+    let mut wish = Map::from_iter([("name".to_owned(), json!(network))]);
+    for address in addresses {
+        let key = if address.is_ipv4() { "address" } else { "address6" };
+        wish.insert(key.to_owned(), json!(address));
+    }
+    let rules = exposed.iter().map(|exposed| match &exposed.ports {
+        Ok(port) => json!({"port": port, "protocol": exposed.protocol}),
+        Err(ports) => json!({"ports": ports, "protocol": exposed.protocol}),
+    });
+    (Value::Object(wish), rules.collect())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Gets images into the store of this node: from other nodes if they have them, otherwise from their registry.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use scrap_decide::cluster::Cluster;
+use scrap_host::image::registry::Registry;
+use scrap_host::image::store::{Image, ImageError, Reader, Source};
+use scrap_schema::api::{ImageView, PullBody};
+use scrap_schema::id::{Name, NodeId};
+use scrap_schema::image::{Digest, ImageReference};
+use scrap_schema::spec::app::Service;
+use scrap_schema::unit::Bytes;
+use tokio::task::spawn_blocking;
+use tokio_util::io::StreamReader;
+
+use crate::local::LocalNode;
+use crate::logging::{BoxError, chain};
+
+/// Blobs stay for this time without a grain, because a client pulls an image before it creates the grain.
+const SPARE: Duration = Duration::from_secs(600);
+
+fn failed(error: impl std::error::Error) -> ImageError {
+    ImageError::new(chain(&error))
+}
+
+/// Returns an error in the form of one sentence, for events and for the status of a grain.
+pub(super) fn one_sentence(subject: &str, error: ImageError) -> BoxError {
+    let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+    format!("{subject}: {}{hint}", error.what).into()
+}
+
+/// The other nodes as a source of blobs.
+struct OtherNodes<'a>(&'a LocalNode);
+
+impl Source for OtherNodes<'_> {
+    async fn open(&self, digest: &Digest, _is_manifest: bool) -> Result<Reader, ImageError> {
+        let Self(local) = self;
+        let others: Vec<NodeId> = local.consensus.read(|cluster| {
+            let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
+            online.map(|node| node.id).filter(|node| *node != local.me).collect()
+        });
+        for node in others {
+            if let Ok(response) = local.peers.blob(node, digest).await {
+                return Ok(Box::pin(StreamReader::new(
+                    response.bytes_stream().map_err(io::Error::other),
+                )));
+            }
+        }
+        Err(ImageError::new("no other node has it"))
+    }
+}
+
+async fn registry(
+    local: &LocalNode,
+    image: &ImageReference,
+    login: Option<String>,
+) -> Result<Registry, ImageError> {
+    // On a blocking thread, because the trusted certificates of the machine can be many files.
+    let builder = spawn_blocking(|| scrap_wire::external_client(None)).await.map_err(failed)?;
+    // `Registry` follows redirects itself, so that a login never reaches another host.
+    let client = builder
+        .map_err(failed)?
+        .redirect(reqwest::redirect::Policy::none())
+        .build()
+        .map_err(failed)?;
+    let endpoints = local.host.apps.registries.get(&image.registry).cloned();
+    let endpoints = endpoints.unwrap_or_else(|| vec![Registry::default_endpoint(image)]);
+    Ok(Registry::new(client, image, endpoints, login))
+}
+
+/// Returns the image of a service, and gets what this node lacks of it.
+pub(super) async fn get(
+    local: &LocalNode,
+    service: &Service,
+    arch: &str,
+) -> Result<Image, ImageError> {
+    let digest = service.digest.as_deref().ok_or_else(|| {
+        let hint = "apply the manifest with `scrapctl`, which pulls the image and adds the digest";
+        ImageError::new("the service names no digest").with_hint(hint)
+    })?;
+    let (digest, store): (Digest, _) = (digest.parse().map_err(failed)?, &local.host.apps.store);
+    if let Ok(image) = store.fetch(&OtherNodes(local), &digest, arch, &|_, _, _| ()).await {
+        return Ok(image);
+    }
+    let registry = registry(local, &service.image.parse().map_err(failed)?, None).await?;
+    let fetched = store.fetch(&registry, &digest, arch, &|_, _, _| ()).await;
+    fetched
+        .map_err(|it| ImageError { what: format!("no other node has it, and {}", it.what), ..it })
+}
+
+/// Pulls the present image of a reference.
+pub(crate) async fn pull(
+    local: &LocalNode,
+    body: &PullBody,
+    progress: &(dyn Fn(&Digest, u64, u64) + Sync),
+) -> Result<ImageView, ImageError> {
+    let login = body.secret.as_ref().map(|name| login(local, name)).transpose()?;
+    let registry = registry(local, &body.image, login).await?;
+    let (digest, has) = registry.resolve().await?;
+    let Some(architecture) = body.architectures.iter().find(|wanted| has.contains(wanted)) else {
+        let (has, wanted) = (has.join(", "), body.architectures.join(" or "));
+        let hint =
+            "choose another tag, or set `architecture` to one that all images and a node have";
+        return Err(
+            ImageError::new(format!("it exists for {has}, but not for {wanted}")).with_hint(hint)
+        );
+    };
+    let image = local.host.apps.store.fetch(&registry, &digest, architecture, progress).await?;
+    Ok(ImageView { digest, architecture: architecture.clone(), size: Bytes(image.size) })
+}
+
+/// Returns the login in a secret.
+fn login(local: &LocalNode, name: &Name) -> Result<String, ImageError> {
+    let set = format!("store `user:password` with `scrapctl secret set {name}`");
+    let sealed = local.consensus.read(|cluster| Some(cluster.secrets.get(name)?.sealed.clone()));
+    let sealed = sealed
+        .ok_or_else(|| ImageError::new(format!("there is no secret `{name}`")).with_hint(&set))?;
+    let sealer = local.certificates.files.sealer().map_err(failed)?.ok_or_else(|| {
+        ImageError::new("this node cannot decrypt secrets")
+            .with_hint("select a voter with `--server`")
+    })?;
+    let login = sealer.open(name, &sealed).and_then(|login| String::from_utf8(login).ok());
+    let login = login.filter(|login| login.contains(':'));
+    login.ok_or_else(|| {
+        ImageError::new(format!("secret `{name}` contains no login")).with_hint(&set)
+    })
+}
+
+/// Stores the image in an archive.
+pub(crate) async fn import(
+    local: &LocalNode,
+    archive: impl io::Read + Send + 'static,
+    architectures: Vec<String>,
+) -> Result<ImageView, ImageError> {
+    let store = local.host.apps.store.clone();
+    let imported = spawn_blocking(move || {
+        let digest = store.import(archive)?;
+        let wanted = architectures.join(" or ");
+        let found =
+            architectures.into_iter().find_map(|it| Some((store.image(&digest, &it).ok()??, it)));
+        let (image, architecture) = found.ok_or_else(|| {
+            ImageError::new(format!("it has no complete image for {wanted}"))
+                .with_hint("save it for this platform")
+        })?;
+        Ok(ImageView { digest, architecture, size: Bytes(image.size) })
+    });
+    imported.await.map_err(failed)?
+}
+
+/// Removes the blobs that no grain and no grain of the backup catalog needs. Returns their size.
+pub(crate) async fn prune(local: &LocalNode) -> io::Result<Bytes> {
+    let (keep, store) = (local.consensus.read(needed_images), local.host.apps.store.clone());
+    spawn_blocking(move || store.prune(&keep, SPARE).map(Bytes)).await?
+}
+
+fn needed_images(cluster: &Cluster) -> Vec<Digest> {
+    let backed_up = cluster.series.values().map(|series| &series.record.definition.spec);
+    let specs = cluster.grains.values().map(|grain| &grain.spec).chain(backed_up);
+    let services = specs.flat_map(|spec| &spec.app).flat_map(|app| app.services.values());
+    services.filter_map(|service| service.digest.as_ref()?.parse().ok()).collect()
+}
