@@ -50,8 +50,8 @@ async fn grain_is_unhealthy_if_its_program_cannot_be_executed() -> anyhow::Resul
     for (name, program) in [("missing", "/no/such/program"), ("text", "/etc/passwd")] {
         apply(&cluster, &idle_grain(name, "standard").replace("sleep, infinity", program)).await?;
         let is_unhealthy = |grain: &GrainView| grain.status.state == GrainState::Unhealthy;
-        cluster.wait_for_grain(name, "is unhealthy", is_unhealthy).await?;
-        let conditions = cluster.api.grain(name).await?.status.conditions;
+        let grain = cluster.wait_for_grain(name, "is unhealthy", is_unhealthy).await?;
+        let conditions = grain.status.conditions;
         let failed =
             conditions.iter().find(|condition| condition.reason.to_string() == "StartFailed");
         assert!(failed.is_some_and(|it| it.message.contains(program)), "{conditions:#?}");
