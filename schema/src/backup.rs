@@ -5,13 +5,16 @@
 //!
 //! **Never:** check whether a change is allowed in the present state. `apply` does that.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ClusterId, InvalidId, Name};
+use crate::image::PinnedImage;
 use crate::snapshot::Guid;
+use crate::spec::GrainSpec;
 use crate::text::as_text;
 use crate::time::Timestamp;
 use crate::unit::{Bytes, Span};
@@ -47,6 +50,9 @@ pub struct Backup {
     /// Whether another cluster has made it, from which this one was recovered. Such a backup never expires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherited: bool,
+    /// For an application: the image with which each service has written the data.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, PinnedImage>,
 }
 
 impl Backup {
@@ -64,7 +70,19 @@ impl Backup {
             sorts_as: None,
             keep: None,
             inherited: false,
+            images: BTreeMap::new(),
         }
+    }
+
+    /// Returns a spec whose services have the images that wrote this backup. Other services keep theirs.
+    #[must_use]
+    pub fn with_own_images(&self, mut spec: GrainSpec) -> GrainSpec {
+        for (name, service) in spec.app.iter_mut().flat_map(|app| &mut app.services) {
+            if let Some(PinnedImage { image, digest }) = self.images.get(name) {
+                (service.image, service.digest) = (image.clone(), Some(digest.to_string()));
+            }
+        }
+        spec
     }
 
     /// Returns the key that sorts the backups of a grain in the order in which they were made.

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::strict::truncate;
 use crate::text::as_text;
 
@@ -122,6 +124,15 @@ impl fmt::Display for ImageReference {
 }
 
 as_text!(ImageReference, "An image in a registry.", "docker.io/library/redis:7");
+
+/// The exact image of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct PinnedImage {
+    /// The value of `image` in the service.
+    pub image: String,
+    /// The value of `digest` in the service.
+    pub digest: Digest,
+}
 
 #[cfg(test)]
 mod tests {
