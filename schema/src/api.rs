@@ -46,7 +46,8 @@ pub use backups::{
 pub use bodies::{
     ApplyAction, ApplyResult, ApplyView, CandidateView, CloneBody, ConfirmOffBody, DiscardBody,
     DrainBody, DryRun, FailoverBody, FenceTest, FieldChange, ForkBody, MigrateBody, PlacementView,
-    PromoteBody, RenameBody, RestoreBody, ServiceActivity, ServiceView, ServicesView, SnapshotBody,
+    PromoteBody, RenameBody, RestoreBody, ServiceActivity, ServiceRestarts, ServiceView,
+    ServicesView, SnapshotBody,
 };
 
 pub use file_mode::{PACKED_FILE, file_mode, file_type};

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::fence::{Power, ProgramName};
 use crate::id::{Name, OperationId};
 use crate::operation::Loss;
+use crate::time::Timestamp;
 use crate::unit::Span;
 
 /// Body of `POST /v1/grains/{name}/migrate`.
@@ -197,6 +198,20 @@ pub struct ServiceView {
     pub activity: ServiceActivity,
     /// State in the words of the init.
     pub words: String,
+    /// Present if a service of an application has ended or failed its check since the start of the grain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<ServiceRestarts>,
+}
+
+/// The restarts of a service that no user has requested.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ServiceRestarts {
+    /// Their number since the start of the grain.
+    pub count: u32,
+    /// When the service last ended or became unhealthy.
+    pub at: Timestamp,
+    /// The reason for the last one, such as `exit status 1` or `out of memory`.
+    pub reason: String,
 }
 
 /// State of a service inside a grain.

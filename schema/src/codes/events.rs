@@ -47,7 +47,7 @@ code_list! {
             GrainPlaced: "A grain has its first node.",
             GrainStarted: "A grain runs.",
             GrainStopped: "A grain is stopped.",
-            GrainCrashed: "The program of a grain has ended by itself." => "scrapctl logs {}",
+            GrainCrashed: "The program of a grain has ended by itself, or a service of an application is restarted." => "scrapctl logs {}",
             GrainOutOfMemory: "The kernel has killed a process of a grain for lack of memory." => "raise `resources.memory`, or the limit of its service: scrapctl edit grain {}",
             GrainUnhealthy: "The health check of a grain fails." => "scrapctl logs {}",
             GrainHealthy: "The health check of a grain passes again.",

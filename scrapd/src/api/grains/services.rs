@@ -66,5 +66,5 @@ fn service_view(reported: ServiceState) -> ServiceView {
         Activity::Inactive => ServiceActivity::Inactive,
         Activity::Failed => ServiceActivity::Failed,
     };
-    ServiceView { name: reported.name, activity, words: reported.words }
+    ServiceView { name: reported.name, activity, words: reported.words, restarts: None }
 }
