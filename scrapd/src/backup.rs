@@ -14,6 +14,7 @@ mod describe;
 mod disks;
 pub mod files;
 mod hints;
+mod images;
 pub mod load;
 mod locks;
 mod maintain;

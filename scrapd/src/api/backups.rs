@@ -190,8 +190,10 @@ fn plan_restore(
         (new.name, new.spec.running) = (name.clone(), body.running);
         clear_addresses(&mut new.spec);
     }
+    let images =
+        if entry.backup.images.is_empty() { "" } else { ", and the images that wrote the data" };
     let create = format!(
-        "create grain {} with the manifest that {} had at its last backup",
+        "create grain {} with the manifest that {} had at its last backup{images}",
         new.name, definition.name
     );
     let last = if new.spec.running { "start it" } else { "leave it stopped" };

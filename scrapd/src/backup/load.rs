@@ -1,4 +1,4 @@
-//! Fills the dataset of a grain from the backup that it waits for.
+//! Fills the dataset of a grain from the backup that it waits for. An application also gets its images from there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
+use super::images;
 use crate::local::LocalNode;
 use crate::local::agent_state::update::{ActionResult, PROPERTY_RESTORED};
 use crate::local::datasets::read_dataset;
@@ -65,6 +66,8 @@ pub async fn load(
     let work = async {
         // Each restic needs some hundred megabytes of memory, and a recovery restores all grains at once.
         let _turn = local.agent.turn("restores of grains").lock_owned().await;
+        let needs_images = before.is_some() || is_test(local, grain);
+        let Some(()) = load.get_images(needs_images).await? else { return Ok(None) };
         if before.is_some() { load.replace_data().await } else { load.create_data().await }
     };
     let result = tokio::select! {
@@ -80,8 +83,7 @@ pub async fn load(
         }
         (Ok(None), _) => (),
         (Err(error), None) => {
-            let is_test = |it: &Cluster| it.grains.get(&grain).is_some_and(|it| it.backups.is_test);
-            if load.is_damaged.load(Ordering::Relaxed) || local.consensus.read(is_test) {
+            if load.is_damaged.load(Ordering::Relaxed) || is_test(local, grain) {
                 load.fail_operation(format!("the backup cannot be restored: {error}")).await?;
             }
             return Err(error.into());
@@ -101,6 +103,10 @@ fn awaited(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Option<BackupSour
     local.consensus.read(|cluster| {
         awaited_backup(cluster.grains.get(&grain).filter(|grain| grain.epoch == epoch)?).cloned()
     })
+}
+
+fn is_test(local: &LocalNode, grain: GrainId) -> bool {
+    local.consensus.read(|it| it.grains.get(&grain).is_some_and(|it| it.backups.is_test))
 }
 
 /// Returns the damage of the target if the operation of a new grain has ended. Further attempts wait for the repair,
@@ -138,6 +144,29 @@ impl Load<'_> {
                 self.obsolete.cancel();
             }
             tokio::time::sleep(WATCH_EVERY).await;
+        }
+    }
+
+    /// Gets the images of an application, from the target if no node and no registry has them. If they are not
+    /// `required`, a grain gets its data without them, and its start reports the image. Returns `None` if the work is
+    /// cancelled.
+    async fn get_images(&self, required: bool) -> Result<Option<()>, BackupError> {
+        let spec = self.local.consensus.read(|it| Some(it.grains.get(&self.grain)?.spec.clone()));
+        let Some(spec) = spec.map(|it| self.source.backup.with_own_images(it)) else {
+            return Ok(None);
+        };
+        let missing =
+            match self.obsolete.run_until_cancelled(images::fetch(self.local, &spec)).await {
+                Some(missing) if !missing.is_empty() => missing,
+                done => return Ok(done.map(drop)),
+            };
+        let open = OpenTarget::open(self.local, &self.source.target, false).await?;
+        let load = images::load(self.local, &open, missing, &self.progress);
+        let loaded = self.obsolete.run_until_cancelled(load).await.transpose();
+        self.progress.store(0, Ordering::Relaxed);
+        match open.close(loaded).await?.as_deref() {
+            Some([image, ..]) if required => Err(image.error()),
+            loaded => Ok(loaded.map(drop)),
         }
     }
 

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
 use super::configuration::{self, saved_by};
+use super::images;
 use super::locks::despite_stale_locks;
 use crate::local::LocalNode;
 
@@ -103,6 +104,9 @@ async fn prune(
     let is_pruned =
         |it: &&Stored| matches!(it.subject, Subject::Grain(_)) && changes.pruned.contains(&it.id);
     expired.extend(stored.iter().filter(is_pruned));
+    // They come last, so that a prune that fails in the middle leaves no backup without its images.
+    let place = (&open.name, local.certificates.cluster);
+    expired.extend(local.consensus.read(|cluster| images::unused(cluster, place, stored, changes)));
     if expired.is_empty() && !must_prune {
         return Ok(());
     }

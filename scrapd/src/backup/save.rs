@@ -15,12 +15,13 @@ use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::JobResult;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::PreSnapshot;
+use scrap_schema::spec::{GrainSpec, PreSnapshot};
 use scrap_schema::time::Timestamp;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
+use super::images::{self, Version};
 use super::locks::despite_stale_locks;
 use crate::grains::snapshots;
 use crate::local::LocalNode;
@@ -151,18 +152,27 @@ pub(super) async fn save(
             id,
             time,
         };
-        Some((label, previous, base_keys(cluster)))
+        Some((label, previous, base_keys(cluster), grain.spec.clone()))
     });
-    let Some((label, previous, bases)) = described else { return Ok(None) };
+    let Some((label, previous, bases, spec)) = described else { return Ok(None) };
     let open = OpenTarget::open(local, name, true).await?;
     let source = Source::Snapshot {
         id: DatasetId::Grain(grain),
         previous: previous.as_deref(),
         bases: &bases,
     };
-    let write = despite_stale_locks(local, &open, || {
-        open.target.save(&local.host.datasets, source, &label)
-    });
+    let write = async {
+        let backup = Backup { disk: open.disk.clone(), ..Backup::new(id, time, String::new()) };
+        let backup = match spec.app {
+            Some(_) => add_images(local, &open, (grain, spec), &label, backup).await?,
+            None => backup,
+        };
+        let save = || open.target.save(&local.host.datasets, source, &label);
+        let saved = despite_stale_locks(local, &open, save).await?;
+        let (size, added) = (Some(saved.size), Some(saved.added));
+        let warning = warning.or(saved.warning).or(backup.warning);
+        Ok(Backup { location: saved.location, size, added, warning, ..backup })
+    };
     let saved = snapshots::with_views(local, grain, id, cancel.run_until_cancelled(write)).await;
     // A ZFS target can have added a hold.
     if open.spec.restic.is_none()
@@ -171,9 +181,24 @@ pub(super) async fn save(
     {
         local.agent.update(read_dataset(&local.host, grain).await.unwrap_or_default());
     }
-    let disk = open.disk.clone();
-    let Some(saved) = open.close(saved.transpose()).await? else { return Ok(None) };
-    let (size, added, warning) = (Some(saved.size), Some(saved.added), warning.or(saved.warning));
-    let backup = Backup { disk, size, added, warning, ..Backup::new(id, time, saved.location) };
-    Ok(Some(JobResult::Saved { backup }))
+    Ok(open.close(saved.transpose()).await?.map(|backup| JobResult::Saved { backup }))
+}
+
+/// Saves the images with which an application is restored from a backup, and adds their names to it.
+async fn add_images(
+    local: &LocalNode,
+    open: &OpenTarget,
+    (grain, spec): (GrainId, GrainSpec),
+    label: &Label,
+    mut backup: Backup,
+) -> Result<Backup, BackupError> {
+    let version = Version::read(local, grain, backup.id).await.unwrap_or_else(|why| {
+        backup.warning = Some(why);
+        Version::default()
+    });
+    let architecture = version.architecture(&spec);
+    backup.images = version.services;
+    let lack =
+        images::save(local, open, &backup.with_own_images(spec), &architecture, label).await?;
+    Ok(Backup { warning: backup.warning.or(lack), ..backup })
 }

@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::app::{self, Plan, PlannedImage};
@@ -208,6 +209,9 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
         let is_alive = state.facts.runs.get(&grain).is_some_and(|run| run.alive);
         is_alive || state.facts.busy.contains(&ActionLock::Run(grain))
     });
+    // The owner loads the images with the backup.
+    let awaits_backup =
+        local.consensus.read(|it| it.grains.get(&grain).and_then(awaited_backup).is_some());
     let work = async {
         // Unpacking runs with the ids of the grain, so it would count as one of its processes.
         if may_run {
@@ -219,7 +223,9 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     };
     let result: Result<(), BoxError> = work.await;
     drop(lock);
-    if let Err(error) = &result {
+    if let Err(error) = &result
+        && !awaits_backup
+    {
         let (name, why) = (local.grain_name(grain), chain(error.as_ref()));
         let message = format!("it is not ready to run grain {name}: {why}");
         report_problem(local, &format!("images {grain}"), message).await;

@@ -170,7 +170,8 @@ pub(crate) async fn with_views<T>(
     result
 }
 
-async fn read<T: Send + 'static>(
+/// Runs blocking work on the files of a snapshot. Call it within [`with_views`].
+pub(crate) async fn read<T: Send + 'static>(
     local: &LocalNode,
     grain: GrainId,
     guid: Guid,

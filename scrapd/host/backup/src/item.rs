@@ -2,6 +2,7 @@
 
 use scrap_host_storage::datasets::DatasetId;
 use scrap_schema::id::{ClusterId, GrainId, Name, TemplateId};
+use scrap_schema::image::Digest;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
@@ -9,7 +10,7 @@ use scrap_schema::unit::Bytes;
 use super::scratch::Scratch;
 
 /// What a backup contains.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The data of a grain, with the id of its series.
     Grain(GrainId),
@@ -17,15 +18,25 @@ pub enum Subject {
     Template(TemplateId),
     /// The configuration of a cluster.
     Configuration,
+    /// The blobs of an image, with the first half of its digest.
+    Image(u128),
 }
 
 impl Subject {
+    /// Returns the subject for the image with this digest.
+    #[must_use]
+    pub fn image(digest: &Digest) -> Self {
+        let half = digest.hex().get(..32).and_then(|half| u128::from_str_radix(half, 16).ok());
+        Self::Image(half.unwrap_or_default())
+    }
+
     /// Returns the kind and the id, as targets store them.
     pub(super) fn words(self) -> (&'static str, String) {
         match self {
             Self::Grain(series) => ("grain", series.to_string()),
             Self::Template(template) => ("template", template.to_string()),
             Self::Configuration => ("configuration", "0".to_owned()),
+            Self::Image(digest) => ("image", format!("{digest:032x}")),
         }
     }
 
@@ -35,6 +46,7 @@ impl Subject {
             "grain" => id.parse().ok().map(Self::Grain),
             "template" => id.parse().ok().map(Self::Template),
             "configuration" => Some(Self::Configuration),
+            "image" => u128::from_str_radix(id, 16).ok().map(Self::Image),
             _ => None,
         }
     }

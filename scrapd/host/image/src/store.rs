@@ -130,6 +130,20 @@ impl Store {
         Ok(freed)
     }
 
+    /// Copies the blobs that the store has of an image into a folder. Their names are the digits of their digests. Blocks.
+    ///
+    /// # Errors
+    /// Returns the error of the file system, with the kind `NotFound` if the image is complete for no architecture.
+    pub fn export(&self, image: &Digest, folder: &Path) -> io::Result<()> {
+        for digest in reachable(image, |digest| self.path(digest))?.0 {
+            if let Some(mut blob) = if_present(self.blob(&digest))? {
+                io::copy(&mut blob, &mut File::create(folder.join(digest.hex()))?)?;
+            }
+        }
+        let (_, is_complete) = reachable(image, |digest| folder.join(digest.hex()))?;
+        is_complete.then_some(()).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
     pub(crate) fn path(&self, digest: &Digest) -> PathBuf {
         self.0.folder.join(BLOBS).join(digest.hex())
     }

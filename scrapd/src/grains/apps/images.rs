@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::Cluster;
 use scrap_host::image::registry::Registry;
 use scrap_host::image::store::{Image, ImageError, Reader, Source};
@@ -71,7 +72,7 @@ async fn registry(
 }
 
 /// Returns the image of a service, and gets what this node lacks of it.
-pub(super) async fn get(
+pub(crate) async fn get(
     local: &LocalNode,
     service: &Service,
     arch: &str,
@@ -159,5 +160,7 @@ fn needed_images(cluster: &Cluster) -> Vec<Digest> {
     let backed_up = cluster.series.values().map(|series| &series.record.definition.spec);
     let specs = cluster.grains.values().map(|grain| &grain.spec).chain(backed_up);
     let services = specs.flat_map(|spec| &spec.app).flat_map(|app| app.services.values());
-    services.filter_map(|service| service.digest.as_ref()?.parse().ok()).collect()
+    let restores = cluster.grains.values().filter_map(awaited_backup);
+    let restored = restores.flat_map(|it| it.backup.images.values()).map(|it| it.digest.clone());
+    services.filter_map(|service| service.digest.as_ref()?.parse().ok()).chain(restored).collect()
 }

@@ -46,7 +46,11 @@ pub(super) fn begin(
     }
     let (source, record) = source(change.cluster, operation, backup)?;
     match definition {
-        Some(definition) => create(change, operation, grain, definition, &record)?,
+        Some(definition) => {
+            let spec = source.backup.with_own_images(definition.spec.clone());
+            let definition = GrainDefinition { spec, ..definition.clone() };
+            create(change, operation, grain, &definition, &record)?;
+        }
         None => {
             require_restorable(change, grain, &source, &record)?;
             operations::start(change, operation, &Work::Restore { grain, snapshot: backup }, None)?;
@@ -197,7 +201,8 @@ pub(super) fn begin_test(
     let name = format!("restore-test-{}", change.index).parse();
     let name = name.map_err(|_| Refusal::out_of_date("the copy has no valid name"))?;
     let annotations = [("restore-test".to_owned(), record.definition.name.to_string())].into();
-    let spec = spec_of_copy(record.definition.spec, source.backup.size);
+    let spec = source.backup.with_own_images(record.definition.spec);
+    let spec = spec_of_copy(spec, source.backup.size);
     let definition = GrainDefinition { name, labels: Labels::new(), annotations, spec };
     if let Err(refusal) = grains::create(change, copy, operation, &definition) {
         return Ok(Err((record.id, refusal)));
