@@ -26,6 +26,7 @@ mod probes;
 mod renew;
 mod report;
 mod scrub;
+mod service_restarts;
 mod start_report;
 mod storage_scan;
 

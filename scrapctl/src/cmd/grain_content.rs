@@ -18,7 +18,8 @@ pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<(), Comma
     let name = &args.grain.grain;
     let view: ServicesView = ctx.read_object(GRAIN, name, &["services"]).await?;
     let nothing = "no services are listed; supported init systems are systemd, OpenRC and runit";
-    show::list(ctx, &view.services, |_| render::grid(&view), &args.list, nothing)
+    let grid = |theme| render::grid(&view, &ctx.clock(), theme);
+    show::list(ctx, &view.services, grid, &args.list, nothing)
 }
 
 /// Takes a snapshot.

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::probes::{Prober, WORD_MAX};
+use super::service_restarts::RestartReporter;
 use crate::local::LocalNode;
 use crate::local::agent_state::AgentState;
 use crate::local::agent_state::update::{CheckFailure, HealthCheckResult, Update};
@@ -25,7 +26,7 @@ use crate::local::agent_state::update::{CheckFailure, HealthCheckResult, Update}
 const STARTUP_INTERVAL: Duration = Duration::from_millis(15);
 /// Interval in which an unhealthy grain is queried for the state of its services, and limit for one query.
 const INSIDE_EVERY: Duration = Duration::from_secs(30);
-const INSIDE_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const INSIDE_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum number of services in an error.
 const SERVICES_MAX: usize = 3;
 /// Time after which failures count although packages are being installed. The package manager may wait for input.
@@ -113,7 +114,7 @@ async fn watch_grain(
     start: u64,
     shutdown: CancellationToken,
 ) {
-    let mut watcher = Watcher::new(grain, start);
+    let (mut watcher, mut restarts) = (Watcher::new(grain, start), RestartReporter::new(grain));
     loop {
         let run = local.agent.with(|state| {
             let is_current = state.watched.get(&grain) == Some(&(epoch, start));
@@ -121,6 +122,9 @@ async fn watch_grain(
         });
         let (Some(run), Some(target)) = (run, CheckTarget::read(&local, grain)) else { return };
         let pause = watcher.check(&local, &run, &target).await;
+        if target.is_app {
+            restarts.report(&local).await;
+        }
         tokio::select! {
             () = tokio::time::sleep(pause) => (),
             () = shutdown.cancelled() => return,
@@ -337,6 +341,7 @@ mod tests {
             name: name.to_owned(),
             activity,
             words: words.to_owned(),
+            restarts: None,
         };
         let harmless =
             [service("a", Activity::Active, "run"), service("b", Activity::Inactive, "down")];

@@ -420,6 +420,7 @@ mod tests {
             name: name.to_owned(),
             activity,
             words: words.to_owned(),
+            restarts: None,
         };
         let services = Ok(vec![
             service("cron.service", Activity::Active, "active (running)"),

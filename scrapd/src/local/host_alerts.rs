@@ -9,7 +9,9 @@
 
 use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::os::clock;
+use scrap_schema::api::ServiceRestarts;
 use scrap_schema::command::{Command, Crash, Proposal};
+use scrap_schema::id::GrainId;
 use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;
 use tracing::warn;
@@ -60,6 +62,33 @@ pub(crate) async fn report_crash(local: &LocalNode, crash: Crash, is_unstable: b
     if propose(local, HostAlert { what: what.clone(), harmless: false }, Some(crash)).await {
         local.agent.with(|state| record_report(&mut state.raised_alerts, &subject, what, now));
     }
+}
+
+/// Reports the restart of a service, unless the last report about this service is recent. Returns whether it has.
+pub(crate) async fn report_service_restart(
+    local: &LocalNode,
+    grain: GrainId,
+    service: &str,
+    ServiceRestarts { count, reason, .. }: ServiceRestarts,
+) -> bool {
+    // The message changes with each restart, so it does not count for the pause.
+    let (subject, now) = (format!("service {grain} {service}"), clock::boot_time());
+    if !local.agent.with(|state| is_due(&state.raised_alerts, &subject, "", now)) {
+        return false;
+    }
+    let name = local.grain_name(grain);
+    let what = format!(
+        "service {service} of grain {name} is restarted ({reason}); restarts since the start of the grain: {count}"
+    );
+    // The keeper reports a lack of memory with an event of its own.
+    let crash = Crash { grain, exit: Some(reason), out_of_memory: false };
+    let is_reported = propose(local, HostAlert { what, harmless: false }, Some(crash)).await;
+    if is_reported {
+        local
+            .agent
+            .with(|state| record_report(&mut state.raised_alerts, &subject, String::new(), now));
+    }
+    is_reported
 }
 
 async fn propose(local: &LocalNode, alert: HostAlert, crash: Option<Crash>) -> bool {

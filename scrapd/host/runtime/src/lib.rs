@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::Usage;
+use scrap_schema::api::ServiceRestarts;
 pub use scrap_schema::api::Window;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
@@ -201,6 +202,8 @@ pub struct ServiceState {
     pub activity: Activity,
     /// The init's own description, such as `active (running)`.
     pub words: String,
+    /// Only the supervisor of an application counts them.
+    pub restarts: Option<ServiceRestarts>,
 }
 
 /// State of a service.

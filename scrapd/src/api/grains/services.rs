@@ -66,5 +66,10 @@ fn service_view(reported: ServiceState) -> ServiceView {
         Activity::Inactive => ServiceActivity::Inactive,
         Activity::Failed => ServiceActivity::Failed,
     };
-    ServiceView { name: reported.name, activity, words: reported.words, restarts: None }
+    ServiceView {
+        name: reported.name,
+        activity,
+        words: reported.words,
+        restarts: reported.restarts,
+    }
 }

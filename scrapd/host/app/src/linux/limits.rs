@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use scrap_host_os::cgroups::limits::limit_files;
+use scrap_host_os::cgroups::programs::count_oom_kills;
 use scrap_host_os::cgroups::{Hierarchy, hierarchies};
 use scrap_schema::spec::Limits;
 use scrap_schema::spec::app::ServiceProcess;
@@ -58,6 +59,19 @@ fn delegate(base: &Path, controller: &str) -> io::Result<()> {
         let _ = fs::write(leaf.join("cgroup.procs"), pid);
     }
     fs::write(base.join("cgroup.subtree_control"), format!("+{controller}"))
+}
+
+/// Returns how many processes the kernel has killed for lack of memory in the cgroup of a service. A service without
+/// limits is in that of the grain.
+pub(super) fn oom_kills(service: &str) -> u64 {
+    let all = hierarchies().unwrap_or_default().into_iter();
+    let group = |it: Hierarchy| {
+        Some(cgroup_of(&it, service))
+            .filter(|own| own.join("memory.stat").exists())
+            .unwrap_or(it.base)
+    };
+    let groups: Vec<_> = all.filter(|it| it.controllers.contains("memory")).map(group).collect();
+    count_oom_kills(&groups)
 }
 
 /// Moves this process into the cgroups of a service. The programs of crun stay in the cgroups of their caller.

@@ -6,13 +6,15 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::process::{Pid, Signal, WaitStatus, kill_process};
+use scrap_host_os::clock;
+use scrap_schema::api::ServiceRestarts;
 use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{Dependency, RestartPolicy, Service};
 
 use super::image::{Image, Timing, duration};
 use super::output::{Output, log};
 use super::status::{Activity, State};
-use super::{Context as _, Result, command, crun, folder_of, read_pid, remove};
+use super::{Context as _, Result, command, crun, folder_of, limits, read_pid, remove};
 use crate::PROGRAM;
 
 /// A service without a check is up after this time, if its ports accept connections.
@@ -93,6 +95,9 @@ pub(super) struct Unit {
     has_started: bool,
     ends: u32,
     last_end: String,
+    restarts: Option<ServiceRestarts>,
+    /// The result of [`limits::oom_kills`] at its last start.
+    oom_kills: u64,
 }
 
 fn describe(status: WaitStatus) -> String {
@@ -132,6 +137,8 @@ impl Unit {
             has_started: false,
             ends: 0,
             last_end: String::new(),
+            restarts: None,
+            oom_kills: 0,
         })
     }
 
@@ -205,6 +212,7 @@ impl Unit {
         if std::mem::take(&mut self.must_restart) {
             self.ends = 0;
         }
+        self.oom_kills = limits::oom_kills(&self.name);
         let launched = self.start_init().and_then(|()| {
             let spawned = self.output.spawn(command(PROGRAM).args(["service", "run", &self.name]));
             spawned.cannot("create a process")
@@ -272,16 +280,33 @@ impl Unit {
             }
             Phase::Running(first) | Phase::Stopping(first, _) if first == pid => {
                 self.output.finish();
-                log(format_args!("{} has ended with {}", self.name, describe(status)));
+                let by_itself = self.phase == Phase::Running(pid);
+                let is_oom = by_itself && self.is_out_of_memory(status);
+                let how = describe(status) + if is_oom { ", out of memory" } else { "" };
+                log(format_args!("{} has ended with {how}", self.name));
                 // The exit status of a service that was stopped for its failed check explains nothing.
-                let was_unhealthy =
-                    self.phase != Phase::Running(pid) && !self.run.problem.is_empty();
-                let end = if was_unhealthy { self.run.problem.clone() } else { describe(status) };
-                self.end(succeeded && self.phase == Phase::Running(pid), end);
+                let was_unhealthy = !by_itself && !self.run.problem.is_empty();
+                let end = if was_unhealthy { self.run.problem.clone() } else { how };
+                self.end(succeeded && by_itself, end.clone());
+                if by_itself && matches!(self.phase, Phase::Pausing(_)) {
+                    self.count_restart(end);
+                }
             }
             _ => return false,
         }
         true
+    }
+
+    fn is_out_of_memory(&self, status: WaitStatus) -> bool {
+        // A shell or an init ends with 137 if its program was killed.
+        let is_killed = status.terminating_signal() == Some(Signal::KILL.as_raw())
+            || status.exit_status() == Some(137);
+        is_killed && limits::oom_kills(&self.name) > self.oom_kills
+    }
+
+    fn count_restart(&mut self, reason: String) {
+        let count = self.restarts.as_ref().map_or(0, |it| it.count).saturating_add(1);
+        self.restarts = Some(ServiceRestarts { count, at: clock::wall(), reason });
     }
 
     fn fail_start(&mut self, why: String) {
@@ -395,6 +420,7 @@ impl Unit {
             log(format_args!("{} is unhealthy: {}", self.name, self.run.problem));
             self.run.is_up = false;
             if restarts {
+                self.count_restart(format!("unhealthy: {}", self.run.problem));
                 self.stop();
             }
         }
@@ -436,6 +462,7 @@ impl Unit {
             pid,
             address: self.address,
             ports: self.ports.clone(),
+            restarts: self.restarts.clone(),
         }
     }
 }

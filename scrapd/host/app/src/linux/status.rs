@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+use scrap_schema::api::ServiceRestarts;
 use scrap_schema::spec::app::ALL_SERVICES;
 use serde::Serialize;
 
@@ -27,12 +28,13 @@ pub(super) struct State {
     pub(super) address: Option<Ipv4Addr>,
     /// The published TCP ports: that of the grain, and that of the service.
     pub(super) ports: Vec<(u16, u16)>,
+    pub(super) restarts: Option<ServiceRestarts>,
 }
 
 impl State {
     pub(super) fn of_all(activity: Activity, words: String) -> Self {
         let name = ALL_SERVICES.to_owned();
-        Self { name, activity, words, pid: None, address: None, ports: Vec::new() }
+        Self { name, activity, words, pid: None, address: None, ports: Vec::new(), restarts: None }
     }
 }
 

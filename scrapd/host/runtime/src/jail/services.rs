@@ -42,6 +42,7 @@ fn parse_states(text: &str) -> Vec<ServiceState> {
             name: script.rsplit('/').next()?.to_owned(),
             activity,
             words: words.to_owned(),
+            restarts: None,
         })
     };
     let mut services: Vec<_> = text.lines().filter_map(state).take(SERVICES_MAX).collect();

@@ -79,7 +79,12 @@ fn parse_systemd(text: &str) -> Option<Vec<ServiceState>> {
             "failed" => Activity::Failed,
             _ => Activity::Inactive,
         };
-        ServiceState { name: unit.unit, activity, words: format!("{} ({})", unit.active, unit.sub) }
+        ServiceState {
+            name: unit.unit,
+            activity,
+            words: format!("{} ({})", unit.active, unit.sub),
+            restarts: None,
+        }
     };
     Some(units.into_iter().map(state).collect())
 }
@@ -95,7 +100,12 @@ fn parse_openrc(text: &str) -> Vec<ServiceState> {
             "crashed" | "failed" => Activity::Failed,
             _ => Activity::Inactive,
         };
-        ServiceState { name: name.trim().to_owned(), activity, words: words.to_owned() }
+        ServiceState {
+            name: name.trim().to_owned(),
+            activity,
+            words: words.to_owned(),
+            restarts: None,
+        }
     };
     lines.map(state).collect()
 }
@@ -123,7 +133,7 @@ fn parse_runit(text: &str) -> Vec<ServiceState> {
             None => "",
         };
         let words = if why.is_empty() { word.to_owned() } else { format!("{word} ({why})") };
-        Some(ServiceState { name, activity, words })
+        Some(ServiceState { name, activity, words, restarts: None })
     };
     text.lines().filter_map(state).collect()
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::{fs, io};
 
 use scrap_host_os::processes::{self, Process};
+use scrap_schema::api::ServiceRestarts;
 use scrap_schema::spec::app::ALL_SERVICES;
 use serde::Deserialize;
 
@@ -25,6 +26,7 @@ struct Entry {
     address: Option<Ipv4Addr>,
     /// The published TCP ports: that of the grain, and that of the service.
     ports: Vec<(u16, u16)>,
+    restarts: Option<ServiceRestarts>,
 }
 
 fn parse_entries(text: &str) -> Vec<Entry> {
@@ -33,18 +35,18 @@ fn parse_entries(text: &str) -> Vec<Entry> {
 
 /// Returns the states in the text of the file. It is missing until the supervisor has set up the grain.
 pub(super) fn parse(text: &str) -> Vec<ServiceState> {
-    let state = |Entry { name, activity, words, .. }| {
+    let state = |Entry { name, activity, words, restarts, .. }| {
         let activity = match activity.as_str() {
             "active" => Activity::Active,
             "failed" => Activity::Failed,
             _ => Activity::Changing,
         };
-        ServiceState { name, activity, words }
+        ServiceState { name, activity, words, restarts }
     };
     let mut states: Vec<_> = parse_entries(text).into_iter().map(state).collect();
     if states.is_empty() {
         let (name, words) = (ALL_SERVICES.to_owned(), "starting".to_owned());
-        states.push(ServiceState { name, activity: Activity::Changing, words });
+        states.push(ServiceState { name, activity: Activity::Changing, words, restarts: None });
     }
     states
 }
