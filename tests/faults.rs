@@ -41,6 +41,11 @@ proptest! {
     }
 
     #[test]
+    fn updates_leave_each_version_with_its_own_data(case in HistoryKind::Updates.cases()) {
+        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
+    }
+
+    #[test]
     fn orphan_operations_lose_no_data(case in orphan_case()) {
         case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
     }

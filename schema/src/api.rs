@@ -55,7 +55,10 @@ pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
 };
 
-pub use images::{ImageView, PrunedView, PullBody, PullEvent};
+pub use images::{
+    ImageView, KeptImageView, NewerImagesView, PrunedView, PullBody, PullEvent, UndoneView,
+    UpdatesView,
+};
 pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};

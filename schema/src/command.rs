@@ -16,7 +16,7 @@ use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, Te
 use crate::kind::ObjectSpec;
 use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole, PowerSupply};
 use crate::operation::{OperationBlocker, Phase, Summary, Work};
-use crate::snapshot::{Guid, Snapshot};
+use crate::snapshot::{Guid, Snapshot, SnapshotName};
 use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
 use crate::time::Timestamp;
 use crate::timing::Timing;
@@ -27,10 +27,12 @@ mod causes;
 mod items;
 mod needs;
 mod text;
+mod updates;
 
 pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord};
 pub use causes::{AssignCause, Crash, RestartTarget};
 pub use items::{ApplyItem, GrainDefinition};
+pub use updates::UpdateStep;
 
 /// One log entry: a command, the client that requested it, and the time. The proposer sets the time and all ids,
 /// because `apply` must return the same result on every node.
@@ -381,7 +383,15 @@ pub enum Command {
     /// Reports a snapshot that an operator requested.
     SnapshotTaken { grain: GrainId, epoch: Epoch, operation: OperationId, snapshot: Snapshot },
     /// Reports that the data of a grain equals the requested snapshot.
-    GrainRestored { grain: GrainId, epoch: Epoch, operation: OperationId, before: Snapshot },
+    GrainRestored {
+        grain: GrainId,
+        epoch: Epoch,
+        operation: OperationId,
+        before: Snapshot,
+        /// For an application: the requested snapshot, which determines its version.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restored: Option<SnapshotName>,
+    },
     /// Reports that a node has preserved diverged data as an orphan.
     #[serde(rename = "orphan-kept")]
     OrphanCreated {
@@ -445,6 +455,11 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         datasets: Option<ChildDatasets>,
     },
+    // --- applications
+    /// Advances the update of an application.
+    AdvanceUpdate { grain: GrainId, epoch: Epoch, step: UpdateStep },
+    /// Reports whether the volumes of an application contain data of PostgreSQL. `seen` is as in `GrainLeaseEnabled`.
+    VolumesChecked { grain: GrainId, epoch: Epoch, has_postgres: bool, seen: u64 },
     // --- networks
     /// Creates or changes a network.
     PutNetwork { name: Name, if_index: Option<u64>, network: NetworkSpec },

@@ -227,6 +227,9 @@ pub struct Renewal {
     /// Why the node cannot start grains, such as `cannot start containers: …`. `None`: its runtime can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime: Option<String>,
+    /// Why the node cannot start applications. `None`: it can, or its version does not report this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apps: Option<String>,
     /// Why the node cannot limit the resources of programs. `None`: it can, or its version limits containers only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<String>,

@@ -82,6 +82,14 @@ pub enum Work {
         snapshot: Option<Guid>,
         /// The new grain.
         grain: GrainId,
+        /// Whether the new grain is for a test, so that it gets neither copies nor backups.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_test: bool,
+    },
+    /// Gives an application another version, and goes back to the previous one with its data if the new one fails.
+    Update {
+        /// The grain.
+        grain: GrainId,
     },
     /// Creates a new grain from an orphan. The orphan stays.
     Fork {
@@ -126,6 +134,7 @@ impl Work {
             | Self::Start { grain }
             | Self::Stop { grain }
             | Self::Restart { grain }
+            | Self::Update { grain }
             | Self::Migrate { grain, .. }
             | Self::Failover { grain, .. }
             | Self::Snapshot { grain, .. }
@@ -161,6 +170,7 @@ impl Work {
             | Self::Promote { .. }
             | Self::Migrate { .. }
             | Self::Failover { .. }
+            | Self::Update { .. }
             | Self::Drain { .. } => Phase::Prepare,
         }
     }
@@ -178,6 +188,7 @@ impl Work {
             Self::Drain { .. } => "drain",
             Self::Snapshot { .. } => "snapshot",
             Self::Restore { .. } => "restore",
+            Self::Update { .. } => "update",
             Self::Clone { .. } => "clone",
             Self::Fork { .. } => "fork",
             Self::Promote { .. } => "promote",

@@ -23,6 +23,7 @@ pub mod needs;
 mod network;
 mod target;
 mod template;
+mod updates;
 
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
@@ -37,6 +38,7 @@ pub use target::{
     TargetSpec, ZfsTarget,
 };
 pub use template::{PROCESS, Template};
+pub use updates::UpdateWindow;
 
 /// Labels: short texts by which objects are selected.
 pub type Labels = BTreeMap<String, String>;
@@ -309,6 +311,9 @@ pub struct Policy {
     /// Backups to storage outside of the cluster. By default none are made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupPolicy>,
+    /// When applications get the present images of their tags. By default they never do by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub updates: Option<UpdateWindow>,
 }
 
 impl Default for Policy {
@@ -412,6 +417,7 @@ impl Policy {
             },
             snapshots: SnapshotRetention::default(),
             backup: None,
+            updates: None,
         }
     }
 
@@ -432,6 +438,7 @@ impl Policy {
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
             backup: None,
+            updates: None,
         };
         let prompt = Self {
             replicate: Self::standard().replicate,
@@ -442,6 +449,7 @@ impl Policy {
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
             backup: None,
+            updates: None,
         };
         let named = [("relaxed", relaxed), ("standard", Self::standard()), ("prompt", prompt)];
         named.into_iter().filter_map(|(name, policy)| Some((name.parse().ok()?, policy))).collect()

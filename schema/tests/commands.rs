@@ -21,7 +21,8 @@ use scrap_schema::command::{Command, IdempotencyKey, Proposal};
 
 use crate::backups::of_backups;
 use crate::grains::{
-    of_facts, of_maintenance, of_names, of_operations, of_orphans, of_owners, of_reports,
+    of_applications, of_facts, of_maintenance, of_names, of_operations, of_orphans, of_owners,
+    of_reports,
 };
 use crate::nodes::{of_nodes, of_power};
 use crate::objects::{of_people, of_systems};
@@ -98,6 +99,8 @@ kinds! {
     GrainReleased "grain-released"
     SnapshotTaken "snapshot-taken"
     GrainRestored "grain-restored"
+    AdvanceUpdate "advance-update"
+    VolumesChecked "volumes-checked"
     OrphanCreated "orphan-kept"
     OperationStuck "operation-stuck"
     GrainHealth "grain-health"
@@ -123,6 +126,7 @@ fn samples() -> Vec<Proposal> {
     [all.concat(), power, of_orphans(), of_reports(), of_maintenance(), of_names(), of_backups()]
         .concat()
         .into_iter()
+        .chain(of_applications())
         .enumerate()
         .map(|(at, command)| Proposal {
             key: (at % 2 == 0).then(|| key.clone()),

@@ -249,6 +249,10 @@ pub(crate) enum ScrapctlCommand {
     Restore(RestoreArgs),
     /// Create a new grain from the data of another one
     Clone(CloneArgs),
+    /// Give an application newer images; undo this with its data if they fail
+    Update(UpdateArgs),
+    /// Try the update of an application on a clone without a network
+    Rehearse(RehearseArgs),
     /// Make, list and restore backups on storage outside of the cluster
     #[command(subcommand)]
     Backup(BackupCommand),

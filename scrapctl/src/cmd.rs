@@ -42,6 +42,7 @@ pub(crate) mod terminal;
 pub(crate) mod token;
 pub(crate) mod top;
 mod trash;
+mod update;
 mod upgrade;
 pub(crate) mod wait;
 pub(crate) mod watch;
@@ -199,6 +200,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Files(args) => snapshots::files(ctx, &args).await,
         ScrapctlCommand::Restore(args) => grain_content::restore(ctx, &args).await,
         ScrapctlCommand::Clone(args) => grain_content::clone(ctx, args).await,
+        ScrapctlCommand::Update(args) => update::update(ctx, &args).await,
+        ScrapctlCommand::Rehearse(args) => update::rehearse(ctx, &args).await,
         ScrapctlCommand::Backup(command) => backup::run(ctx, command).await,
         ScrapctlCommand::Target(command) => target::run(ctx, command).await,
         ScrapctlCommand::Cluster(args) => cluster::run(ctx, args.command).await,

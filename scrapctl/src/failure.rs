@@ -114,8 +114,8 @@ pub(crate) enum CommandFailure {
 pub(crate) struct LogEnd {
     /// Name of the grain.
     pub(crate) grain: String,
-    /// Whether these lines were written on the target of a migration, from which the grain has moved back.
-    pub(crate) is_of_target: bool,
+    /// Where the lines were written, if not in the present run, such as ` on the other node`.
+    pub(crate) of: &'static str,
     /// The last lines since the last start, as the program wrote them. Empty if it wrote nothing.
     pub(crate) lines: Vec<String>,
 }

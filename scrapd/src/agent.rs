@@ -19,6 +19,7 @@ mod child_datasets;
 mod clean_shutdown;
 mod copy_preparation;
 pub mod execute;
+mod first_answer;
 mod guard;
 mod health;
 mod measure;
@@ -110,7 +111,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
     copy_preparation::start(&local, &tasks, &shutdown);
-    tasks.spawn(crate::grains::apps::prepare_regularly(local.clone(), shutdown.clone()));
+    crate::grains::apps::start(&local, &tasks, &shutdown);
     tasks.spawn(backup::run(local.clone(), shutdown.clone()));
     while !shutdown.is_cancelled() {
         let now = clock::now();
@@ -139,7 +140,10 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
                 // A stop can take minutes. A daemon that ends with its grains waits for it when it stops them all.
                 ActionLock::Run(_) if matches!(action, HostAction::Stop { .. }) => &works,
                 ActionLock::Run(_) => &starts,
-                ActionLock::Copy(..) | ActionLock::Service(_) | ActionLock::Template(_) => &tasks,
+                ActionLock::Copy(..)
+                | ActionLock::Service(_)
+                | ActionLock::Images(_)
+                | ActionLock::Template(_) => &tasks,
                 ActionLock::Limits(_)
                 | ActionLock::Dataset(_)
                 | ActionLock::Snapshots(_)

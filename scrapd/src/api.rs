@@ -224,6 +224,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(VIEWER, routes!(templates::get))
         .add(ADMIN, routes!(templates::delete))
         .add(ADMIN, routes!(images::prune))
+        .add(OPERATOR, routes!(images::newer))
         .add(RequiredRole::Some(Role::Viewer), routes!(operations::list))
         .add(RequiredRole::Some(Role::Viewer), routes!(operations::get))
         .add(RequiredRole::Some(Role::Owner), routes!(operations::cancel))

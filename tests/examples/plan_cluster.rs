@@ -188,6 +188,7 @@ fn member(id: u64) -> Node {
 
 fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
     Grain {
+        app: Default::default(),
         backups: Default::default(),
         id: GrainId(u128::from(id) + 1),
         name: name(&format!("g{id}")),
@@ -272,6 +273,7 @@ fn node_report() -> NodeReport {
         network: Vec::new(),
         runtime: None,
         limits: None,
+        apps: None,
         previous_run_end: None,
         orphans: None,
         full: true,

@@ -35,6 +35,7 @@ pub mod script;
 mod script_words;
 pub mod streams;
 pub mod trace;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,6 +153,7 @@ pub struct Sim {
     last_guid: u64,
     /// Newest id of a grain, operation or template.
     last_id: u128,
+    versions: updates::Versions,
 }
 
 /// No leader committed the entry, or its answer was lost.
@@ -174,6 +176,7 @@ impl Sim {
             clients: true,
             sizes: BTreeMap::new(),
             slow_stops: BTreeMap::new(),
+            versions: updates::Versions::default(),
             quiet: BTreeSet::new(),
             log_all_streams: false,
             rate: 100 << 20,

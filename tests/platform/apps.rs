@@ -10,6 +10,8 @@ use scrap_tests::platform::web_site::{NETWORK, policy};
 use scrap_tests::platform::{Lab, LabSpec, SOON};
 use tokio::process::{Child, Command};
 
+mod updates;
+
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples/notes");
 /// The nodes of a lab ask this port of its client instead of `docker.io`.
 const REGISTRY: &str =
@@ -23,7 +25,7 @@ skopeo --insecure-policy copy --dest-tls-verify=false oci:image:1.37 docker://12
 
 #[tokio::test]
 #[ignore = "needs lab"]
-async fn compose_project_moves_and_fails_over_without_its_registry() -> anyhow::Result<()> {
+async fn compose_project_is_updated_and_fails_over_without_its_registry() -> anyhow::Result<()> {
     let lab = Lab::start(LabSpec::default().option("--timing", "fast")).await?;
     lab.apply(&format!("{NETWORK}---\n{}", policy(2))).await?;
     let folder = tempfile::tempdir()?;
@@ -44,6 +46,8 @@ async fn compose_project_moves_and_fails_over_without_its_registry() -> anyhow::
     assert!(request(&lab, "notes", "cgi-bin/save -d first").await?.contains("10.99.0."));
     use_services(&lab).await?;
     launch_images(&lab, &file("image")).await?;
+    updates::update_and_undo(&lab, folder.path()).await?;
+    updates::update_by_policy(&lab, folder.path()).await?;
 
     registry.kill().await?;
     restore_data(&lab).await?;

@@ -106,7 +106,7 @@ struct WorkerResults {
 /// Returns the kind of history that belongs to a seed.
 fn kind_of(seed: u64, only: Option<HistoryKind>) -> HistoryKind {
     let turn = usize::try_from(seed).unwrap_or(0) % HistoryKind::ALL.len();
-    only.unwrap_or(HistoryKind::ALL[turn])
+    only.unwrap_or(if seed % 23 == 22 { HistoryKind::Updates } else { HistoryKind::ALL[turn] })
 }
 
 /// Generates the history of a seed, in a form that can be shrunk.

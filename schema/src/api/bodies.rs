@@ -84,6 +84,9 @@ pub struct CloneBody {
     /// Whether the new grain should run.
     #[serde(default)]
     pub running: bool,
+    /// Creates a grain for a test: without a network, copies and backups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 /// Body of `POST /v1/orphans/{id}/fork`.

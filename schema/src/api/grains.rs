@@ -135,6 +135,9 @@ pub struct GrainStatus {
     /// The present maintenance of the grain: failed health checks restart nothing.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub maintenance: Option<MaintenanceView>,
+    /// For an application that was ever updated: its versions.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub updates: Option<super::UpdatesView>,
     /// When the grain first answered after it was started on request or has moved. Restarts do not change it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub started: Option<Timestamp>,

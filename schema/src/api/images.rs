@@ -1,9 +1,11 @@
-//! Bodies of the requests that bring images into the cluster.
+//! Bodies of the requests about images and updates.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
 use crate::image::{Digest, ImageReference};
+use crate::snapshot::{Guid, Snapshot};
+use crate::time::Timestamp;
 use crate::unit::Bytes;
 
 /// Body of `POST /v1/images/pull`.
@@ -26,6 +28,9 @@ pub struct ImageView {
     pub digest: Digest,
     /// The value for `architecture` in the application.
     pub architecture: String,
+    /// The value for `architectures` in a service.
+    #[serde(default)]
+    pub architectures: Vec<String>,
     /// Size of its compressed layers.
     pub size: Bytes,
 }
@@ -62,6 +67,63 @@ pub struct PrunedView {
     /// The space that is free again. `null` if the node has failed.
     pub freed: Option<Bytes>,
     /// Why it has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// The versions of an application.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpdatesView {
+    /// Whether the present version has not been healthy yet. Its ports are closed until it is.
+    pub on_trial: bool,
+    /// The snapshot from before the last update, if it still exists. Its restore undoes the update.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Snapshot>,
+    /// Set if the last update was undone because it has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone: Option<UndoneView>,
+    /// The images of other versions, which the nodes keep for snapshots.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_images: Vec<KeptImageView>,
+}
+
+/// The image with which a service has written the data of some snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct KeptImageView {
+    /// The service.
+    pub service: String,
+    /// The image.
+    pub image: String,
+    /// Its digest.
+    pub digest: Option<String>,
+    /// The snapshots.
+    pub snapshots: Vec<Guid>,
+}
+
+/// An update that has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct UndoneView {
+    /// When it was undone.
+    pub at: Timestamp,
+    /// The reason.
+    pub why: String,
+}
+
+/// What the registry offers for one service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NewerImagesView {
+    /// The service.
+    pub service: String,
+    /// Its image.
+    pub image: String,
+    /// The image that its tag has now, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new_digest: Option<Digest>,
+    /// Tags of the same form with higher numbers: for each position, the highest one that first differs there.
+    pub newer_tags: Vec<String>,
+    /// Why the registry could not be asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

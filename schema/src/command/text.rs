@@ -141,6 +141,12 @@ impl fmt::Display for Command {
             Self::SnapshotTaken { grain, snapshot, .. } => {
                 write!(f, "snapshot {} of grain {grain}", snapshot.name)
             }
+            Self::AdvanceUpdate { grain, step, .. } => {
+                write!(f, "update of grain {grain}: {}", step.word())
+            }
+            Self::VolumesChecked { grain, .. } => {
+                write!(f, "the volumes of grain {grain} are checked")
+            }
             Self::GrainRestored { grain, .. } => write!(f, "grain {grain} is restored"),
             Self::OrphanCreated { grain, orphan_epoch, node, .. } => {
                 write!(

@@ -11,9 +11,11 @@ use crate::unit::{Bytes, MilliCpu, Span};
 
 mod check;
 mod private;
+mod version;
 
 pub use check::{is_service_name, is_volume_path};
 pub use private::{PrivateValues, ProjectFile, escape};
+pub use version::Version;
 
 /// The name under which a health check asks for all services of an application.
 pub const ALL_SERVICES: &str = "all-services";
@@ -38,13 +40,38 @@ pub struct App {
     /// A secret with `user:password` for the registry of the images.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_secret: Option<Name>,
-    /// The processor architecture on which the grain runs, as `uname -m` prints it. `scrapctl` chooses one if it is
+    /// The processor architecture on which the grain starts, as `uname -m` prints it. `scrapctl` chooses one if it is
     /// missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
+    /// Whether the grain may move to nodes with another architecture.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub other_architectures: OtherArchitectures,
     /// The IPv4 network of the services inside the grain. It is needed only for fixed addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet: Option<Cidr>,
+}
+
+/// Whether an application may continue with its data on another processor architecture. All its images must have it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct OtherArchitectures {
+    /// By default it may, unless a volume contains data of PostgreSQL, or the change is between 32 and 64 bits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow: Option<bool>,
+    /// Runs after each change and each restore, before the ports open. It can rebuild the indexes of a database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<ServiceCommand>,
+}
+
+/// A program that runs in a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct ServiceCommand {
+    /// The service.
+    pub service: String,
+    /// The program and its arguments.
+    pub command: Vec<String>,
 }
 
 /// One program with the files of an image. In `entrypoint`, `command`, the values of `env` and the command of `health`,
@@ -57,6 +84,9 @@ pub struct Service {
     /// The digest of the image that runs, such as `sha256:…`. `scrapctl` pulls the image and adds it if it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// The processor architectures that this image has. `scrapctl` adds them with the digest.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub architectures: Vec<String>,
     /// Replaces the entrypoint of the image, and removes its command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entrypoint: Option<Vec<String>>,

@@ -11,7 +11,7 @@ use crate::text::as_text;
 use crate::time::Timestamp;
 use crate::unit::Span;
 
-const DAY: Span = Span::from_secs(24 * 3600);
+pub(super) const DAY: Span = Span::from_secs(24 * 3600);
 
 /// Where and when the grains of a policy are backed up, and which backups are kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -86,25 +86,17 @@ impl BackupPolicy {
         }
     }
 
-    /// Returns the zone that `time_zone` names. The database is part of the program, so no file is read.
-    pub(crate) fn zone(&self) -> Option<TimeZone> {
-        TimeZoneDatabase::bundled().get(self.time_zone.as_ref()?).ok()
-    }
-
     /// Returns what the local clock shows at a moment, as if it was UTC.
     #[must_use]
     pub fn local_time(&self, moment: Timestamp) -> Timestamp {
-        let in_zone = self.zone().zip(jiff::Timestamp::from_millisecond(moment.0).ok());
-        let offset = in_zone.map(|(zone, moment)| zone.to_offset(moment).seconds());
-        let offset = offset.unwrap_or(i32::from(self.at.offset) * 60);
-        Timestamp(moment.0.saturating_add(i64::from(offset) * 1000))
+        self.at.local_time(self.time_zone.as_deref(), moment)
     }
 
     /// Returns the moment at which the local clock shows this time. Of a time that it shows twice, the first one counts.
     /// A time that it skips is as much later as the clock was advanced.
     #[must_use]
     pub fn moment_of(&self, local: Timestamp) -> Timestamp {
-        let in_zone = self.zone().and_then(|zone| {
+        let in_zone = self.time_zone.as_deref().and_then(zone).and_then(|zone| {
             let shown = Offset::UTC.to_datetime(jiff::Timestamp::from_millisecond(local.0).ok()?);
             zone.to_timestamp(shown).ok()
         });
@@ -180,6 +172,22 @@ pub struct TimeOfDay {
     pub minutes: i16,
     /// Minutes by which the local time is ahead of UTC.
     pub offset: i16,
+}
+
+/// Returns the zone with this name. The database is part of the program, so no file is read.
+pub(super) fn zone(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled().get(name).ok()
+}
+
+impl TimeOfDay {
+    /// Returns what the clock of a zone, or else a clock with this offset, shows at a moment, as if it was UTC.
+    pub(super) fn local_time(self, time_zone: Option<&str>, moment: Timestamp) -> Timestamp {
+        let in_zone =
+            time_zone.and_then(zone).zip(jiff::Timestamp::from_millisecond(moment.0).ok());
+        let offset = in_zone.map(|(zone, moment)| zone.to_offset(moment).seconds());
+        let offset = offset.unwrap_or(i32::from(self.offset) * 60);
+        Timestamp(moment.0.saturating_add(i64::from(offset) * 1000))
+    }
 }
 
 impl Default for TimeOfDay {

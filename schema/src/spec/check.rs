@@ -266,6 +266,8 @@ impl Validate for Policy {
         faults.extend(prefix_pointers("/snapshots", self.snapshots.validate()));
         faults.extend(self.backup.iter().flat_map(|it| prefix_pointers("/backup", it.validate())));
         faults
+            .extend(self.updates.iter().flat_map(|it| prefix_pointers("/updates", it.validate())));
+        faults
     }
 }
 

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 
 use super::app::{
-    App, PublishedPort, Service, ServiceHealth, ServiceMount, ServiceNetwork, ServiceProcess,
+    App, OtherArchitectures, PublishedPort, Service, ServiceCommand, ServiceHealth, ServiceMount,
+    ServiceNetwork, ServiceProcess,
 };
 use super::{
     BackupPolicy, Check, Egress, ExecCheck, Failover, GrainBackup, GrainNetwork, GrainSpec, Health,
     HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec, Placement, Policy, PreSnapshot,
     RemovableDisk, RemovableTarget, Replicate, Resources, ResticTarget, ServiceCheck,
-    SnapshotRetention, SshLogin, Stop, TargetCredentials, TargetSpec, TcpCheck, ZfsTarget,
+    SnapshotRetention, SshLogin, Stop, TargetCredentials, TargetSpec, TcpCheck, UpdateWindow,
+    ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::feature::Feature;
@@ -60,8 +62,10 @@ needs! {
     GrainSpec { template, command, env, secrets, policy, running }
         uses(app, resources, network, second_network, ingress, egress, health, backup, placement, stop)
         => { SecondNetwork if second_network.is_some() };
-    App { secret, pull_secret, architecture, subnet } uses(services) => { Apps if true };
-    Service { image, digest, entrypoint, command, env, user, groups, working_dir, depends_on, restart }
+    App { secret, pull_secret, architecture, subnet } uses(services, other_architectures) => { Apps if true };
+    OtherArchitectures { allow } uses(after);
+    ServiceCommand { service, command };
+    Service { image, digest, architectures, entrypoint, command, env, user, groups, working_dir, depends_on, restart }
         uses(mounts, ports, health, network, process);
     ServiceMount { kind, source, target, read_only, size };
     PublishedPort { port, target, protocol };
@@ -88,7 +92,8 @@ needs! {
     ListenCheck { port, restart } => { ServiceChecks if true };
     ServiceCheck { name } => { ServiceChecks if true };
 
-    Policy {} uses(replicate, failover, snapshots, backup);
+    Policy {} uses(replicate, failover, snapshots, backup, updates);
+    UpdateWindow { at, within, time_zone } => { Apps if true };
     Replicate { every, copies, spread, alert_after };
     Failover { mode, after, max_data_loss };
     SnapshotRetention { keep_last, keep_hourly, keep_daily };

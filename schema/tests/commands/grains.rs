@@ -1,6 +1,6 @@
 //! Samples of operations, of decisions of the leader about grains, and of the reports of their nodes.
 
-use scrap_schema::command::{AssignCause, Command, NewNode, RestartTarget};
+use scrap_schema::command::{AssignCause, Command, NewNode, RestartTarget, UpdateStep};
 use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::node::{ChildDatasets, PowerSupply};
 use scrap_schema::operation::{OperationBlocker, Phase, Summary, Work};
@@ -20,7 +20,7 @@ pub(crate) fn of_operations() -> Vec<Command> {
         loss: Some(loss()),
         hint: Some("nothing to do".to_owned()),
     };
-    let clone = Work::Clone { from: GRAIN, snapshot: Some(Guid(1)), grain: OTHER };
+    let clone = Work::Clone { from: GRAIN, snapshot: Some(Guid(1)), grain: OTHER, is_test: false };
     let failover = Work::Failover {
         grain: GRAIN,
         to: Some(NODE),
@@ -106,6 +106,7 @@ pub(crate) fn of_facts() -> Vec<Command> {
             epoch: EPOCH,
             operation: OPERATION,
             before: snapshot(Purpose::Replication),
+            restored: None,
         },
         Command::OrphanCreated {
             shared_until: None,
@@ -236,4 +237,20 @@ pub(crate) fn of_names() -> Vec<Command> {
         Command::RenameNode { node: NODE, from: name("n2"), to: name("attic") },
         Command::RemoveSnapshot { grain: GRAIN, snapshot: Guid(0xabc) },
     ]
+}
+
+pub(crate) fn of_applications() -> Vec<Command> {
+    let (operation, why) = (OPERATION, || "it fails".to_owned());
+    let steps = [
+        UpdateStep::Prepared { operation, node: NODE },
+        UpdateStep::Abort { operation, why: why() },
+        UpdateStep::Stop { operation },
+        UpdateStep::Stopped { operation, before: snapshot(Purpose::User(name("before-update-7"))) },
+        UpdateStep::Try { operation },
+        UpdateStep::Undo { before: Guid(1), why: why(), seen: Some(17) },
+    ];
+    let steps = steps.map(|step| Command::AdvanceUpdate { grain: GRAIN, epoch: EPOCH, step });
+    let checked =
+        Command::VolumesChecked { grain: GRAIN, epoch: EPOCH, has_postgres: true, seen: 17 };
+    steps.into_iter().chain([checked]).collect()
 }

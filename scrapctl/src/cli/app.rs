@@ -1,12 +1,15 @@
-//! Arguments of the commands for applications: `compose` and `image`.
+//! Arguments of the commands for applications: `compose`, `image`, `update` and `rehearse`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use scrap_schema::id::Name;
 use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::PublishedPort;
 
-use super::ListArgs;
+use super::{GrainArgs, ListArgs, WaitArgs};
+use crate::cmd::names;
+use crate::complete;
 
 /// The `compose` commands.
 #[derive(Debug, Subcommand)]
@@ -30,8 +33,72 @@ pub(crate) enum ImageCommand {
     /// List the images of the grains
     #[command(alias = "list")]
     Ls(ListArgs),
-    /// Remove the images that no grain uses from all nodes
+    /// Remove the image of an earlier version, and the snapshots that need it
+    #[command(alias = "remove")]
+    Rm(ImageRmArgs),
+    /// Remove the images that no grain and no snapshot uses from all nodes
     Prune,
+}
+
+/// Arguments of `image rm`.
+#[derive(Debug, Args)]
+pub(crate) struct ImageRmArgs {
+    /// The image or the beginning of its digest, as `image ls` prints them
+    pub(crate) image: String,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+/// The images that an update brings.
+#[derive(Debug, Args)]
+pub(crate) struct NewImagesArgs {
+    /// Change the tag; by default each service gets the present image of its tag
+    #[arg(long, value_name = "TAG")]
+    pub(crate) to: Option<String>,
+    /// Only this service and those with the same image; can be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Vec<String>,
+}
+
+/// Arguments of `update`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The new version starts with closed ports. If it does not become healthy, the images and the data \
+                        of the previous one return."
+)]
+pub(crate) struct UpdateArgs {
+    /// Name or id of the grain; with --check, the default is all applications
+    #[arg(required_unless_present = "check", add = complete::name(names::GRAIN))]
+    pub(crate) grain: Option<Name>,
+    #[command(flatten)]
+    pub(crate) images: NewImagesArgs,
+    /// Only list newer images
+    #[arg(long, conflicts_with_all = ["to", "service", "undo"])]
+    pub(crate) check: bool,
+    /// Go back to the images and the data from before the last update; the newer data are kept as a snapshot
+    #[arg(long, conflicts_with_all = ["to", "service"])]
+    pub(crate) undo: bool,
+    /// Do not ask for confirmation of --undo
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
+}
+
+/// Arguments of `rehearse`.
+#[derive(Debug, Args)]
+pub(crate) struct RehearseArgs {
+    #[command(flatten)]
+    pub(crate) grain: GrainArgs,
+    #[command(flatten)]
+    pub(crate) images: NewImagesArgs,
+    /// Try this compose file instead; can be repeated for files that override it
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["to", "service"])]
+    pub(crate) file: Vec<PathBuf>,
+    /// Keep the clone, to look at it with `exec` and `forward`
+    #[arg(long)]
+    pub(crate) keep: bool,
 }
 
 /// Parses `80`, `8080:80` or `53/udp`.

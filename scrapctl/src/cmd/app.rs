@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use ring::pbkdf2;
-use scrap_schema::api::{GrainView, NodeView};
+use scrap_schema::api::{GrainView, ImageView, NodeView};
 use scrap_schema::id::Name;
+use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::node::{NodeRole, RuntimeKind};
 use scrap_schema::problem::{Code, FieldError};
-use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::spec::app::{App, PrivateValues, Service};
 use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Value, json};
 
@@ -160,30 +161,58 @@ pub(super) async fn pin_images(
     let present = present.as_ref().and_then(app_of);
     app.architecture = app.architecture.take().or_else(|| present?.architecture.clone());
     let present = present.filter(|present| present.architecture == app.architecture);
-    let mut pinned = BTreeMap::new();
-    for (name, service) in &mut app.services {
-        match present.and_then(|app| app.services.get(name)) {
-            Some(before) if before.image == service.image => {
-                service.digest = service.digest.take().or_else(|| before.digest.clone())
+    let mut pulled: BTreeMap<String, ImageView> = BTreeMap::new();
+    for name in app.services.keys().cloned().collect::<Vec<_>>() {
+        let Some(mut service) = app.services.get(&name).cloned() else { continue };
+        let before = present.and_then(|app| app.services.get(&name));
+        // `update` writes the full name of an image.
+        let parse = |it: &Service| it.image.parse::<ImageReference>().ok();
+        match before {
+            Some(before)
+                if parse(before) == parse(&service)
+                    && service
+                        .digest
+                        .as_ref()
+                        .is_none_or(|it| Some(it) == before.digest.as_ref()) =>
+            {
+                service.image.clone_from(&before.image);
+                (service.digest, service.architectures) =
+                    (before.digest.clone(), before.architectures.clone());
             }
             // The user has changed the tag in a manifest that `get` has printed.
             Some(before) if before.digest == service.digest => service.digest = None,
             Some(_) | None => (),
         }
-        service.digest = service.digest.take().or_else(|| pinned.get(&service.image).cloned());
         if service.digest.is_none() && may_pull {
-            let wanted = match &app.architecture {
-                Some(architecture) => vec![architecture.clone()],
-                None => architectures(ctx).await?,
+            let image = match pulled.get(&service.image) {
+                Some(image) => image.clone(),
+                None => pull_for(ctx, app, &service.image).await?,
             };
-            let pulled = image::pull(ctx, &service.image, wanted, app.pull_secret.clone()).await?;
-            pinned.insert(service.image.clone(), pulled.digest.to_string());
-            (service.digest, app.architecture) =
-                (Some(pulled.digest.to_string()), Some(pulled.architecture));
+            pulled.insert(service.image.clone(), image.clone());
+            app.architecture = Some(image.architecture.clone());
+            service.pin(image);
         }
+        app.services.insert(name, service);
     }
     if app.architecture.is_none() {
         app.architecture = architectures(ctx).await?.into_iter().next();
     }
     Ok(())
+}
+
+/// Pulls an image for the architecture of an application. Other nodes pull what they lack by themselves, but without
+/// the login. So a private image is pulled for all their architectures.
+pub(super) async fn pull_for(
+    ctx: &Ctx,
+    app: &App,
+    image: &str,
+) -> Result<ImageView, CommandFailure> {
+    let all = architectures(ctx).await?;
+    let wanted = app.architecture.clone().map_or_else(|| all.clone(), |own| vec![own]);
+    let pulled = image::pull(ctx, image, wanted, app.pull_secret.clone()).await?;
+    let is_other = |it: &String| *it != pulled.architecture && pulled.architectures.contains(it);
+    for other in all.into_iter().filter(|it| app.pull_secret.is_some() && is_other(it)) {
+        image::pull(ctx, image, vec![other], app.pull_secret.clone()).await?;
+    }
+    Ok(pulled)
 }

@@ -138,6 +138,8 @@ fn manifest(
     services.secret = app::secret_name(&project.name, &project.private);
     let before = document.pointer("/spec/app").cloned().unwrap_or_default();
     services.pull_secret = serde_json::from_value(before["pullSecret"].clone()).ok();
+    services.other_architectures =
+        serde_json::from_value(before["otherArchitectures"].clone()).unwrap_or_default();
     let secrets = document.pointer("/spec/secrets").and_then(Value::as_array).into_iter().flatten();
     let secrets: Vec<_> = secrets.filter(|name| **name != before["secret"]).collect();
     let rest = json!({"secrets": secrets, "ingress": null, "app": null});

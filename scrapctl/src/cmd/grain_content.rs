@@ -44,7 +44,7 @@ pub(crate) async fn restore(ctx: &Ctx, args: &RestoreArgs) -> Result<(), Command
     restore_or_plan(ctx, name, &snapshot, args.dry_run, args.wait).await
 }
 
-async fn restore_or_plan(
+pub(super) async fn restore_or_plan(
     ctx: &Ctx,
     name: &Name,
     snapshot: &str,
@@ -70,6 +70,7 @@ pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<(), CommandFailu
         env: args.env.into_iter().collect(),
         ids: args.ids,
         running: args.start,
+        isolated: false,
     };
     let call = ApiCall::post(&["grains", name.as_str(), "clone"]).json(&body);
     let begun = grain::start_or_plan(ctx, &call, false, &[(GRAIN, &name)], args.wait).await;

@@ -1,6 +1,6 @@
 //! Implements the `image` commands, and brings images into the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use scrap_schema::api::{GrainView, ImageView, PrunedView, PullBody, PullEvent};
 use scrap_schema::id::Name;
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Exit;
+use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
-use super::{Ctx, show};
-use crate::cli::{ImageCommand, ListArgs};
+use super::{Ctx, grain, show};
+use crate::cli::{ImageCommand, ImageRmArgs, ListArgs};
 use crate::client::call::ApiCall;
 use crate::client::{sse, upload};
 use crate::failure::CommandFailure;
@@ -29,6 +30,7 @@ const COLUMNS: &[Column] = &[
     Column::new("GRAIN", "grain"),
     Column::new("SERVICE", "service"),
     Column::new("DIGEST", "digest"),
+    Column::new("USED BY", "used_by"),
 ];
 
 /// The image of one service.
@@ -38,35 +40,110 @@ struct UsedImage<'a> {
     grain: &'a Name,
     service: &'a str,
     digest: Option<&'a str>,
+    /// If the grain runs another image: the snapshots for which this one is kept.
+    snapshots: &'a [Guid],
 }
 
 /// Runs an `image` command.
 pub(super) async fn run(ctx: &Ctx, command: ImageCommand) -> Result<(), CommandFailure> {
     match command {
         ImageCommand::Ls(list) => ls(ctx, &list).await,
+        ImageCommand::Rm(args) => rm(ctx, &args).await,
         ImageCommand::Prune => prune(ctx).await,
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
-    let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
+fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
     let mut all = Vec::new();
-    for view in &grains {
+    for view in grains {
+        let grain = &view.metadata.name;
         for (service, it) in view.spec.app.iter().flat_map(|app| &app.services) {
             all.push(UsedImage {
                 image: &it.image,
-                grain: &view.metadata.name,
+                grain,
                 service,
                 digest: it.digest.as_deref(),
+                snapshots: &[],
+            });
+        }
+        for it in view.status.updates.iter().flat_map(|updates| &updates.kept_images) {
+            let (service, snapshots) = (&it.service, &it.snapshots);
+            all.push(UsedImage {
+                image: &it.image,
+                grain,
+                service,
+                digest: it.digest.as_deref(),
+                snapshots,
             });
         }
     }
     all.sort_by_key(|it| it.image);
+    all
+}
+
+async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<(), CommandFailure> {
+    let grains: Vec<GrainView> = ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
+    let (wanted, name) = (args.image.parse::<ImageReference>().ok(), &args.image);
+    let hex = Some(name.trim_start_matches("sha256:")).filter(|it| it.len() >= 6);
+    let mut all = used_images(&grains);
+    all.retain(|it| {
+        let digest = it.digest.unwrap_or_default().trim_start_matches("sha256:");
+        wanted.is_some() && it.image.parse().ok() == wanted
+            || hex.is_some_and(|hex| digest.starts_with(hex))
+    });
+    if all.is_empty() {
+        let hint = "`scrapctl image ls` lists them, and `scrapctl image prune` removes all others";
+        return Err(CommandFailure::local_with_hint(
+            format!("no grain and no snapshot uses image {name}"),
+            hint,
+        ));
+    }
+    if let Some(UsedImage { grain, .. }) = all.iter().find(|it| it.snapshots.is_empty()) {
+        let hint = format!(
+            "name an earlier image by its digest from `scrapctl image ls`, or run `scrapctl rm {grain} --purge`"
+        );
+        return Err(CommandFailure::local_with_hint(
+            format!("grain {grain} runs image {name}"),
+            hint,
+        ));
+    }
+    let snapshots: BTreeSet<_> =
+        all.iter().flat_map(|it| it.snapshots.iter().map(|guid| (it.grain, guid))).collect();
+    if !args.yes {
+        let listed: Vec<_> =
+            snapshots.iter().map(|(grain, guid)| format!("{guid} of {grain}")).collect();
+        grain::confirm(
+            ctx,
+            &format!("This deletes the snapshots that need it: {}.", listed.join(", ")),
+            name,
+        )?;
+    }
+    for (grain, guid) in snapshots {
+        ctx.client
+            .send(&ApiCall::delete(
+                &["grains", grain.as_str(), "snapshots", &guid.to_string()],
+                None,
+            ))
+            .await?;
+    }
+    prune(ctx).await
+}
+
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+    let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
+    let all = used_images(&grains);
     let row = |it: &UsedImage<'_>| {
         let digest = it.digest.unwrap_or_default();
         let short =
             Cell::raw(digest.chars().skip("sha256:".len()).take(12).collect::<String>(), digest);
-        vec![Cell::new(it.image), Cell::new(it.grain.as_str()), Cell::new(it.service), short]
+        let used_by = Cell::new(if it.snapshots.is_empty() { "service" } else { "snapshots" });
+        vec![
+            Cell::new(it.image),
+            Cell::new(it.grain.as_str()),
+            Cell::new(it.service),
+            short,
+            used_by,
+        ]
     };
     let grid = |_| Grid::new(COLUMNS, all.iter().map(row).collect());
     show::list(

@@ -169,11 +169,11 @@ async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let (_, grain) = operation.target.split_once('/')?;
     let text = read_log(ctx, grain, LOG_LINES, "lastStart").await?;
     let lines = text.lines().map(str::to_owned).collect();
-    Some(LogEnd { grain: grain.to_owned(), is_of_target: false, lines })
+    Some(LogEnd { grain: grain.to_owned(), of: "", lines })
 }
 
 /// Returns the last lines that the program of a grain has written on the target of a migration, if the grain did not
-/// start there and has moved back. Returns `None` if there are none, or if they cannot be read.
+/// start there and has moved back, or with a version that was undone. Returns `None` if there are none, or if they cannot be read.
 async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let there = time_on_target(operation)?;
     let (_, grain) = operation.target.split_once('/')?;
@@ -185,7 +185,9 @@ async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogE
     });
     let mut lines: Vec<String> = written_there.collect();
     lines.drain(..lines.len().saturating_sub(LOG_LINES));
-    (!lines.is_empty()).then(|| LogEnd { grain: grain.to_owned(), is_of_target: true, lines })
+    let of =
+        if operation.kind == "update" { " with the new version" } else { " on the other node" };
+    (!lines.is_empty()).then(|| LogEnd { grain: grain.to_owned(), of, lines })
 }
 
 /// Requests the last lines of the log of a grain, with one more option switched on.

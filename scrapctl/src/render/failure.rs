@@ -37,7 +37,7 @@ fn log_end(log: &LogEnd) -> String {
         return format!("  the program of {grain} has printed nothing since this start\n");
     }
     let lines: String = log.lines.iter().map(|line| format!("    {}\n", clean(line))).collect();
-    let place = if log.is_of_target { " on the other node" } else { "" };
+    let place = log.of;
     format!("  the log of {grain}{place} ends with:\n{lines}")
 }
 

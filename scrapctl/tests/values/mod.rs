@@ -134,6 +134,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         limits_error: None,
         egress_drops: None,
         maintenance: None,
+        updates: None,
         started: Some(ago(7_260)),
         trashed_until: None,
     };

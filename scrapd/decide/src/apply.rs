@@ -9,6 +9,7 @@
 //! **Never:** panic, read a clock or create a random id. The time and the ids are part of the entry.
 
 mod allocations;
+mod app_data;
 mod arm;
 mod audit;
 mod backups;
@@ -35,6 +36,7 @@ mod secrets;
 mod snapshots;
 mod templates;
 mod tokens;
+mod updates;
 mod versions;
 
 use std::collections::BTreeSet;
@@ -47,8 +49,8 @@ use crate::cluster::{Cluster, IdempotentResponse, Key, Outcome};
 use crate::refusal::Refusal;
 
 pub use crate::rules::{
-    cancellable, data_left_behind, orphan_gone_with, orphan_is_elsewhere, orphan_of, uncopied_data,
-    uncopied_data_hint,
+    cancellable, conversion, data_left_behind, orphan_gone_with, orphan_is_elsewhere, orphan_of,
+    uncopied_data, uncopied_data_hint,
 };
 pub use change::EVENTS_MAX;
 pub use nodes::removal_refusals;
@@ -185,7 +187,8 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
             grains::create(change, *grain, *operation, definition)
         }
         Command::UpdateGrain { grain, if_index, labels, annotations, spec } => {
-            grains::update(change, *grain, *if_index, labels, annotations, spec)
+            let operation = change.operation_id(*grain);
+            grains::update(change, (*grain, operation), *if_index, labels, annotations, spec)
         }
         Command::TrashGrain { grain, if_index, keep_until } => {
             grains::trash(change, *grain, *if_index, *keep_until)
@@ -243,6 +246,12 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         }
         Command::EndMigration { grain, epoch, operation } => {
             moves::end(change, *grain, *epoch, *operation)
+        }
+        Command::AdvanceUpdate { grain, epoch, step } => {
+            updates::advance(change, *grain, *epoch, step)
+        }
+        Command::VolumesChecked { grain, epoch, has_postgres, seen } => {
+            updates::record_volumes(change, *grain, *epoch, *has_postgres, *seen)
         }
         Command::DatasetCreated { .. }
         | Command::GrainLeaseEnabled { .. }

@@ -28,6 +28,7 @@ use self::node::is_first;
 use crate::mutant::{self, Mutant};
 
 mod addresses;
+mod app;
 mod backups;
 mod grain;
 mod key;
@@ -39,6 +40,8 @@ mod outcome;
 mod stage;
 
 pub use addresses::{AddressPair, GrainAddresses};
+pub use app::{AppState, EarlierPeriod, PendingUpdate, Period, Undone};
+pub(crate) use app::{Mark, mark_of};
 pub use backups::{
     AttachedDisk, BackupSource, GrainBackups, Job, Series, SeriesKey, TargetState, Task,
 };

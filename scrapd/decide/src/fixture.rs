@@ -197,6 +197,7 @@ impl TestCluster {
             network: Vec::new(),
             runtime: None,
             limits: None,
+            apps: None,
             previous_run_end: None,
             orphans: None,
             full: true,

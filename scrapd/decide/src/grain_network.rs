@@ -16,6 +16,7 @@ use scrap_schema::time::BootTime;
 
 use crate::cluster::{AddressPair, Cluster, Grain, Stage};
 use crate::host::{ActionLock, DatasetRole, HostFacts};
+use crate::rules::has_closed_ports;
 
 /// The network interface of a grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,7 +99,7 @@ pub fn grain_interface(grain: &Grain) -> Option<GrainInterface> {
         v4: attachment.v4,
         v6: attachment.v6,
         second: second_network.map(|network| (network.name.clone(), attachment.second)),
-        ingress: grain.spec.ingress.clone(),
+        ingress: if has_closed_ports(grain) { Vec::new() } else { grain.spec.ingress.clone() },
         egress: grain.spec.egress.clone(),
     })
 }

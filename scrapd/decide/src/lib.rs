@@ -59,6 +59,7 @@ mod operations;
 mod orphans;
 mod rules;
 mod stalled_operations;
+mod update;
 
 #[cfg(test)]
 mod fixture;

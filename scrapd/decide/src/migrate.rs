@@ -137,6 +137,7 @@ pub(crate) fn step(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPlan
         | Stage::Stable
         | Stage::Restarting { .. }
         | Stage::Restoring { .. }
+        | Stage::Updating { .. }
         | Stage::Cloning { .. } => (),
     }
 }

@@ -122,11 +122,13 @@ pub enum Mutant {
     IgnoresGeneration,
     /// A node acts before its start is registered.
     ActsUnregistered,
+    /// An application keeps its version when a copy with older data takes over.
+    KeepsNewVersion,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 56] = [
+    pub const ALL: [Self; 57] = [
         Self::LeaseFromAnswer,
         Self::AnswersUnconfirmed,
         Self::AnswersSuspect,
@@ -183,6 +185,7 @@ impl Mutant {
         Self::ReportsNoLoss,
         Self::IgnoresGeneration,
         Self::ActsUnregistered,
+        Self::KeepsNewVersion,
     ];
 }
 

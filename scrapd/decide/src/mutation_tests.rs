@@ -109,7 +109,13 @@ fn snapshot_before_restore_is_restorable_by_users() {
     let mut world = TestCluster::web(&[2]);
     let (grain, epoch, before) = (WEB, Epoch(1), snapshot("1.9#"));
     let operation = world.begin(Work::Restore { grain, snapshot: snapshot("1.1").guid });
-    world.apply_ok(Command::GrainRestored { grain, epoch, operation, before: before.clone() });
+    world.apply_ok(Command::GrainRestored {
+        grain,
+        epoch,
+        operation,
+        before: before.clone(),
+        restored: None,
+    });
     assert_eq!(world.grain_state(WEB).snapshots, [before]);
 }
 

@@ -88,6 +88,8 @@ pub struct NodeReport {
     pub network: Vec<String>,
     /// Why it cannot start grains. `None`: its runtime can.
     pub runtime: Option<String>,
+    /// Why it cannot start applications.
+    pub apps: Option<String>,
     /// Why it cannot limit the resources of programs. `None`: it can, or its version limits containers only.
     pub limits: Option<String>,
     /// When the previous run of its daemon ended, if it ended cleanly.
@@ -210,6 +212,7 @@ impl Observed {
         stored.pool.clone_from(&renewal.pool);
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
+        stored.apps.clone_from(&renewal.apps);
         stored.orphans.clone_from(&renewal.orphans);
         // A renewal to an earlier leader was delayed, and the copies on the node can have received data since.
         let is_delayed = renewal.term.zip(self.term).is_some_and(|(sent_to, own)| sent_to != own);
@@ -465,6 +468,7 @@ impl NodeReport {
             pool: renewal.pool.clone(),
             network: renewal.network.clone(),
             runtime: renewal.runtime.clone(),
+            apps: renewal.apps.clone(),
             limits: renewal.limits.clone(),
             previous_run_end: renewal.previous_run_end,
             orphans: renewal.orphans.clone(),

@@ -20,6 +20,7 @@ use crate::rules::{
     awaited_backup, has_changed_owner, is_owner_confirmed_stopped, missing_label_hint,
     template_source,
 };
+use crate::update::{self, Next};
 
 /// How long the leader looks for a node for a new grain before the operation fails. All nodes have reported to a new
 /// leader by then.
@@ -30,6 +31,7 @@ enum End {
     Done(Summary),
     Failed(String),
     Cancelled(String),
+    Advances(Box<Command>),
     Waits(Option<BlockedReason>),
 }
 
@@ -51,6 +53,10 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
             End::Done(summary) => (false, false, summary),
             End::Failed(message) => (true, false, Summary { message, ..Summary::default() }),
             End::Cancelled(message) => (false, true, Summary { message, ..Summary::default() }),
+            End::Advances(command) => {
+                plan.commands.push(*command);
+                continue;
+            }
             End::Waits(reason) => {
                 if let Some(reason) = reason {
                     plan.wait(Subject::Operation(operation.id), reason);
@@ -66,6 +72,9 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
 fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
     let owner = view.cluster.owner_name(grain);
     let waits = |reason: BlockedReason| End::Waits(Some(reason));
+    if matches!(operation.work, Work::Update { .. }) {
+        return update_end(view, operation, grain, owner);
+    }
     let begun = grain.stage != Stage::Stable;
     if matches!(operation.work, Work::Migrate { .. }) && operation.cancel_requested && !begun {
         return End::Cancelled("nothing was changed".to_owned());
@@ -122,9 +131,22 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
         }
         Work::Failover { .. } => failover_end(view, operation, grain, owner),
         Work::Snapshot { .. } => waits(BlockedReason::Working { owner }),
-        Work::Migrate { .. } | Work::Drain { .. } | Work::Promote { .. } | Work::Discard { .. } => {
-            End::Waits(None)
-        }
+        Work::Migrate { .. }
+        | Work::Drain { .. }
+        | Work::Promote { .. }
+        | Work::Discard { .. }
+        | Work::Update { .. } => End::Waits(None),
+    }
+}
+
+fn update_end(view: PlannerInput<'_>, update: &Operation, grain: &Grain, owner: String) -> End {
+    match update::next(view, update, grain) {
+        Next::Step(command) => End::Advances(command),
+        Next::Waits(reason) => End::Waits(Some(reason)),
+        Next::Starts => End::Waits(Some(starting(view, grain, owner))),
+        Next::Done(summary) => End::Done(summary),
+        Next::Undone(message) if update.cancel_requested => End::Cancelled(message),
+        Next::Undone(message) => End::Failed(message),
     }
 }
 
@@ -166,6 +188,7 @@ pub(crate) fn fail_without_place(
         | Work::Clone { .. }
         | Work::Fork { .. }
         | Work::Promote { .. }
+        | Work::Update { .. }
         | Work::Discard { .. } => false,
     };
     let phase = operation.phases.last()?.phase;

@@ -279,10 +279,13 @@ fn storage_refusal(wanted: PlacementRequest<'_>, candidate: &NodeCandidate<'_>) 
 
 /// Checks whether the node can run this kind of grain.
 fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
-    lacks_platform(view.wanted.spec, view.template, &candidate.node.facts).or_else(|| {
-        let report = candidate.report.filter(|_| view.template.is_some())?;
-        Some(Unfit::Runtime { why: report.runtime.clone()? })
-    })
+    lacks_platform(view.wanted.grain, view.wanted.spec, view.template, &candidate.node.facts)
+        .or_else(|| {
+            let is_app = view.wanted.spec.app.is_some();
+            let report = candidate.report.filter(|_| view.template.is_some() || is_app)?;
+            let why = report.runtime.as_ref().or(report.apps.as_ref().filter(|_| is_app))?;
+            Some(Unfit::Runtime { why: why.clone() })
+        })
 }
 
 fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: &mut Vec<Unfit>) {

@@ -10,6 +10,7 @@
 //!
 //! **Never:** follow orders of another node. There is no message for that.
 
+mod apps;
 mod at_rest;
 mod context;
 mod data;
@@ -71,6 +72,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         run::decide(context, &mut actions);
         data::decide(context, &mut actions);
         streams::decide(context, &mut actions);
+        apps::decide(context, &mut actions);
         run::postpone_stop_for_migration(context, &mut actions);
         reports::report_facts(context, &mut actions);
     }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{BackupCommand, Command, Proposal};
+use scrap_schema::command::{BackupCommand, Command, Proposal, UpdateStep};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
@@ -79,7 +79,8 @@ pub fn require_platform(cluster: &Cluster, command: &Command) -> Result<(), Refu
     // `apply` rejects the other roles.
     let node = cluster.nodes.get(node).filter(|node| node.role == NodeRole::Data && spec.running);
     let template = template_for(cluster, grain, spec);
-    let Some((node, unfit)) = node.and_then(|node| Some((node, mismatch(spec, template, node)?)))
+    let Some((node, unfit)) =
+        node.and_then(|node| Some((node, mismatch(grain, spec, template, node)?)))
     else {
         return Ok(());
     };
@@ -101,9 +102,10 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
     let (target, spec) = (entry.target, &entry.series.record.definition.spec);
     let node = cluster.targets.get(target).and_then(|it| node_of_target(cluster, it));
     let Some(node) = node.and_then(|node| cluster.nodes.get(&node)) else { return Ok(()) };
-    let unfit = mismatch(spec, template_for(cluster, None, spec), node);
-    let Some(unfit) = unfit.filter(|it| matches!(it, Unfit::System { .. } | Unfit::Arch { .. }))
-    else {
+    let unfit = mismatch(None, spec, template_for(cluster, None, spec), node);
+    let Some(unfit) = unfit.filter(|it| {
+        matches!(it, Unfit::System { .. } | Unfit::Arch { .. } | Unfit::AppArch { .. })
+    }) else {
         return Ok(());
     };
     Err(Refusal::Impossible {
@@ -139,7 +141,15 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::SnapshotTaken { grain, .. }
         | Command::GrainRestored { grain, .. }
         | Command::GrainHealth { grain, .. }
+        | Command::VolumesChecked { grain, .. }
         | Command::EpochRejected { grain, .. } => owns_grain(cluster, node, grain),
+        Command::AdvanceUpdate { grain, step, .. } => match step {
+            UpdateStep::Prepared { node: of, .. } => *of == node,
+            UpdateStep::Abort { .. } | UpdateStep::Stopped { .. } | UpdateStep::Undo { .. } => {
+                owns_grain(cluster, node, grain)
+            }
+            UpdateStep::Stop { .. } | UpdateStep::Try { .. } => false,
+        },
         Command::Backup(command) => is_backup_report_of(node, command),
         // A client that guesses the secret of an invitation can contact any node.
         Command::RecordFailedInvitation { .. } => true,

@@ -6,6 +6,7 @@
 //!
 //! **Never:** use reports or the time.
 
+mod apps;
 mod backups;
 mod battery;
 mod child_datasets;
@@ -16,6 +17,11 @@ mod orphans;
 mod restart;
 mod templates;
 
+pub use apps::conversion;
+pub(crate) use apps::{
+    BEFORE_UPDATE, architecture_obstacle, has_closed_ports, is_undoing, snapshot_before,
+    undo_snapshot,
+};
 pub use backups::{
     CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
     is_trial, isolated, may_open_target, node_of_target, origin, series_id,

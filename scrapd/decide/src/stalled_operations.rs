@@ -159,6 +159,7 @@ fn suggested_command(
         | BlockedReason::Working { owner }
         | BlockedReason::EpochRejected { owner } => node(owner),
         BlockedReason::OrphanNodeOffline { node: at }
+        | BlockedReason::Unpacking { node: at }
         | BlockedReason::Removing { node: at, .. } => node(at),
         BlockedReason::PreCopy { to, .. }
         | BlockedReason::PreparingCopy { to }

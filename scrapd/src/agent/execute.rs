@@ -4,6 +4,7 @@
 //!
 //! **Never:** decide whether an action is useful.
 
+mod apps;
 mod run;
 
 use std::collections::BTreeMap;
@@ -146,6 +147,10 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         HostAction::RestartService { grain, service } => {
             Ok(run::restart_service(local, grain, service).await)
         }
+        HostAction::PrepareUpdate { grain, operation } => {
+            apps::prepare_update(local, grain, operation).await
+        }
+        HostAction::CheckVolumes { grain } => apps::check_volumes(local, grain).await,
         HostAction::ExtendDeadlines { deadline } => run::extend_deadlines(local, deadline).await,
         HostAction::Report { command } => propose_report(local, *command).await,
     }

@@ -16,6 +16,7 @@ use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::first_answer::{FirstAnswer, TRIAL_INTERVAL};
 use super::probes::{Prober, WORD_MAX};
 use super::service_restarts::RestartReporter;
 use crate::local::LocalNode;
@@ -137,6 +138,7 @@ struct Watcher {
     grain: GrainId,
     start: u64,
     prober: Prober,
+    first_answer: FirstAnswer,
     /// Next pause while the grain is starting.
     startup_pause: Duration,
     services: ServiceStatus,
@@ -152,6 +154,7 @@ impl Watcher {
             grain,
             start,
             prober: Prober::new(grain),
+            first_answer: FirstAnswer::default(),
             startup_pause: STARTUP_INTERVAL,
             services: ServiceStatus::default(),
             service_restarted: None,
@@ -183,6 +186,11 @@ impl Watcher {
                 Err(CheckFailure { why, service: None, is_service_unknown: false })
             }
         };
+        let result = match target.is_app && !has_answered {
+            true => self.first_answer.confirm(local, self.grain, &mut self.prober, result).await,
+            false => Some(result),
+        };
+        let Some(result) = result else { return TRIAL_INTERVAL };
         // One of its services can have been restarted during the check.
         let run = local.agent.with(|state| state.facts.runs.get(&self.grain).cloned());
         let Some(run) = run else { return target.every() };

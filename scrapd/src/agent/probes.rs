@@ -159,7 +159,7 @@ impl Prober {
                 let stream = connect(http.port).await?;
                 http_answers(stream, SocketAddr::new(address, http.port), &http.path).await
             }
-            Probe::Exec(check) => run_check_command(runtime, self.grain, &check.command).await,
+            Probe::Exec(check) => run_command(runtime, self.grain, &check.command).await,
             Probe::Listen(check) => check_listener(runtime, self.grain, check.port, None).await,
             Probe::Service(check) => check_service(services, &check.name),
         };
@@ -267,7 +267,7 @@ fn check_service(services: &Services, name: &str) -> Result<(), String> {
 }
 
 /// Runs a program inside the grain, which must end with status 0. Discards its output.
-async fn run_check_command(
+pub(super) async fn run_command(
     runtime: &AnyRuntime,
     grain: GrainId,
     command: &[String],

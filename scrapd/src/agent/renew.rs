@@ -276,6 +276,7 @@ async fn renew_once(
         pool,
         network,
         runtime: local.host.runtime.problem(),
+        apps: crate::grains::apps::problem(),
         limits: local.host.runtime.limits_error(),
         previous_run_end,
         orphans: Some(orphans),

@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
-use scrap_schema::api::{ImageView, PrunedView, PullBody, PullEvent};
+use scrap_schema::api::{ImageView, NewerImagesView, PrunedView, PullBody, PullEvent};
 use scrap_schema::image::Digest;
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Bytes;
@@ -21,9 +21,9 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::access::authorization;
 use super::error::{ApiError, ApiResult};
-use super::input::{ApiRequest, QueryParams};
+use super::input::{ApiRequest, Head, Named, QueryParams};
 use super::server::stream_guard::StreamGuard;
-use super::state::Api;
+use super::state::{Api, find_grain};
 use crate::grains::apps::images;
 use crate::grains::transfer::IDLE;
 use crate::logging::chain;
@@ -114,4 +114,18 @@ pub(super) async fn prune(api: Api, request: ApiRequest) -> ApiResult {
         PrunedView { node, freed: freed.as_ref().ok().copied(), error: freed.err() }
     };
     Ok(api.json(join_all(nodes.into_iter().map(prune)).await))
+}
+
+/// Asks the registries of an application for newer images.
+#[utoipa::path(get, path = "/v1/grains/{name}/updates", operation_id = "newer_images", tag = "images",
+    responses((status = 200, description = "The result for each service. Empty for a grain that is no application", body = [NewerImagesView])))]
+pub(super) async fn newer(api: Api, Named(name): Named, head: Head) -> ApiResult {
+    head.query(&[])?;
+    let app = api.read(|cluster| find_grain(cluster, &name).map(|grain| grain.spec.app.clone()))?;
+    let (app, local) = (app.unwrap_or_default(), api.daemon.local_node());
+    let asked = app
+        .services
+        .iter()
+        .map(|(name, it)| images::newer(&local, name, it, app.pull_secret.as_ref()));
+    Ok(api.json(join_all(asked).await))
 }

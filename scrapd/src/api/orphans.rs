@@ -121,7 +121,8 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
             })?
         }
     };
-    let mut spec = like.spec;
+    let mut spec =
+        if like.id == orphan.key.grain { like.spec_for_orphan(orphan) } else { like.spec };
     spec.change_env(body.env);
     spec.running = body.running;
     actions::clear_addresses(&mut spec);

@@ -6,7 +6,9 @@
 //!
 //! **Never:** remove a root while a process of its grain may be alive.
 
+pub(crate) mod databases;
 pub(crate) mod images;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,10 +27,11 @@ use scrap_host::os::ids::IdRange;
 use scrap_host::runtime::Mount;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::{Epoch, GrainId};
-use scrap_schema::spec::app::App;
+use scrap_schema::spec::app::{App, Service, Version};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::local::datasets::id_range;
 use crate::local::host_alerts::report_problem;
@@ -40,10 +43,16 @@ const RETRY: Duration = Duration::from_secs(15);
 /// Ending of the file beside a root that contains the epoch in which a service has used it.
 const USED: &str = ".used";
 
+type Services = BTreeMap<String, Service>;
+
 /// What this node keeps ready for a grain.
 #[derive(Debug, Clone, PartialEq)]
 struct Wanted {
     app: App,
+    /// The services of the version that may start next. Their roots stay.
+    next: Services,
+    /// Whether this node runs `app`, so that no other root is in use.
+    is_running: bool,
     ids: IdRange,
     /// The epoch in which this node owns the grain.
     owned: Option<Epoch>,
@@ -56,13 +65,40 @@ impl Wanted {
             grain.spec.app.as_ref().filter(|_| owned.is_some() || grain.receives(local.me))?;
         let can_run = scrap_decide::place::stores_only(cluster, grain, local.me).is_none();
         let is_wanted = can_run && grain.trashed_until.is_none();
-        Some(Self { app: app.clone(), ids: id_range(cluster, grain.id)?, owned })
+        let next = grain.next_version().map(|it| it.services.clone()).unwrap_or_default();
+        let is_running = owned.is_some() && grain.started.is_some() && !grain.needs_restart;
+        Some(Self { app: app.clone(), next, is_running, ids: id_range(cluster, grain.id)?, owned })
             .filter(|_| is_wanted)
     }
 
     fn read(local: &LocalNode, grain: GrainId) -> Option<Self> {
         local.consensus.read(|cluster| Self::of(local, cluster, cluster.grains.get(&grain)?))
     }
+}
+
+/// Starts the loops that prepare roots, remove unused images, and update applications.
+pub(crate) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &CancellationToken) {
+    tasks.spawn(prepare_regularly(local.clone(), shutdown.clone()));
+    tasks.spawn(images::prune_regularly(local.clone(), shutdown.clone()));
+    tasks.spawn(window::update_regularly(local.clone(), shutdown.clone()));
+}
+
+/// Returns why this node cannot start applications.
+pub(crate) fn problem() -> Option<String> {
+    app::missing_programs()
+}
+
+/// Unpacks the images of the version that an update brings. The present one can run meanwhile.
+pub(crate) async fn unpack(
+    local: &LocalNode,
+    grain: GrainId,
+    version: &Version,
+) -> Result<(), BoxError> {
+    let _lock = local.host.apps.lock(grain).await;
+    let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
+    create_roots(local, &local.host.apps.folder(grain), &version.services, wanted.ids)
+        .await
+        .map(drop)
 }
 
 /// Prepares the start of an application. Returns the command and the mounts of its container.
@@ -80,7 +116,8 @@ pub(crate) async fn stage(
     if !is_alive {
         remove_outdated(&folder, Some(&wanted)).await?;
     }
-    let plan = create_roots(local, &folder, &wanted).await?;
+    let images = create_roots(local, &folder, &wanted.app.services, wanted.ids).await?;
+    let plan = Plan { app: wanted.app, images };
     let (data, keeper, inside) =
         (local.host.datasets.path(grain), apps.keeper.clone(), folder.clone());
     let staged = spawn_blocking(move || {
@@ -96,25 +133,28 @@ pub(crate) async fn stage(
 }
 
 /// Returns the name of the root of each service.
-fn root_names(app: &App) -> BTreeMap<&String, String> {
+fn root_names(services: &Services) -> BTreeMap<&String, String> {
     let short =
         |digest: &str| digest.trim_start_matches("sha256:").chars().take(16).collect::<String>();
     let name =
         |name, digest: Option<&str>| format!("root.{name}.{}", short(digest.unwrap_or_default()));
-    app.services.iter().map(|(it, service)| (it, name(it, service.digest.as_deref()))).collect()
+    services.iter().map(|(it, service)| (it, name(it, service.digest.as_deref()))).collect()
 }
 
 /// Gets the images, and unpacks those that have no root yet.
-async fn create_roots(local: &LocalNode, folder: &Path, wanted: &Wanted) -> Result<Plan, BoxError> {
+async fn create_roots(
+    local: &LocalNode,
+    folder: &Path,
+    services: &Services,
+    ids: IdRange,
+) -> Result<BTreeMap<String, PlannedImage>, BoxError> {
     if let Some(why) = app::missing_programs() {
         return Err(why.into());
     }
-    let (apps, IdRange { base, count }) = (&local.host.apps, wanted.ids);
+    let (apps, IdRange { base, count }) = (&local.host.apps, ids);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let mut planned = BTreeMap::new();
-    for ((name, root), service) in
-        root_names(&wanted.app).into_iter().zip(wanted.app.services.values())
-    {
+    for ((name, root), service) in root_names(services).into_iter().zip(services.values()) {
         let failed = |error| images::one_sentence(&format!("image {}", service.image), error);
         let image = images::get(local, service, &facts::architecture()).await.map_err(failed)?;
         if !folder.join(&root).exists() {
@@ -123,12 +163,15 @@ async fn create_roots(local: &LocalNode, folder: &Path, wanted: &Wanted) -> Resu
         }
         planned.insert(name.clone(), PlannedImage { root, config: image.config });
     }
-    Ok(Plan { app: wanted.app.clone(), images: planned })
+    Ok(planned)
 }
 
 /// Removes the roots of other images and those that another epoch has used, or all files of the grain.
 async fn remove_outdated(folder: &Path, wanted: Option<&Wanted>) -> Result<(), BoxError> {
-    let names = |it: &Wanted| root_names(&it.app).into_values().collect::<BTreeSet<_>>();
+    let names = |it: &Wanted| {
+        let both = [&it.app.services, &it.next].map(root_names);
+        both.into_iter().flat_map(BTreeMap::into_values).collect::<BTreeSet<_>>()
+    };
     let (folder, kept) = (folder.to_owned(), wanted.map(|it| (names(it), it.owned)));
     let removed = spawn_blocking(move || -> io::Result<()> {
         let Some((names, owned)) = kept else { return app::remove_tree(&folder) };
@@ -160,7 +203,7 @@ async fn remove_outdated(folder: &Path, wanted: Option<&Wanted>) -> Result<(), B
 
 /// Keeps the roots ready for the applications that this node owns or keeps a copy of, so that a failover needs no
 /// registry. Removes all others.
-pub(crate) async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
+async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
     let mut changes = local.consensus.applied_index();
     let found = fs::read_dir(local.host.apps.grains()).into_iter().flatten().flatten();
     // For each grain with files here: what they are ready for.
@@ -213,13 +256,18 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let awaits_backup =
         local.consensus.read(|it| it.grains.get(&grain).and_then(awaited_backup).is_some());
     let work = async {
-        // Unpacking runs with the ids of the grain, so it would count as one of its processes.
+        // Unpacking runs with the ids of the grain, so a start or a stop of the grain would end it.
         if may_run {
-            return Ok(());
+            let running = wanted.as_ref().filter(|it| it.is_running);
+            return if running.is_some() {
+                remove_outdated(&folder, running).await
+            } else {
+                Ok(())
+            };
         }
         remove_outdated(&folder, wanted.as_ref()).await?;
         let Some(wanted) = &wanted else { return Ok(()) };
-        create_roots(local, &folder, wanted).await.map(drop)
+        create_roots(local, &folder, &wanted.app.services, wanted.ids).await.map(drop)
     };
     let result: Result<(), BoxError> = work.await;
     drop(lock);

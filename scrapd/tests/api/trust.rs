@@ -54,6 +54,7 @@ async fn node_can_only_send_its_own_reports() {
         network: Vec::new(),
         runtime: None,
         limits: None,
+        apps: None,
         previous_run_end: None,
         orphans: None,
         full: true,

@@ -54,6 +54,9 @@ pub fn action(name: impl Fn(GrainId) -> String, action: &HostAction) -> Option<S
         HostAction::LoadBackup { grain, .. } => {
             Some(format!("restore a backup into {}", name(*grain)))
         }
+        HostAction::PrepareUpdate { grain, .. } => {
+            Some(format!("unpack the new images of {}", name(*grain)))
+        }
         HostAction::Destroy { grain } => Some(format!("remove the dataset of {}", name(*grain))),
         HostAction::Create { .. }
         | HostAction::Snapshot { .. }
@@ -63,6 +66,7 @@ pub fn action(name: impl Fn(GrainId) -> String, action: &HostAction) -> Option<S
         | HostAction::Release { .. }
         | HostAction::WriteMetadata { .. }
         | HostAction::QueryCopy { .. }
+        | HostAction::CheckVolumes { .. }
         | HostAction::Send { .. }
         | HostAction::ExtendDeadlines { .. }
         | HostAction::Report { .. } => None,

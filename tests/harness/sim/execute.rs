@@ -100,7 +100,9 @@ impl Sim {
             HostAction::Restore { .. }
             | HostAction::Start { .. }
             | HostAction::RestartService { .. } => 200,
-            HostAction::LoadBackup { .. } => 2000,
+            HostAction::LoadBackup { .. }
+            | HostAction::PrepareUpdate { .. }
+            | HostAction::CheckVolumes { .. } => 2000,
             // Prevents a tight loop of queries.
             HostAction::QueryCopy { .. } => 500,
             HostAction::Fetch { template, from } => {
@@ -269,6 +271,9 @@ impl Sim {
             | HostAction::Disarm { .. }
             | HostAction::SetLimits { .. }
             | HostAction::ExtendDeadlines { .. } => self.apply_run_action(at, &action),
+            HostAction::PrepareUpdate { .. } | HostAction::CheckVolumes { .. } => {
+                self.prepare_update(at, action)
+            }
             HostAction::Report { command } => self.report(at, *command),
         }
     }

@@ -36,7 +36,10 @@ impl Sim {
         let now = self.now;
         let boot = machine.clock.read(now);
         for (grain, run) in machine.runs.iter_mut().filter(|(_, run)| run.alive) {
-            let failing_health = machine.failing_health.get(grain);
+            let is_broken = machine.instances.get(grain).is_some_and(|it| it.version.is_broken);
+            let failing_health = machine.failing_health.get(grain).or(is_broken.then_some(&now));
+            let on_trial =
+                machine.cluster.grains.get(grain).is_some_and(|it| it.app.present.on_trial);
             if failing_health.is_some() && now.is_multiple_of(CHECK_EVERY_MS) {
                 let counts = machine.cluster.grains.get(grain).is_none_or(|grain| {
                     let grace =
@@ -56,6 +59,7 @@ impl Sim {
                 machine.changed = true;
             }
             if run.ready.is_none()
+                && (!on_trial || boot.since(run.since) >= Span::from_secs(10))
                 && !machine.never_ready.contains(grain)
                 && failing_health.is_none()
             {

@@ -156,7 +156,7 @@ impl Forger<'_> {
             }
             _ => {
                 let before = self.snapshot()?;
-                Command::GrainRestored { grain, epoch, operation, before }
+                Command::GrainRestored { grain, epoch, operation, before, restored: None }
             }
         })
     }

@@ -24,6 +24,7 @@ use super::fence_agents::FenceAgent;
 use super::guard::{Pauses, SimSharedState};
 use super::machine::{SimClock, SimMachine};
 use super::network::addresses;
+use super::updates::SimVersion;
 use super::{STEP_MS, Sim};
 
 /// Content of `world.toml`.
@@ -144,7 +145,8 @@ impl GrainSetting {
         let spec = GrainSpec {
             backup: None,
             template: self.template.clone(),
-            app: None,
+            app: (self.template == Template::Oci)
+                .then(|| SimVersion { number: 1, is_broken: false }.app()),
             command: vec!["serve".to_owned()],
             env: BTreeMap::new(),
             secrets: Vec::new(),

@@ -106,6 +106,7 @@ impl LogSummary {
             | Stage::Starting { .. }
             | Stage::Restarting { .. }
             | Stage::Restoring { .. }
+            | Stage::Updating { .. }
             | Stage::Cloning { .. } => None,
         };
         // A clean shutdown also stops the grains that run without a lease. The end of a countdown proves nothing about

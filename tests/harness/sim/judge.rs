@@ -146,7 +146,9 @@ impl Sim {
                     continue;
                 }
                 let ledger = self.judge.ledger.entry(*grain).or_default();
-                dataset.head.write(u32::try_from(ledger.len()).unwrap());
+                let write = u32::try_from(ledger.len()).unwrap();
+                dataset.head.write(write);
+                self.versions.record_write(*grain, write, instance.version);
                 ledger.push(at);
             }
         }

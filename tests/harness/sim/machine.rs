@@ -65,6 +65,8 @@ pub struct SimInstance {
     pub deadline: Option<BootTime>,
     /// When it was started.
     pub started: Timestamp,
+    /// Its version.
+    pub version: super::updates::SimVersion,
 }
 
 /// An action in progress.
@@ -340,6 +342,7 @@ impl SimMachine {
             network: Vec::new(),
             runtime: None,
             limits: None,
+            apps: None,
             previous_run_end: self.previous_run_end,
             orphans: Some(self.orphans.keys().copied().collect()),
             full: true,

@@ -240,6 +240,7 @@ impl<'a> PlanInput<'a> {
             | Stage::Released { .. }
             | Stage::Restarting { .. }
             | Stage::Restoring { .. }
+            | Stage::Updating { .. }
             | Stage::Cloning { .. } => false,
         };
         let leased = deadline.map_or(!grain.armed, |deadline| {
@@ -364,7 +365,10 @@ impl<'a> PlanInput<'a> {
                         self.host.busy.iter().copied().chain(actions.iter().map(HostAction::lock));
                     !locks.any(|lock| work.contains(&lock))
                 }
-                Stage::Released { .. } | Stage::Restarting { .. } | Stage::Restoring { .. } => true,
+                Stage::Released { .. }
+                | Stage::Restarting { .. }
+                | Stage::Restoring { .. }
+                | Stage::Updating { .. } => true,
                 Stage::Unplaced
                 | Stage::Stable
                 | Stage::PreCopy { .. }

@@ -85,6 +85,8 @@ pub enum HistoryKind {
     Dense,
     /// Nodes on batteries, together with everyday faults. Not part of [`HistoryKind::ALL`].
     Battery,
+    /// Updates of applications while nodes fail. Not part of [`HistoryKind::ALL`].
+    Updates,
 }
 
 impl HistoryKind {
@@ -104,6 +106,7 @@ impl HistoryKind {
             Self::Members => "members",
             Self::Dense => "dense",
             Self::Battery => "battery",
+            Self::Updates => "updates",
         }
     }
 
@@ -126,6 +129,15 @@ impl HistoryKind {
             }
             Self::Dense => dense(),
             Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
+            Self::Updates => {
+                let cases = harder(fault::updates(), 15..50, Just([0; 3]).boxed());
+                // An update takes some seconds, so the faults follow each other sooner.
+                let sooner = |mut case: Case| {
+                    case.faults.iter_mut().step_by(2).for_each(|(pause, _)| *pause %= 8);
+                    case
+                };
+                cases.prop_map(sooner).boxed()
+            }
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -135,7 +147,7 @@ impl std::str::FromStr for HistoryKind {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let all = Self::ALL.into_iter().chain([Self::Dense, Self::Battery]);
+        let all = Self::ALL.into_iter().chain([Self::Dense, Self::Battery, Self::Updates]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))
     }
@@ -265,9 +277,15 @@ impl Case {
                 "{name} = {{ replicate = {{ every = \"5s\", copies = {copies} }}, failover = {{ mode = \"{mode}\", after = \"{after}\", maxDataLoss = \"{loss}\" }}, snapshots = {{ keep-last = 2, keep-hourly = 1, keep-daily = 1 }} }}"
             );
         }
+        let has_apps = self.faults.iter().any(|(_, fault)| matches!(fault, SimFault::Update(..)));
+        let (runtimes, template) =
+            if has_apps { ("runtimes = [\"lxc\"]\n", "\ntemplate = \"OCI\"") } else { ("", "") };
         for (at, plug) in self.fence_agents.iter().take(self.nodes).enumerate() {
-            if let Some(plug) = ["works", "fails", "hangs"].get(*plug) {
-                let _ = writeln!(text, "\n[node.n{}]\nplug = \"{plug}\"", at + 1);
+            let plug =
+                ["works", "fails", "hangs"].get(*plug).map(|plug| format!("plug = \"{plug}\"\n"));
+            if plug.is_some() || has_apps {
+                let _ =
+                    write!(text, "\n[node.n{}]\n{runtimes}{}", at + 1, plug.unwrap_or_default());
             }
         }
         text.push_str("\n[node.w1]\nrole = \"witness\"\n");
@@ -282,7 +300,7 @@ impl Case {
             let (policy, home) = (POLICIES[policy % POLICIES.len()], self.node(*home));
             let _ = writeln!(
                 text,
-                "\n[grain.g{}]\nhome = \"{home}\"\npolicy = \"{policy}\"\nsize = \"4MiB\"\nquiet = {}",
+                "\n[grain.g{}]\nhome = \"{home}\"\npolicy = \"{policy}\"\nsize = \"4MiB\"\nquiet = {}{template}",
                 at + 1,
                 (self.seed >> 4).wrapping_add(at as u64).is_multiple_of(3)
             );

@@ -9,6 +9,7 @@ use scrap_schema::time::BootTime;
 
 use super::execute::Effect;
 use super::machine::{RunningAction, SimInstance};
+use super::updates::SimVersion;
 use super::{NoLeader, Sim};
 
 impl Sim {
@@ -101,8 +102,11 @@ impl Sim {
         self.check_deadline(at, deadline)?;
         let now = self.machines[at].now(self.now);
         let machine = &mut self.machines[at];
-        machine.instances.insert(grain, SimInstance { epoch, deadline, started: now.wall });
         let known = machine.cluster.grains.get(&grain);
+        let version = known.map(|it| SimVersion::of(&it.spec)).unwrap_or_default();
+        machine
+            .instances
+            .insert(grain, SimInstance { epoch, deadline, started: now.wall, version });
         let previous = machine.runs.remove(&grain).unwrap_or_default();
         let run = RunFacts {
             epoch,
@@ -117,6 +121,7 @@ impl Sim {
         };
         machine.runs.insert(grain, run);
         self.judge_start(at, grain, epoch);
+        self.judge_version(at, grain, version);
         self.check_health(at);
         Ok(())
     }

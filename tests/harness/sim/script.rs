@@ -93,6 +93,7 @@ impl Sim {
             || self.run_name_command(&parts)?
             || self.run_battery_command(&parts)?
             || self.run_backup_command(&parts)?
+            || self.run_update_command(&parts)?
         {
             return Ok(());
         }
@@ -330,7 +331,7 @@ impl Sim {
                 let spec = GrainSpec { running: true, ..self.committed.grains[&from].spec.clone() };
                 let (labels, annotations) = (Labels::new(), Labels::new());
                 definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
-                Work::Clone { from, snapshot: None, grain }
+                Work::Clone { from, snapshot: None, grain, is_test: false }
             }
             _ => return self.run_orphan_command(parts),
         };

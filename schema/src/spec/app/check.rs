@@ -61,6 +61,13 @@ impl Validate for App {
             }
             faults.extend(prefix_pointers(&format!("/services/{name}"), own));
         }
+        if let Some(after) = &self.other_architectures.after
+            && (after.command.is_empty() || !self.services.contains_key(&after.service))
+        {
+            let detail = "the command is empty, or its service does not exist".to_owned();
+            let hint = "write it as {service: db, command: [reindexdb, --all, -U, postgres]}";
+            faults.push(fault("/otherArchitectures/after", detail, hint));
+        }
         faults
     }
 }

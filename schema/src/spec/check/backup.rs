@@ -1,12 +1,13 @@
-//! Validates backup targets, and the backup settings of policies and grains.
+//! Validates backup targets, the backup settings of policies and grains, and the window for updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{KEEP_MAX, validate_program};
 use crate::problem::FieldError;
+use crate::spec::backup::{DAY, zone};
 use crate::spec::{
     BackupPolicy, PreSnapshot, RemovableTarget, Repository, ResticTarget, SshLogin, TargetSpec,
-    ZfsTarget,
+    TimeOfDay, UpdateWindow, ZfsTarget,
 };
 use crate::strict::{Validate, prefix_pointers};
 use crate::unit::Span;
@@ -28,6 +29,31 @@ impl Faults {
         if !holds {
             self.0.push(FieldError::new(at, detail).with_hint(hint));
         }
+    }
+}
+
+fn require_time_zone(faults: &mut Faults, at: TimeOfDay, time_zone: Option<&str>) {
+    faults.require(
+        time_zone.is_none_or(|name| zone(name).is_some()),
+        "/timeZone",
+        "there is no time zone with this name",
+        "write a name such as `Europe/Berlin`: `timedatectl list-timezones` prints them",
+    );
+    faults.require(
+        time_zone.is_none() || at.offset == 0,
+        "/at",
+        "the offset contradicts `timeZone`",
+        "write the local time alone, as in `03:00`",
+    );
+}
+
+impl Validate for UpdateWindow {
+    fn validate(&self) -> Vec<FieldError> {
+        let mut faults = Faults::default();
+        require_time_zone(&mut faults, self.at, self.time_zone.as_deref());
+        let fits = (EVERY_MIN..=DAY).contains(&self.within);
+        faults.require(fits, "/within", "the window is too short or too long", "use 1m to 1d");
+        faults.0
     }
 }
 
@@ -55,18 +81,7 @@ impl Validate for BackupPolicy {
             "every backup would be reported as too old before the next one is due",
             &format!("use more than {} (`every`)", self.every),
         );
-        faults.require(
-            self.time_zone.is_none() || self.zone().is_some(),
-            "/timeZone",
-            "there is no time zone with this name",
-            "write a name such as `Europe/Berlin`: `timedatectl list-timezones` prints them",
-        );
-        faults.require(
-            self.time_zone.is_none() || self.at.offset == 0,
-            "/at",
-            "the offset contradicts `timeZone`",
-            "write the local time alone, as in `03:00`",
-        );
+        require_time_zone(&mut faults, self.at, self.time_zone.as_deref());
         for (rule, count) in self.written_rules() {
             let (at, hint) = (format!("/keep-{rule}"), format!("use at most {KEEP_MAX}"));
             faults.require(count <= Some(KEEP_MAX), &at, "the number is too large", &hint);

@@ -116,7 +116,7 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
     }
 }
 
-/// Keeps an application on one architecture, because a database can give wrong answers with the files of another one.
+/// Keeps the first architecture of an application, from which `otherArchitectures` counts.
 fn require_architecture(held: Option<&Grain>, spec: &GrainSpec) -> Result<(), Refusal> {
     let Some(app) = &spec.app else { return Ok(()) };
     let before = held.filter(|grain| grain.has_dataset).and_then(|grain| grain.spec.architecture());
@@ -127,7 +127,7 @@ fn require_architecture(held: Option<&Grain>, spec: &GrainSpec) -> Result<(), Re
         }
         (Some(before), Some(new)) if before != new => {
             format!(
-                "the data were written on {before}, so `app.architecture` cannot be changed: create another grain and copy the data into it"
+                "the data were written on {before}, so `app.architecture` cannot be changed: set `app.otherArchitectures`, and move the grain"
             )
         }
         (_, Some(_)) => return Ok(()),

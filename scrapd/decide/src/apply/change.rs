@@ -117,6 +117,12 @@ impl StateChange<'_> {
         Ok(operation)
     }
 
+    /// Returns the id for an operation on a grain that no request names. Like those of the API, it begins with the time.
+    pub(super) fn operation_id(&self, grain: GrainId) -> OperationId {
+        let time = u128::from(self.at.0.unsigned_abs()) << 80;
+        OperationId(time | (grain.0 & 0x7fff) << 64 | u128::from(self.index))
+    }
+
     /// Returns the ids of the grains that meet a condition.
     pub(crate) fn grain_ids(&self, condition: impl Fn(&Grain) -> bool) -> Vec<GrainId> {
         self.cluster.grains.values().filter(|grain| condition(grain)).map(|it| it.id).collect()

@@ -5,12 +5,12 @@ use scrap_schema::command::{Command, RestartTarget};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Work};
-use scrap_schema::snapshot::{Purpose, Snapshot};
+use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish_with, running};
-use super::{child_datasets, moves, orphans};
+use super::{app_data, child_datasets, moves, orphans, updates};
 use crate::cluster::{
     DaemonVersion, EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome,
     RejectedEpoch, Stage,
@@ -37,8 +37,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
         Command::SnapshotTaken { grain, epoch, operation, snapshot } => {
             snapshot_taken(change, *grain, *epoch, *operation, snapshot)
         }
-        Command::GrainRestored { grain, epoch, operation, before } => {
-            record_restore(change, *grain, *epoch, *operation, before)
+        Command::GrainRestored { grain, epoch, operation, before, restored } => {
+            record_restore(change, *grain, *epoch, *operation, before, restored.as_ref())
         }
         Command::GrainHealth { grain, epoch, health_error, restart, seen } => {
             let restart = restart.as_ref().zip(health_error.as_deref());
@@ -122,7 +122,11 @@ fn dataset_created(
     }
     let grain = change.grain_mut(id)?;
     grain.has_dataset = true;
-    grain.backups.source = None;
+    let is_restored = grain.backups.source.take().is_some();
+    if grain.spec.app.is_some() {
+        grain.app.is_blank = !is_restored && !matches!(grain.stage, Stage::Cloning { .. });
+        grain.app.has_foreign_data |= is_restored;
+    }
     if matches!(grain.stage, Stage::Cloning { .. }) {
         grain.stage = Stage::Stable;
     }
@@ -245,6 +249,10 @@ fn record_start(
     let about = EventSubject { node: owner, ..EventSubject::grain(id) };
     let about = about.with(Values { epoch: Some(epoch), ..Values::default() });
     change.emit_info(EventCode::GrainStarted, about, message);
+    app_data::record_answer(change, id)?;
+    if change.grain(id)?.app.present.on_trial {
+        updates::pass(change, id)?;
+    }
     Ok(Outcome::Done)
 }
 
@@ -313,8 +321,7 @@ fn snapshot_taken(
     snapshot: &Snapshot,
 ) -> Result<Outcome, Refusal> {
     owned_in(change, id, epoch)?;
-    let restores =
-        matches!(running(change, operation)?.work, Work::Restore { grain, .. } if grain == id);
+    let restores = matches!(running(change, operation)?.work, Work::Restore { grain, .. } | Work::Update { grain } if grain == id);
     if restores && change.cluster.all_run(DaemonVersion::V0_1_1) {
         // The state before the restore.
         record_user_snapshot(change, id, snapshot)?;
@@ -417,6 +424,7 @@ fn record_restore(
     epoch: Epoch,
     operation: OperationId,
     before: &Snapshot,
+    restored: Option<&SnapshotName>,
 ) -> Result<Outcome, Refusal> {
     let stage = &owned_in(change, id, epoch)?.stage;
     if !matches!(stage, Stage::Restoring { operation: of, .. } if *of == operation) {
@@ -430,5 +438,6 @@ fn record_restore(
     let message =
         format!("grain {} was restored; its previous data is snapshot {}", grain.name, before.guid);
     change.emit_warning(EventCode::GrainRestored, EventSubject::grain(id), message);
+    app_data::follow_restore(change, id, restored, before)?;
     Ok(Outcome::Done)
 }

@@ -15,9 +15,9 @@ use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
 use super::policies::shortens_limit_of_copies;
-use super::secrets;
+use super::{app_data, secrets, updates};
 use crate::cluster::{
-    Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
+    AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
 };
 use crate::refusal::Refusal;
 use crate::rules::{changes_needing_restart, has_changed_owner, may_run};
@@ -77,6 +77,7 @@ pub(super) fn insert(
         maintenance: None,
         suspended: None,
         backups: GrainBackups::default(),
+        app: AppState::default(),
         epoch_rejection: EpochRejection::No,
         changed_at: change.index,
     };
@@ -112,11 +113,8 @@ pub(super) fn cancel_replaced_operation(
     id: GrainId,
 ) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
+    require_replaceable_operation(change.cluster, grain)?;
     let Some(running) = change.cluster.operation_of(grain) else { return Ok(()) };
-    if !running.work.only_starts_or_stops() && !only_waits_for_start(change.cluster, grain, running)
-    {
-        return not_busy(grain);
-    }
     let message = "replaced by a newer request".to_owned();
     let operation = running.id;
     if let Stage::Restarting { operation } = &mut change.grain_mut(id)?.stage {
@@ -124,6 +122,16 @@ pub(super) fn cancel_replaced_operation(
     }
     finish_with(change, operation, OperationState::Cancelled, message)?;
     Ok(())
+}
+
+/// Refuses unless [`cancel_replaced_operation`] would succeed.
+pub(super) fn require_replaceable_operation(
+    cluster: &Cluster,
+    grain: &Grain,
+) -> Result<(), Refusal> {
+    let is_replaceable =
+        |it: &Operation| it.work.only_starts_or_stops() || only_waits_for_start(cluster, grain, it);
+    if cluster.operation_of(grain).is_none_or(is_replaceable) { Ok(()) } else { not_busy(grain) }
 }
 
 /// Returns whether an operation has done its work on the data and only waits until the grain answers.
@@ -135,6 +143,7 @@ fn only_waits_for_start(cluster: &Cluster, grain: &Grain, running: &Operation) -
         }
         Work::Clone { .. } | Work::Fork { .. } => grain.has_dataset,
         Work::Failover { .. } => has_changed_owner(running),
+        Work::Update { .. } => grain.app.pending.is_none() && !grain.app.present.on_trial,
         _ => false,
     };
     is_done && grain.stage == Stage::Stable && cluster.all_run(DaemonVersion::V0_1_1)
@@ -163,9 +172,10 @@ pub(super) fn create(
     Ok(Outcome::Grain { grain: id, operation: Some(operation) })
 }
 
+/// Changes a grain. `operation` is the id for the update that another version of an application needs.
 pub(super) fn update(
     change: &mut StateChange<'_>,
-    id: GrainId,
+    (id, operation): (GrainId, OperationId),
     if_index: Option<u64>,
     labels: &Labels,
     annotations: &Labels,
@@ -175,11 +185,16 @@ pub(super) fn update(
     let grain = change.grain(id)?;
     not_trashed(grain)?;
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
-    if grain.labels == *labels && grain.annotations == *annotations && grain.spec == *spec {
+    let wanted = spec;
+    let (spec, version) = updates::split(change.cluster, grain, wanted)?;
+    let spec = &spec;
+    let is_same =
+        grain.labels == *labels && grain.annotations == *annotations && grain.spec == *spec;
+    if is_same && version.is_none() {
         return Ok(Outcome::Unchanged);
     }
     known_policy(change, spec)?;
-    secrets::require_secrets(change, &spec.secrets)?;
+    secrets::require_secrets(change, &wanted.secrets)?;
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
     let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
@@ -194,7 +209,7 @@ pub(super) fn update(
     }
     grain.labels = labels.clone();
     grain.annotations = annotations.clone();
-    grain.spec = spec.clone();
+    let replaced = std::mem::replace(&mut grain.spec, spec.clone());
     grain.modified = index;
     grain.needs_restart |= restarts;
     let name = &grain.name;
@@ -206,7 +221,12 @@ pub(super) fn update(
         (false, _) => format!("grain {name} was changed"),
     };
     change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
-    Ok(Outcome::Grain { grain: id, operation: None })
+    app_data::remove_unused_secrets(change, replaced.app.and_then(|app| app.secret).as_slice());
+    let operation = version.is_some().then_some(operation);
+    if let Some((operation, version)) = operation.zip(version) {
+        updates::start(change, id, operation, version)?;
+    }
+    Ok(Outcome::Grain { grain: id, operation })
 }
 
 pub(super) fn trash(
@@ -280,6 +300,8 @@ pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
         Some(*grain)
     });
     for id in changed_rows.collect::<Vec<_>>() {
+        // This fails only for a grain that was removed.
+        let _ = updates::repeat_restore(change, id);
         if let Some(grain) = change.cluster.grains.get_mut(&id)
             && grain.needs_restart
             && grain.is_free()
@@ -294,7 +316,10 @@ pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
 pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
     let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
+    let of_app = app_data::secrets_of(grain).filter(|_| grain.spec.app.is_some());
+    let secrets: Vec<Name> = of_app.cloned().collect();
     change.cluster.grains.remove(&id);
+    app_data::remove_unused_secrets(change, &secrets);
     change.cluster.purged.insert(id);
     // While the grain was in the trash, another one may have taken its name.
     if change.cluster.names.get(&name) == Some(&id) {

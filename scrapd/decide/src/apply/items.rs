@@ -148,7 +148,7 @@ fn grain(
     };
     let outcome = grains::update(
         change,
-        id,
+        (id, operation),
         None,
         &definition.labels,
         &definition.annotations,

@@ -112,6 +112,7 @@ pub(super) fn finish(
     for grain in change.grain_ids(|grain| grain.operation == Some(id)) {
         let grain = change.grain_mut(grain)?;
         grain.operation = None;
+        grain.app.pending = None;
         // A new grain continues to wait for its backup.
         grain.backups.source.take_if(|_| grain.has_dataset);
     }

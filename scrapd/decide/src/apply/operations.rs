@@ -13,9 +13,11 @@ use super::orphans;
 use super::snapshots::not_removed;
 use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
 use crate::refusal::Refusal;
-use crate::rules::cancellable;
+use crate::rules::{cancellable, is_undoing};
 
 mod allowed;
+
+pub(super) use allowed::require_idle_owner;
 
 pub(super) fn start(
     change: &mut StateChange<'_>,
@@ -28,10 +30,10 @@ pub(super) fn start(
     }
     match work {
         Work::Drain { node } => drain(change, id, *node)?,
-        Work::Clone { from, snapshot, grain } => {
+        Work::Clone { from, snapshot, grain, .. } => {
             let definition = definition
                 .ok_or_else(|| Refusal::Invalid { why: "a clone needs a spec".into() })?;
-            clone(change, id, (*from, *snapshot), *grain, definition)?;
+            clone(change, id, work, (*from, *snapshot), *grain, definition)?;
         }
         Work::Fork { grain, .. } => {
             let definition =
@@ -41,6 +43,9 @@ pub(super) fn start(
         Work::Discard { by, .. } => orphans::discard(change, id, work, by.as_deref())?,
         Work::Create { .. } => {
             return Err(Refusal::out_of_date("this command does not create grains"));
+        }
+        Work::Update { .. } => {
+            return Err(Refusal::out_of_date("an update begins with a change of the spec"));
         }
         Work::Start { grain }
         | Work::Stop { grain }
@@ -75,6 +80,7 @@ fn on_grain(
         | Work::Clone { .. }
         | Work::Fork { .. }
         | Work::Promote { .. }
+        | Work::Update { .. }
         | Work::Discard { .. } => not_busy(before)?,
     }
     begin_on_grain(change, id, grain, work)
@@ -117,6 +123,11 @@ pub(super) fn follow_start(
     new: OperationId,
 ) -> Result<Option<OperationId>, Refusal> {
     let grain = change.grain(id)?;
+    if let Some(running) = change.cluster.operation_of(grain)
+        && matches!(running.work, Work::Update { .. })
+    {
+        return Ok(Some(running.id));
+    }
     // Version 0.1.0 begins no operation here, and every node must have the same state.
     let is_supported = change.cluster.all_run(DaemonVersion::V0_1_1);
     if !grain.should_run() || !is_supported || change.cluster.operations.contains_key(&new) {
@@ -146,6 +157,7 @@ pub(super) fn follow_start(
         | Stage::Released { .. }
         | Stage::Starting { .. }
         | Stage::Restoring { .. }
+        | Stage::Updating { .. }
         | Stage::Cloning { .. } => return Ok(None),
     };
     begin_on_grain(change, new, id, &work)?;
@@ -159,7 +171,10 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
     let grain = change.grain(id)?;
     let Some(running) = change.cluster.operation_of(grain) else { return Ok(()) };
     let is_free = match &grain.stage {
-        Stage::Stable | Stage::Restarting { .. } | Stage::Restoring { .. } => match &running.work {
+        Stage::Stable
+        | Stage::Restarting { .. }
+        | Stage::Restoring { .. }
+        | Stage::Updating { .. } => match &running.work {
             Work::Create { .. }
             | Work::Start { .. }
             | Work::Stop { .. }
@@ -167,6 +182,7 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
             | Work::Snapshot { .. }
             | Work::Restore { .. }
             | Work::Promote { .. }
+            | Work::Update { .. }
             | Work::Migrate { .. } => true,
             Work::Failover { .. } => change.cluster.all_run(DaemonVersion::V0_1_1),
             Work::Drain { .. } | Work::Clone { .. } | Work::Fork { .. } | Work::Discard { .. } => {
@@ -191,7 +207,12 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
         format!("node {owner} did not finish it, and a failover was requested")
     };
     let grain = change.grain_mut(id)?;
-    (grain.stage, grain.operation) = (Stage::Stable, None);
+    if let (Stage::Restoring { snapshot, .. }, Some(_), None) =
+        (&grain.stage, &grain.spec.app, &grain.backups.source)
+    {
+        grain.app.interrupted_restore = Some(*snapshot);
+    }
+    (grain.stage, grain.operation, grain.app.pending) = (Stage::Stable, None, None);
     // The grain has left the drained node, and the drain continues with the other grains.
     if !drains {
         finish_with(change, operation, OperationState::Failed, message)?;
@@ -217,6 +238,7 @@ fn drain(change: &mut StateChange<'_>, id: OperationId, node: NodeId) -> Result<
 fn clone(
     change: &mut StateChange<'_>,
     id: OperationId,
+    work: &Work,
     from: (GrainId, Option<scrap_schema::snapshot::Guid>),
     grain: GrainId,
     definition: &GrainDefinition,
@@ -224,6 +246,10 @@ fn clone(
     let source = change.grain(from.0)?;
     not_trashed(source)?;
     require_stable(source)?;
+    if source.app.pending.is_some() {
+        not_busy(source)?;
+    }
+    let architecture = source.app.architecture.clone();
     if let Some(snapshot) = from.1 {
         not_removed(source, snapshot)?;
     }
@@ -235,11 +261,12 @@ fn clone(
         definition,
         Stage::Cloning { operation: id, from: from.0, snapshot, orphan },
     )?;
-    let work = Work::Clone { from: from.0, snapshot: from.1, grain };
-    begin(change, id, work, &definition.name, Phase::Data);
+    begin(change, id, work.clone(), &definition.name, Phase::Data);
     let armed = change.grain(grain).map(|new| change.cluster.needs_lease(new))?;
     let new = change.grain_mut(grain)?;
     new.operation = Some(id);
+    new.backups.is_test = matches!(work, Work::Clone { is_test: true, .. });
+    (new.app.has_foreign_data, new.app.architecture) = (architecture.is_some(), architecture);
     // The clone starts on the node of its source, so that no data has to be transferred. The leader migrates it later
     // if an operator requests that.
     new.owner = owner;
@@ -340,10 +367,18 @@ pub(super) fn fail_stuck_operation(
     let loss = moved.and_then(|grain| grain.last_failover.as_ref()?.loss.clone());
     if let Some(grain) = grain.filter(|grain| grain.stage.operation() == Some(id)) {
         let grain = grain.id;
+        let undoes = is_undoing(operation);
         match change.grain(grain)?.stage {
+            // The data cannot go back, so the new version is the only one that can run.
+            Stage::Restoring { .. } if undoes => {
+                let grain = change.grain_mut(grain)?;
+                (grain.stage, grain.app.undone) = (Stage::Stable, None);
+                (grain.app.present.before, grain.app.present.on_trial) = (None, false);
+            }
             // Before the assignment the grain stays with its owner.
             Stage::Restarting { .. }
             | Stage::Restoring { .. }
+            | Stage::Updating { .. }
             | Stage::PreCopy { .. }
             | Stage::Quiescing { .. }
             | Stage::Released { .. } => change.grain_mut(grain)?.stage = Stage::Stable,

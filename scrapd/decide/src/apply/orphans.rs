@@ -295,6 +295,7 @@ pub(super) fn can_be_replaced_by_orphan(
         | Stage::Starting { .. }
         | Stage::Restarting { .. }
         | Stage::Restoring { .. }
+        | Stage::Updating { .. }
         | Stage::Cloning { .. } => false,
     };
     match has_stopped {

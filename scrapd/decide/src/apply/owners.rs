@@ -12,14 +12,16 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish_with};
-use super::{moves, orphans};
+use super::{app_data, moves, orphans};
 use crate::cluster::{
     Cluster, DaemonVersion, EPOCH_HISTORY_MAX, EpochRejection, FailoverRecord, Grain, Outcome,
     OwnerEpoch, Stage,
 };
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
-use crate::rules::{failover_of, is_owner_confirmed_stopped, too_many_nodes_silent, uncopied_data};
+use crate::rules::{
+    failover_of, is_owner_confirmed_stopped, is_undoing, too_many_nodes_silent, uncopied_data,
+};
 
 pub(super) fn assign(
     change: &mut StateChange<'_>,
@@ -96,6 +98,11 @@ fn interrupt(
         | Work::Fork { .. }
         | Work::Promote { .. }
         | Work::Snapshot { .. } => true,
+        // A trial continues if the copy has data of the new version.
+        Work::Update { .. } => {
+            let app = &change.grain(id)?.app;
+            app.pending.is_some() || is_undoing(running) || !app.present.on_trial
+        }
         // The drain continues with its other grains.
         Work::Drain { .. } => {
             change.grain_mut(id)?.operation = None;
@@ -145,8 +152,10 @@ fn change_owner(
         Some(orphan) => orphan.shared_until,
         None => earlier.and_then(|earlier| earlier.shared_until),
     };
+    let holder = orphan.map(|it| it.key.node).or(earlier.map(|it| it.node)).unwrap_or(to);
     let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = change.grain_mut(id)?;
+    let (from, mark) = (grain.owner, base.map(|it| grain.mark_on(holder, &it.name, shared_until)));
     if !mutant::is(Mutant::EpochStays) {
         grain.epoch = grain.epoch.next();
     }
@@ -182,7 +191,7 @@ fn change_owner(
     if grain.epoch_history.len() > EPOCH_HISTORY_MAX {
         grain.epoch_history.remove(0);
     }
-    Ok(())
+    app_data::follow_owner(change, id, from, mark)
 }
 
 fn require_placeable(grain: &Grain) -> Result<(), Refusal> {

@@ -35,7 +35,8 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
                 return Err(Refusal::not_found("secret", name));
             }
             let mut grains = change.cluster.grains.values();
-            let grain = grains.find(|grain| grain.spec.secrets.contains(name));
+            let grain =
+                grains.find(|grain| super::app_data::secrets_of(grain).any(|it| it == name));
             let mut targets = change.cluster.targets.iter();
             let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
             let target = target.map(|(target, _)| format!("target {target}"));

@@ -28,6 +28,11 @@ pub(super) fn remove(
         // The end of the restore records the state before it again.
         return Err(Refusal::wrong_state(&grain.name, "being restored"));
     }
+    let pending = grain.app.pending.as_ref().and_then(|it| it.before.as_ref()).map(|it| it.guid);
+    let trial = grain.app.present.before.filter(|_| grain.app.present.on_trial);
+    if [pending, trial, grain.app.interrupted_restore].contains(&Some(guid)) {
+        return Err(Refusal::wrong_state(&grain.name, "being updated, and may need this snapshot"));
+    }
     let recorded = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
     let message = format!("{} of grain {} was removed", describe(guid, recorded), grain.name);
     let grain = change.grain_mut(id)?;

@@ -103,7 +103,7 @@ fn every_order_of_another_epoch_is_stale() {
                 quiesced: 1,
             },
             Command::SnapshotTaken { grain, epoch, operation, snapshot: last.clone() },
-            Command::GrainRestored { grain, epoch, operation, before: last },
+            Command::GrainRestored { grain, epoch, operation, before: last, restored: None },
         ] {
             let refusal = world.apply_refused(command);
             assert_eq!(refusal, Refusal::Stale { offered: epoch, held: Epoch(1) });

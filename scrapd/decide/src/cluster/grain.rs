@@ -13,6 +13,7 @@ use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::{AddressPair, GrainAddresses};
+use super::app::AppState;
 use super::backups::GrainBackups;
 use super::node::Liveness;
 use super::stage::Stage;
@@ -168,6 +169,9 @@ pub struct Grain {
     /// Its relations to backups.
     #[serde(default, skip_serializing_if = "GrainBackups::is_empty")]
     pub backups: GrainBackups,
+    /// The versions of an application.
+    #[serde(default, skip_serializing_if = "AppState::is_empty")]
+    pub app: AppState,
     /// Log index of the last entry that changed the grain or its orphans. [`crate::apply`] rejects a report from a node
     /// that had not applied this entry when it read the state.
     #[serde(default)]

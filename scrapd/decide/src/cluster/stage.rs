@@ -34,6 +34,8 @@ pub enum Stage {
     Restarting { operation: Option<OperationId> },
     /// The owner stops the grain and restores a snapshot.
     Restoring { operation: OperationId, snapshot: Guid },
+    /// The owner stops an application and takes the snapshot from which its new version starts.
+    Updating { operation: OperationId },
     /// The owner creates the first dataset from the data of another grain.
     Cloning {
         operation: OperationId,
@@ -56,6 +58,7 @@ impl Stage {
             | Self::Released { operation, .. }
             | Self::Starting { operation, .. }
             | Self::Restoring { operation, .. }
+            | Self::Updating { operation }
             | Self::Cloning { operation, .. } => Some(*operation),
             Self::Restarting { operation } => *operation,
         }
@@ -73,6 +76,7 @@ impl Stage {
             | Self::Stable
             | Self::Restarting { .. }
             | Self::Restoring { .. }
+            | Self::Updating { .. }
             | Self::Cloning { .. } => false,
         }
     }
@@ -89,6 +93,7 @@ impl Stage {
             | Self::Starting { .. }
             | Self::Restarting { .. }
             | Self::Restoring { .. }
+            | Self::Updating { .. }
             | Self::Cloning { .. } => None,
         }
     }
@@ -104,6 +109,7 @@ impl Stage {
             | Self::Starting { .. }
             | Self::Restarting { .. }
             | Self::Restoring { .. }
+            | Self::Updating { .. }
             | Self::Cloning { .. } => None,
         }
     }
@@ -118,15 +124,19 @@ impl Stage {
             | Self::Released { .. }
             | Self::Restarting { .. }
             | Self::Restoring { .. }
+            | Self::Updating { .. }
             | Self::Cloning { .. } => false,
         }
     }
 
-    /// Returns whether only the migration or the restore may take a snapshot, because it needs the last one.
+    /// Returns whether only the operation may take a snapshot, because it needs the last one.
     #[must_use]
     pub fn reserves_snapshots(&self) -> bool {
         match self {
-            Self::Quiescing { .. } | Self::Released { .. } | Self::Restoring { .. } => true,
+            Self::Quiescing { .. }
+            | Self::Released { .. }
+            | Self::Restoring { .. }
+            | Self::Updating { .. } => true,
             Self::Unplaced
             | Self::Stable
             | Self::PreCopy { .. }

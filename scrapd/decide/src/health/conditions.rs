@@ -184,6 +184,7 @@ pub(super) fn moving(input: &ViewInput<'_>, grain: &Grain) -> String {
         | Stage::Stable
         | Stage::Restarting { .. }
         | Stage::Restoring { .. }
+        | Stage::Updating { .. }
         | Stage::Cloning { .. } => "it is moving".to_owned(),
     }
 }

@@ -33,12 +33,15 @@ pub fn grain_state(input: &ViewInput<'_>, grain: &Grain) -> GrainState {
         | Stage::Quiescing { .. }
         | Stage::Released { .. }
         | Stage::Starting { .. } => return GrainState::Moving,
-        Stage::Restarting { .. } | Stage::Restoring { .. } if grain.started.is_some() => {
+        Stage::Restarting { .. } | Stage::Restoring { .. } | Stage::Updating { .. }
+            if grain.started.is_some() =>
+        {
             return GrainState::Stopping;
         }
         Stage::Stable
         | Stage::Restarting { .. }
         | Stage::Restoring { .. }
+        | Stage::Updating { .. }
         | Stage::Cloning { .. } => (),
     }
     match (wanted, grain.started.is_some()) {

@@ -94,6 +94,7 @@ pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
         | BlockedReason::SendingFinalIncrement { .. }
         | BlockedReason::Starting { problem: None, .. }
         | BlockedReason::Working { .. }
+        | BlockedReason::Unpacking { .. }
         | BlockedReason::LoadingBackup { .. }
         | BlockedReason::GrainBusy { .. }
         | BlockedReason::Fetching { .. }

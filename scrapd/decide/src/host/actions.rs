@@ -67,6 +67,10 @@ pub enum HostAction {
     SetLimits { grain: GrainId, limits: Limits },
     /// Extend the deadlines of everything that runs under the lease.
     ExtendDeadlines { deadline: BootTime },
+    /// Get and unpack the images of an update, and report the result. The owner also checks them against the data.
+    PrepareUpdate { grain: GrainId, operation: OperationId },
+    /// Search the volumes of an application for data of PostgreSQL, and report the result.
+    CheckVolumes { grain: GrainId },
     /// Fetch a template from another node.
     Fetch { template: TemplateId, from: NodeId },
     /// Remove a template that the cluster has removed.
@@ -105,6 +109,9 @@ impl HostAction {
             | Self::Disarm { grain } => ActionLock::Run(*grain),
             Self::SetLimits { grain, .. } => ActionLock::Limits(*grain),
             Self::RestartService { grain, .. } => ActionLock::Service(*grain),
+            Self::PrepareUpdate { grain, .. } | Self::CheckVolumes { grain } => {
+                ActionLock::Images(*grain)
+            }
             Self::ExtendDeadlines { .. } => ActionLock::Lease,
             Self::Fetch { template, .. } | Self::DropTemplate { template } => {
                 ActionLock::Template(*template)
@@ -128,6 +135,7 @@ fn report_lock(command: &Command) -> ActionLock {
         | Command::OrphanCreated { grain, .. }
         | Command::OrphanRemoved { grain, .. }
         | Command::GrainHealth { grain, .. }
+        | Command::AdvanceUpdate { grain, .. }
         | Command::EpochRejected { grain, .. }
         | Command::OperationStuck { grain, .. } => ActionLock::Report(*grain),
         Command::TemplateReplicaAdded { template, .. }
@@ -193,6 +201,8 @@ impl fmt::Display for HostAction {
             Self::Arm { grain, .. } => write!(f, "enable the lease of {grain}"),
             Self::Disarm { grain } => write!(f, "disable the lease of {grain}"),
             Self::SetLimits { grain, .. } => write!(f, "change the limits of {grain}"),
+            Self::PrepareUpdate { grain, .. } => write!(f, "unpack the new images of {grain}"),
+            Self::CheckVolumes { grain } => write!(f, "check the volumes of {grain}"),
             Self::ExtendDeadlines { .. } => f.write_str("extend the lease"),
             Self::Fetch { template, from } => {
                 write!(f, "fetch template {template} from node {from}")
@@ -257,6 +267,8 @@ pub enum ActionLock {
     Limits(GrainId),
     /// Restart of a service in a container. It can take minutes, and must not delay the stop of the grain.
     Service(GrainId),
+    /// Work on the images and volumes of an application, which does not delay its stop.
+    Images(GrainId),
     /// Work on the copy on another node.
     Copy(GrainId, NodeId),
     /// Reports to the cluster.

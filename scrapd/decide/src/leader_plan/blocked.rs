@@ -103,6 +103,8 @@ pub enum BlockedReason {
     Starting { owner: String, problem: Option<String> },
     /// The owner is working on the data.
     Working { owner: String },
+    /// A node gets and unpacks the images of an update.
+    Unpacking { node: String },
     /// The owner is reading a backup of this size.
     LoadingBackup { owner: String, target: String, done: Bytes, size: Option<Bytes> },
     /// Another operation works on a grain that has to move.
@@ -169,6 +171,7 @@ impl BlockedReason {
             Self::SendingFinalIncrement { .. } => "final",
             Self::Starting { .. } => "starting",
             Self::Working { .. } => "working",
+            Self::Unpacking { .. } => "unpacking",
             Self::LoadingBackup { .. } => "loading-backup",
             Self::GrainBusy { .. } => "grain-busy",
             Self::DataGone { .. } => "data-gone",

@@ -161,6 +161,7 @@ impl Blocked {
             | BlockedReason::SendingFinalIncrement { .. }
             | BlockedReason::Starting { .. }
             | BlockedReason::Working { .. }
+            | BlockedReason::Unpacking { .. }
             | BlockedReason::LoadingBackup { .. }
             | BlockedReason::GrainBusy { .. }
             | BlockedReason::Fetching { .. }

@@ -58,6 +58,7 @@ impl fmt::Display for BlockedReason {
             | Self::CutsPower { .. }
             | Self::CannotCutPower { .. }
             | Self::Working { .. }
+            | Self::Unpacking { .. }
             | Self::GrainBusy { .. }
             | Self::DataGone { .. }
             | Self::LeavesData { .. }
@@ -129,6 +130,7 @@ impl BlockedReason {
             Self::CopyUnsettled { node } => {
                 write!(f, "{node} has newer data and is still converting it to a copy")
             }
+            Self::Unpacking { node } => write!(f, "{node} is unpacking the new images"),
             Self::Working { owner } => write!(f, "{owner} is working on its data"),
             Self::GrainBusy { grain } => write!(f, "another operation works on grain {grain}"),
             Self::DataGone { grain, owner } => data_gone(f, grain, owner),

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Grain, Node, TemplateState};
 #[must_use]
 pub fn stores_only(cluster: &Cluster, grain: &Grain, node: NodeId) -> Option<Unfit> {
     let Some(node) = cluster.nodes.get(&node) else { return Some(Unfit::NotOnline) };
-    mismatch(&grain.spec, template_for(cluster, Some(grain), &grain.spec), node)
+    mismatch(Some(grain), &grain.spec, template_for(cluster, Some(grain), &grain.spec), node)
 }
 
 /// Returns whether a node has the role, the platform and the networks to run a grain.
@@ -30,7 +30,7 @@ pub(crate) fn runs_elsewhere(cluster: &Cluster, grain: &Grain) -> bool {
 /// Returns the difference between the operating systems of a grain and of a node that runs systems.
 pub(crate) fn other_system(cluster: &Cluster, grain: &Grain, node: NodeId) -> Option<Unfit> {
     let facts = &cluster.nodes.get(&node)?.facts;
-    let unfit = lacks_platform(&grain.spec, cluster.template_of(grain), facts);
+    let unfit = lacks_platform(Some(grain), &grain.spec, cluster.template_of(grain), facts);
     unfit.filter(|unfit| matches!(unfit, Unfit::System { .. }))
 }
 
@@ -46,20 +46,21 @@ pub(crate) fn template_for<'a>(
 
 /// Returns the first lasting reason why a node cannot run grains with this spec.
 pub(crate) fn mismatch(
+    grain: Option<&Grain>,
     spec: &GrainSpec,
     template: Option<&TemplateState>,
     node: &Node,
 ) -> Option<Unfit> {
     match node.role {
-        NodeRole::Data => {
-            lacks_platform(spec, template, &node.facts).or_else(|| lacks_network(spec, &node.facts))
-        }
+        NodeRole::Data => lacks_platform(grain, spec, template, &node.facts)
+            .or_else(|| lacks_network(spec, &node.facts)),
         NodeRole::Storage | NodeRole::Witness => Some(Unfit::Role),
     }
 }
 
 /// Checks the runtimes and the processor of a node.
 pub(super) fn lacks_platform(
+    grain: Option<&Grain>,
     spec: &GrainSpec,
     template: Option<&TemplateState>,
     facts: &NodeFacts,
@@ -73,6 +74,10 @@ pub(super) fn lacks_platform(
     if !systems().any(|has| has == os) {
         let other = |has: &str| Unfit::System { has: has.to_owned(), needs: os.to_owned() };
         return Some(systems().next().map_or(Unfit::Template, other));
+    }
+    if spec.app.is_some() {
+        let why = crate::rules::architecture_obstacle(grain, spec, &facts.arch)?;
+        return Some(Unfit::AppArch { has: facts.arch.clone(), why });
     }
     let needs = arch.filter(|arch| facts.arch != *arch)?;
     Some(Unfit::Arch { has: facts.arch.clone(), needs: needs.to_owned() })

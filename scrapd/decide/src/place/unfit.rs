@@ -25,6 +25,8 @@ pub enum Unfit {
     System { has: String, needs: String },
     /// The template is for another processor architecture.
     Arch { has: String, needs: String },
+    /// The application may not run on this processor architecture.
+    AppArch { has: String, why: String },
     /// The runtime of the node cannot start containers.
     Runtime { why: String },
     /// The node has no network for grains.
@@ -64,6 +66,7 @@ impl fmt::Display for Unfit {
             Self::System { has, needs } | Self::Arch { has, needs } => {
                 write!(f, "is {has}, but the template is for {needs}")
             }
+            Self::AppArch { has, why } => write!(f, "is {has}, but {why}"),
             Self::Runtime { why } => f.write_str(why),
             Self::Network => f.write_str("has no network for grains"),
             Self::NoSecondNetwork { name } => write!(f, "has no interface for network {name}"),

@@ -2,14 +2,14 @@
 
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::{GrainId, NodeId};
-use scrap_schema::operation::{Operation, Work};
+use scrap_schema::operation::{Operation, Phase, Work};
 use scrap_schema::time::Now;
 
 use super::context::GrainContext;
 use super::health;
 use crate::cluster::{Cluster, EpochRejection, Stage};
 use crate::host::{ActionFailure, ActionLock, HostFacts};
-use crate::rules::has_changed_owner;
+use crate::rules::{has_changed_owner, is_undoing};
 
 /// Number of times that the program may end. The cause of a single end can pass, such as a port that is still in use.
 const EXITS_MAX: u32 = 3;
@@ -20,13 +20,21 @@ pub(super) fn reason(context: GrainContext<'_>, operation: &Operation) -> Option
     if !ends_with_start(operation) || context.grain.stage != Stage::Stable {
         return None;
     }
-    let why = repeated_failure(context).or_else(|| health_failure(context))?;
+    let why = failure(context)?;
     let done = match operation.work {
         Work::Restore { .. } => "the data is restored, but the grain does not run: ",
+        Work::Update { .. } if is_undoing(operation) => {
+            "the update is undone, but the previous version does not run either: "
+        }
         Work::Failover { .. } => "the grain continues from a copy, but does not run: ",
         _ => "",
     };
     Some(format!("{done}{why}"))
+}
+
+/// Returns why a grain cannot run as it is.
+pub(super) fn failure(context: GrainContext<'_>) -> Option<String> {
+    repeated_failure(context).or_else(|| health_failure(context))
 }
 
 /// Returns whether a grain that has moved to this node cannot run here. The leader does not wait any longer then. Failed
@@ -54,6 +62,7 @@ fn ends_with_start(operation: &Operation) -> bool {
         | Work::Restore { .. }
         | Work::Clone { .. }
         | Work::Fork { .. } => true,
+        Work::Update { .. } => operation.phases.last().is_some_and(|it| it.phase == Phase::Start),
         // Before that, the leader can still choose a copy.
         Work::Failover { .. } => has_changed_owner(operation),
         // These have moved the grain, or they do not start it.

@@ -1,7 +1,7 @@
 //! Decides which facts about its grains a node reports to the cluster.
 
 use scrap_schema::command::Command;
-use scrap_schema::id::{Name, OperationId};
+use scrap_schema::id::Name;
 use scrap_schema::operation::{Operation, Work};
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::{Now, Timestamp};
@@ -9,7 +9,7 @@ use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
 use super::data::is_data_lost;
-use super::{failed_start, health};
+use super::{apps, failed_start, health};
 use crate::cluster::{DaemonVersion, Grain, Stage};
 use crate::host::{ActionFailure, ActionLock, DataFacts, HostAction, RunFacts};
 use crate::mutant::{self, Mutant};
@@ -37,6 +37,7 @@ fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
     run_change(context)
         .or_else(|| release_report(context))
         .or_else(|| completed_work(context))
+        .or_else(|| apps::report(context))
         .or_else(|| repeated_failure(context))
         .or_else(|| health::report(context))
 }
@@ -49,7 +50,9 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
         let (operation, node) = (operation.id, context.me);
         return Some(Command::OperationStuck { grain, operation, node, why });
     }
-    let on_data = matches!(operation.work, Work::Snapshot { .. } | Work::Restore { .. });
+    let on_data = matches!(operation.work, Work::Snapshot { .. } | Work::Restore { .. })
+        || matches!(context.grain.stage, Stage::Updating { .. } | Stage::Restoring { .. })
+        || context.grain.app.pending.is_some() && is_data_lost(context);
     if on_data && is_data_lost(context) {
         let (operation, node, why) = (operation.id, context.me, "the data is missing".to_owned());
         return Some(Command::OperationStuck { grain, operation, node, why });
@@ -66,7 +69,7 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
     };
     // The files may be half restored, so the grain must not start with them.
     let begun = context.data.is_some_and(|data| data.last_for(operation.id).is_some());
-    if matches!(operation.work, Work::Restore { .. }) && begun {
+    if matches!(operation.work, Work::Restore { .. } | Work::Update { .. }) && begun {
         return None;
     }
     let mut failures = locks.iter().filter_map(|lock| context.host.failed.get(lock));
@@ -126,16 +129,12 @@ fn started_at(context: GrainContext<'_>, run: &RunFacts) -> Option<Timestamp> {
     }
 }
 
-/// Returns the last snapshot before a hand-over. It is the newest one, was taken for this operation after the grain had
+/// Returns the last snapshot before a hand-over. It is the newest one, was taken for this purpose after the grain had
 /// stopped, and nothing was written since.
-pub(super) fn last_state<'a>(
-    context: GrainContext<'a>,
-    operation: OperationId,
-) -> Option<&'a Snapshot> {
+pub(super) fn last_state<'a>(context: GrainContext<'a>, purpose: &Purpose) -> Option<&'a Snapshot> {
     let data = context.data?;
     let newest = data.snapshots.last()?;
-    if newest.name.purpose != Purpose::Final(operation) || newest.name.epoch != context.grain.epoch
-    {
+    if newest.name.purpose != *purpose || newest.name.epoch != context.grain.epoch {
         return None;
     }
     let dirty = data.dirty.filter(|dirty| dirty.bytes.0 == 0)?;
@@ -153,7 +152,7 @@ fn release_report(context: GrainContext<'_>) -> Option<Command> {
     if !at_rest || !context.holds_head() {
         return None;
     }
-    let last = last_state(context, operation)?.clone();
+    let last = last_state(context, &Purpose::Final(operation))?.clone();
     let stopping = context.run.and_then(|run| run.stopping).unwrap_or(last.created);
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let quiesced = ordered;
@@ -194,11 +193,14 @@ fn completed_work(context: GrainContext<'_>) -> Option<Command> {
         let (operation, snapshot) = (operation.id, taken.clone());
         return Some(Command::SnapshotTaken { grain, epoch, operation, snapshot });
     }
-    if let Stage::Restoring { operation, .. } = context.grain.stage
+    if let Stage::Restoring { operation, snapshot } = context.grain.stage
         && data.restored == Some(operation)
     {
         let before = data.last_for(operation)?.clone();
-        return Some(Command::GrainRestored { grain, epoch, operation, before });
+        let restored = data.snapshots.iter().find(|it| it.guid == snapshot);
+        let restored =
+            restored.filter(|_| context.grain.spec.app.is_some()).map(|it| it.name.clone());
+        return Some(Command::GrainRestored { grain, epoch, operation, before, restored });
     }
     None
 }

@@ -83,8 +83,13 @@ fn should_run(context: GrainContext<'_>) -> Result<(), StopReason> {
     match context.grain.stage {
         Stage::Stable | Stage::PreCopy { .. } | Stage::Starting { .. } => (),
         Stage::Quiescing { .. } | Stage::Released { .. } => return Err(StopReason::Moves),
-        Stage::Restarting { .. } | Stage::Restoring { .. } => return Err(StopReason::Restarts),
+        Stage::Restarting { .. } | Stage::Restoring { .. } | Stage::Updating { .. } => {
+            return Err(StopReason::Restarts);
+        }
         Stage::Unplaced | Stage::Cloning { .. } => return Err(StopReason::Unwanted),
+    }
+    if context.grain.app.interrupted_restore.is_some() {
+        return Err(StopReason::Restarts);
     }
     if !context.holds_head() && !mutant::is(Mutant::RunsWithoutHead) {
         return Err(if context.data.is_none() { StopReason::NoHead } else { StopReason::OldEpoch });

@@ -22,6 +22,12 @@ pub fn cancellable(cluster: &Cluster, operation: &Operation) -> Result<(), &'sta
         {
             Err("the grain already has its new owner")
         }
+        Work::Update { grain } => match cluster.grains.get(grain) {
+            Some(it) if it.app.pending.is_some() || super::undo_snapshot(cluster, it).is_some() => {
+                Ok(())
+            }
+            Some(_) | None => Err("the version has no trial that could be ended"),
+        },
         Work::Drain { .. }
         | Work::Failover { .. }
         | Work::Migrate { .. }

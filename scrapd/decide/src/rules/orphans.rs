@@ -24,6 +24,7 @@ pub fn orphan_of(work: &Work) -> Option<OrphanKey> {
         | Work::Drain { .. }
         | Work::Snapshot { .. }
         | Work::Restore { .. }
+        | Work::Update { .. }
         | Work::Clone { .. } => None,
     }
 }

@@ -22,6 +22,7 @@ use endpoint::{Endpoint, read_body};
 
 mod challenge;
 mod endpoint;
+mod tags;
 
 /// The client for one image.
 pub struct Registry {

@@ -306,6 +306,15 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     }
     steps.push("keep its current data as a snapshot".to_owned());
     steps.push(format!("restore its data from snapshot {} of {}", snapshot.guid, snapshot.created));
+    let spec = grain.spec_for(&snapshot.name);
+    for (service, it) in
+        spec.app.iter().filter(|_| spec != grain.spec).flat_map(|app| &app.services)
+    {
+        steps.push(format!(
+            "give service {service} the version that wrote these data: {}",
+            it.image
+        ));
+    }
     if grain.should_run() {
         steps.push(format!("start it again on node {owner}"));
     }
@@ -326,14 +335,18 @@ pub(crate) async fn clone(
     let body: CloneBody = request.json()?;
     let source = api.read(|cluster| find_grain(cluster, &name).cloned())?;
     let snapshot = match &body.snapshot {
-        Some(definition) => Some(snapshots::reserve(&api, &source, definition).await?.guid),
+        Some(definition) => Some(snapshots::reserve(&api, &source, definition).await?),
         None => None,
     };
-    let mut spec = source.spec.clone();
+    let mut spec =
+        snapshot.as_ref().map_or_else(|| source.spec.clone(), |it| source.spec_for(&it.name));
     spec.change_env(body.env);
     spec.resources.ids = body.ids.or(spec.resources.ids);
     spec.running = body.running;
     clear_addresses(&mut spec);
+    if body.isolated {
+        spec = scrap_decide::backup::isolated(spec);
+    }
     let mut faults = scrap_schema::strict::Validate::validate(&spec);
     let present = source.spec.ids();
     if faults.is_empty() && spec.ids() < present {
@@ -351,7 +364,8 @@ pub(crate) async fn clone(
         annotations: source.annotations.clone(),
         spec,
     };
-    let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()) };
+    let (snapshot, is_test) = (snapshot.map(|it| it.guid), body.isolated);
+    let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()), is_test };
     start_operation(&api, &closing, &request, work, Some(definition)).await
 }
 

@@ -81,6 +81,16 @@ fn add_states(metrics: &mut Exposition, grains: &[GrainView]) {
         Some(sample([("grain", grain.metadata.name.as_str())], u8::from(healthy)))
     });
     metrics.add("scrap_grain_healthy", Gauge, "Whether the health checks succeed", healthy);
+    let undone = grains.iter().filter_map(|grain| {
+        let is_undone = grain.status.updates.as_ref()?.undone.is_some();
+        Some(sample([("grain", grain.metadata.name.as_str())], u8::from(is_undone)))
+    });
+    metrics.add(
+        "scrap_grain_update_undone",
+        Gauge,
+        "Whether the last update has failed and was undone",
+        undone,
+    );
 }
 
 fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainView]) {

@@ -4,8 +4,8 @@ use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
 use scrap_decide::health::{ViewInput, conditions, grain_backups, grain_state, limits_error};
 use scrap_decide::place::stores_only;
 use scrap_schema::api::{
-    CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, MaintenanceView,
-    MetadataView,
+    CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
+    MaintenanceView, MetadataView, UndoneView, UpdatesView,
 };
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::NodeId;
@@ -82,6 +82,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         last_node_restart: run.and_then(|run| run.node_restart.clone()),
         limits_error: limits_error(input, grain),
         maintenance: grain.maintenance.as_ref().map(|it| maintenance(input, it)),
+        updates: updates(grain),
         started: grain.started,
         trashed_until: grain.trashed_until,
     }
@@ -143,6 +144,40 @@ fn health_restart(restart: &HealthRestart) -> HealthRestartView {
         RestartTarget::Grain => None,
     };
     HealthRestartView { at: restart.at, service, why: restart.why.clone() }
+}
+
+fn updates(grain: &Grain) -> Option<UpdatesView> {
+    let mut kept_images: Vec<KeptImageView> = Vec::new();
+    for earlier in &grain.app.earlier {
+        let snapshots: Vec<_> = earlier.snapshots(&grain.snapshots).collect();
+        for (service, it) in earlier.version.services.iter().filter(|_| !snapshots.is_empty()) {
+            match kept_images
+                .iter_mut()
+                .find(|kept| (&kept.service, &kept.digest) == (service, &it.digest))
+            {
+                Some(kept) => kept.snapshots.extend(&snapshots),
+                None => {
+                    let (service, image, digest) =
+                        (service.clone(), it.image.clone(), it.digest.clone());
+                    kept_images.push(KeptImageView {
+                        service,
+                        image,
+                        digest,
+                        snapshots: snapshots.clone(),
+                    });
+                }
+            }
+        }
+    }
+    let running = &grain.spec.app.as_ref()?.services;
+    kept_images.retain(|kept| running.values().all(|it| it.digest != kept.digest));
+    let undone = grain
+        .app
+        .undone
+        .as_ref()
+        .and_then(|it| Some(UndoneView { at: it.at, why: it.why.clone()? }));
+    let (on_trial, before) = (grain.app.present.on_trial, grain.before_update().cloned());
+    (!grain.app.earlier.is_empty()).then_some(UpdatesView { on_trial, before, undone, kept_images })
 }
 
 fn maintenance(input: &ViewInput<'_>, maintenance: &Maintenance) -> MaintenanceView {

@@ -1,6 +1,7 @@
 //! Gets images into the store of this node: from other nodes if they have them, otherwise from their registry.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
@@ -8,19 +9,23 @@ use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::Cluster;
 use scrap_host::image::registry::Registry;
 use scrap_host::image::store::{Image, ImageError, Reader, Source};
-use scrap_schema::api::{ImageView, PullBody};
+use scrap_schema::api::{ImageView, NewerImagesView, PullBody};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::spec::app::Service;
 use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 use tokio_util::io::StreamReader;
+use tokio_util::sync::CancellationToken;
 
 use crate::local::LocalNode;
 use crate::logging::{BoxError, chain};
 
 /// Blobs stay for this time without a grain, because a client pulls an image before it creates the grain.
 const SPARE: Duration = Duration::from_secs(600);
+/// A node removes unneeded blobs by itself when they were not used for this time. Automatic snapshots may still name them.
+const UNUSED_FOR: Duration = Duration::from_secs(14 * 24 * 3600);
+const PRUNE_EVERY: Duration = Duration::from_secs(6 * 3600);
 
 fn failed(error: impl std::error::Error) -> ImageError {
     ImageError::new(chain(&error))
@@ -109,7 +114,40 @@ pub(crate) async fn pull(
         );
     };
     let image = local.host.apps.store.fetch(&registry, &digest, architecture, progress).await?;
-    Ok(ImageView { digest, architecture: architecture.clone(), size: Bytes(image.size) })
+    Ok(ImageView {
+        digest,
+        architecture: architecture.clone(),
+        architectures: has,
+        size: Bytes(image.size),
+    })
+}
+
+/// Asks the registry of a service for newer images. Pulls none.
+pub(crate) async fn newer(
+    local: &LocalNode,
+    name: &str,
+    service: &Service,
+    secret: Option<&Name>,
+) -> NewerImagesView {
+    let (image, newer_tags) = (service.image.clone(), Vec::new());
+    let mut view = NewerImagesView {
+        service: name.to_owned(),
+        image,
+        new_digest: None,
+        newer_tags,
+        error: None,
+    };
+    let asked = async {
+        let Some(image) = service.moving_tag() else { return Ok(()) };
+        let registry =
+            registry(local, &image, secret.map(|it| login(local, it)).transpose()?).await?;
+        let (digest, _) = registry.resolve().await?;
+        view.new_digest = Some(digest).filter(|it| Some(it.to_string()) != service.digest);
+        view.newer_tags = registry.newer_tags().await?;
+        Ok::<(), ImageError>(())
+    };
+    view.error = asked.await.err().map(|error| error.what);
+    view
 }
 
 /// Returns the login in a secret.
@@ -145,21 +183,44 @@ pub(crate) async fn import(
             ImageError::new(format!("it has no complete image for {wanted}"))
                 .with_hint("save it for this platform")
         })?;
-        Ok(ImageView { digest, architecture, size: Bytes(image.size) })
+        Ok(ImageView {
+            digest,
+            architectures: vec![architecture.clone()],
+            architecture,
+            size: Bytes(image.size),
+        })
     });
     imported.await.map_err(failed)?
 }
 
 /// Removes the blobs that no grain and no grain of the backup catalog needs. Returns their size.
 pub(crate) async fn prune(local: &LocalNode) -> io::Result<Bytes> {
+    prune_unused(local, SPARE).await
+}
+
+async fn prune_unused(local: &LocalNode, spare: Duration) -> io::Result<Bytes> {
     let (keep, store) = (local.consensus.read(needed_images), local.host.apps.store.clone());
-    spawn_blocking(move || store.prune(&keep, SPARE).map(Bytes)).await?
+    spawn_blocking(move || store.prune(&keep, spare).map(Bytes)).await?
+}
+
+/// Removes old blobs, so that updates do not fill the disk.
+pub(super) async fn prune_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    while tokio::time::timeout(PRUNE_EVERY, shutdown.cancelled()).await.is_err() {
+        // Only a node with a lease is sure to have the present state.
+        if local.agent.with(|state| state.facts.leased_since.is_some())
+            && let Err(error) = prune_unused(&local, UNUSED_FOR).await
+        {
+            tracing::warn!(%error, "cannot remove unused images");
+        }
+    }
 }
 
 fn needed_images(cluster: &Cluster) -> Vec<Digest> {
     let backed_up = cluster.series.values().map(|series| &series.record.definition.spec);
     let specs = cluster.grains.values().map(|grain| &grain.spec).chain(backed_up);
     let services = specs.flat_map(|spec| &spec.app).flat_map(|app| app.services.values());
+    let kept = cluster.grains.values().flat_map(|grain| grain.kept_versions());
+    let services = services.chain(kept.flat_map(|version| version.services.values()));
     let restores = cluster.grains.values().filter_map(awaited_backup);
     let restored = restores.flat_map(|it| it.backup.images.values()).map(|it| it.digest.clone());
     services.filter_map(|service| service.digest.as_ref()?.parse().ok()).chain(restored).collect()

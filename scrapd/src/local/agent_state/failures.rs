@@ -55,6 +55,7 @@ impl AgentState {
             | ActionLock::Metadata(_)
             | ActionLock::Report(_)
             | ActionLock::Service(_)
+            | ActionLock::Images(_)
             | ActionLock::Template(_) => {
                 RETRY_FIRST.ms().saturating_mul(1 << attempts.min(10)).min(RETRY_MAX.ms())
             }
@@ -89,6 +90,7 @@ impl AgentState {
             | ActionLock::Report(_)
             | ActionLock::Lease
             | ActionLock::Service(_)
+            | ActionLock::Images(_)
             | ActionLock::Template(_) => {}
         }
     }
@@ -115,6 +117,7 @@ impl AgentState {
             | ActionLock::Report(_)
             | ActionLock::Lease
             | ActionLock::Service(_)
+            | ActionLock::Images(_)
             | ActionLock::Template(_) => true,
         });
     }

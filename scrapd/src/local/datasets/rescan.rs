@@ -81,6 +81,7 @@ pub(crate) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
         | ActionLock::Report(_)
         | ActionLock::Lease
         | ActionLock::Service(_)
+        | ActionLock::Images(_)
         | ActionLock::Template(_) => false,
     }
 }

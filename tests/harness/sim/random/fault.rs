@@ -115,6 +115,8 @@ pub enum SimFault {
     Ups(Option<usize>, usize),
     /// A grain gets another `stop.order`.
     StopOrder(usize, i32),
+    /// An application gets a new version, which may be broken.
+    Update(usize, bool),
 }
 
 /// Returns the faults of one way to lose a node, and the faults that end it.
@@ -291,6 +293,21 @@ pub(super) fn battery() -> impl Strategy<Value = SimFault> {
     ]
 }
 
+/// Generates updates of applications, and whatever replaces their data.
+pub(super) fn updates() -> impl Strategy<Value = SimFault> {
+    prop_oneof![
+        12 => (n(), any::<bool>()).prop_map(|(g, is_broken)| SimFault::Update(g, is_broken)),
+        14 => orphans(),
+        1 => n().prop_map(SimFault::Cancel),
+        1 => n().prop_map(SimFault::Stop),
+        2 => n().prop_map(SimFault::Run),
+        2 => n().prop_map(SimFault::Failover),
+        1 => prop::bool::weighted(0.3).prop_map(SimFault::Blackout),
+        2 => (n(), n()).prop_map(|(g, s)| SimFault::Snapshot(g, s)),
+        2 => (n(), n()).prop_map(|(g, s)| SimFault::Restore(g, s)),
+    ]
+}
+
 impl Case {
     /// Returns the script command that splits the nodes by the bits of a number.
     fn partition(&self, bits: usize) -> String {
@@ -354,6 +371,9 @@ impl Case {
             SimFault::Drain(a) => format!("drain {}", n(a)),
             SimFault::CancelDrain(a) => format!("cancel {}", n(a)),
             SimFault::Undrain(a) => format!("undrain {}", n(a)),
+            SimFault::Update(a, is_broken) => {
+                format!("update {} {}", g(a), if *is_broken { "broken" } else { "good" })
+            }
             SimFault::Ups(a, event) => self.ups_command(*a, *event),
             SimFault::StopOrder(..)
             | SimFault::Stop(_)

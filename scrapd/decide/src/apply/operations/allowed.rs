@@ -67,8 +67,18 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
         | Work::Drain { .. }
         | Work::Clone { .. }
         | Work::Fork { .. }
+        | Work::Update { .. }
         | Work::Discard { .. } => Ok(()),
     }
+}
+
+/// Refuses unless the owner of a grain is online, has its data, and at most restarts it.
+pub(in crate::apply) fn require_idle_owner(
+    cluster: &Cluster,
+    grain: &Grain,
+) -> Result<(), Refusal> {
+    owner_answers(grain, cluster.owner_of(grain))?;
+    if matches!(grain.stage, Stage::Restarting { .. }) { Ok(()) } else { require_stable(grain) }
 }
 
 /// Refuses an operation that only the owner can perform while the owner is offline, because its return is uncertain.
@@ -99,6 +109,7 @@ pub(super) fn require_stable(grain: &Grain) -> Result<(), Refusal> {
         (Stage::Stable, Some(_)) => return Ok(()),
         (Stage::Stable | Stage::Unplaced, _) => "not placed yet",
         (Stage::Restarting { .. }, _) => "restarting",
+        (Stage::Updating { .. }, _) => "being updated",
         (Stage::Restoring { .. }, _) => "being restored",
         (Stage::Cloning { .. }, _) => "still being created",
         (

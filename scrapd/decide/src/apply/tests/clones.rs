@@ -15,7 +15,7 @@ fn clone_starts_in_epoch_of_its_source() {
         source.epoch = Epoch(epoch);
         source.epoch_history.last_mut().unwrap().epoch = Epoch(epoch);
         let (operation, grain) = (OperationId(7), GrainId(2));
-        let work = Work::Clone { from: WEB, snapshot: None, grain };
+        let work = Work::Clone { from: WEB, snapshot: None, grain, is_test: false };
         world.apply_ok(Command::StartOperation { operation, work, definition: Some(text("twin")) });
         let twin = world.grain_state(grain);
         let owner_epochs: Vec<Epoch> =
@@ -28,7 +28,7 @@ fn clone_starts_in_epoch_of_its_source() {
 fn clone_without_data_leaves_nothing_behind() {
     let clone = |world: &mut TestCluster| {
         let (operation, grain) = (OperationId(7), GrainId(2));
-        let work = Work::Clone { from: WEB, snapshot: None, grain };
+        let work = Work::Clone { from: WEB, snapshot: None, grain, is_test: false };
         world.apply_ok(Command::StartOperation { operation, work, definition: Some(text("twin")) });
     };
     let mut world = TestCluster::web(&[2]);

@@ -60,7 +60,12 @@ fn work() -> impl Strategy<Value = Work> {
         (grain(), name()).prop_map(|(grain, name)| Work::Snapshot { grain, name }),
         (grain(), frozen())
             .prop_map(|(grain, frozen)| Work::Restore { grain, snapshot: frozen.guid }),
-        (grain(), grain()).prop_map(|(from, grain)| Work::Clone { from, snapshot: None, grain }),
+        (grain(), grain()).prop_map(|(from, grain)| Work::Clone {
+            from,
+            snapshot: None,
+            grain,
+            is_test: false
+        }),
     ]
 }
 
@@ -206,7 +211,7 @@ fn facts() -> BoxedStrategy<Command> {
             Command::SnapshotTaken { grain, epoch, operation, snapshot }
         }),
         1 => (of(), frozen()).prop_map(|((grain, epoch, operation), before)| {
-            Command::GrainRestored { grain, epoch, operation, before }
+            Command::GrainRestored { grain, epoch, operation, before, restored: None }
         }),
         1 => (grain(), epoch(), node(), frozen()).prop_map(|(grain, orphan_epoch, node, head)| {
             let (base, newer, used) = (None, Bytes(1), Bytes(2));

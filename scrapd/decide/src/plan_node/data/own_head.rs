@@ -8,6 +8,7 @@ use scrap_schema::snapshot::{Guid, Purpose};
 use crate::cluster::{DaemonVersion, Stage};
 use crate::host::{ActionLock, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
+use crate::plan_node::apps::awaited_snapshot;
 use crate::plan_node::context::GrainContext;
 use crate::plan_node::reports::{last_state, requested_snapshot};
 use crate::rules::awaited_backup;
@@ -19,7 +20,10 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
     if let Stage::Quiescing { operation, .. } = &context.grain.stage
         && (at_rest || mutant::is(Mutant::KeepsEarlyState) || mutant::is(Mutant::ReleasesRunning))
     {
-        take_final_snapshot(context, data, *operation, actions);
+        take_final_snapshot(context, data, Purpose::Final(*operation), actions);
+    }
+    if let Some(purpose) = awaited_snapshot(context) {
+        take_final_snapshot(context, data, purpose, actions);
     }
     if let Stage::Restoring { operation, snapshot } = &context.grain.stage
         && (at_rest || mutant::is(Mutant::RestoresRunning))
@@ -42,24 +46,23 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
 fn take_final_snapshot(
     context: GrainContext<'_>,
     data: &DataFacts,
-    operation: OperationId,
+    purpose: Purpose,
     actions: &mut Vec<HostAction>,
 ) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    if last_state(context, operation).is_some() {
+    if last_state(context, &purpose).is_some() {
         return;
     }
     let newest = data.snapshots.last();
-    let is_final_snapshot = newest.is_some_and(|newest| {
-        newest.name.purpose == Purpose::Final(operation) && newest.name.epoch == epoch
-    });
+    let is_final_snapshot =
+        newest.is_some_and(|newest| newest.name.purpose == purpose && newest.name.epoch == epoch);
     let stopped = context.run.and_then(|run| run.stopped);
     let is_measured =
         data.dirty.is_some_and(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     if is_final_snapshot && !is_measured && !mutant::is(Mutant::KeepsEarlyState) {
         actions.push(HostAction::MeasureWrites { grain });
     } else {
-        let name = data.next_name(epoch, Purpose::Final(operation));
+        let name = data.next_name(epoch, purpose);
         actions.push(HostAction::Snapshot { grain, name });
     }
 }

@@ -217,6 +217,7 @@ impl Fixture {
             network: Vec::new(),
             runtime: None,
             limits: None,
+            apps: None,
             previous_run_end: None,
             orphans: None,
             full: true,

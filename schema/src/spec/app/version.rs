@@ -1,0 +1,91 @@
+//! The part of a spec that an update changes, and that goes back together with the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{App, Service};
+use crate::api::ImageView;
+use crate::id::Name;
+use crate::image::ImageReference;
+use crate::spec::{Cidr, GrainSpec, Health, Ingress, Protocol};
+
+/// A version of an application.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Version {
+    /// The services with their images.
+    pub services: BTreeMap<String, Service>,
+    /// The secret with their variables and files.
+    pub secret: Option<Name>,
+    /// Their network.
+    pub subnet: Option<Cidr>,
+    /// The rules for its ports. They replace those of a version that publishes other ports.
+    pub ingress: Vec<Ingress>,
+    /// Its health check, under the same condition.
+    pub health: Option<Health>,
+}
+
+impl Version {
+    /// Returns the version in a spec, if it is that of an application.
+    #[must_use]
+    pub fn of(spec: &GrainSpec) -> Option<Self> {
+        let App { services, secret, subnet, .. } = spec.app.clone()?;
+        let (ingress, health) = (spec.ingress.clone(), spec.health.clone());
+        Some(Self { services, secret, subnet, ingress, health })
+    }
+
+    /// Returns whether a spec runs this version.
+    #[must_use]
+    pub fn is_in(&self, spec: &GrainSpec) -> bool {
+        spec.app.as_ref().is_some_and(|app| {
+            (&app.services, &app.secret, app.subnet) == (&self.services, &self.secret, self.subnet)
+        })
+    }
+
+    /// Returns the spec with this version, and with all its other settings.
+    #[must_use]
+    pub fn applied_to(&self, mut spec: GrainSpec) -> GrainSpec {
+        let Some(app) = &mut spec.app else { return spec };
+        if published(&app.services) != published(&self.services) {
+            spec.health.clone_from(&self.health);
+            if spec.network.is_some() {
+                spec.ingress.clone_from(&self.ingress);
+            }
+        }
+        if app.secret != self.secret {
+            let replaced = [&app.secret, &self.secret].map(Option::as_ref);
+            spec.secrets.retain(|name| !replaced.contains(&Some(name)));
+            spec.secrets.extend(self.secret.clone());
+        }
+        app.services.clone_from(&self.services);
+        (app.secret, app.subnet) = (self.secret.clone(), self.subnet);
+        spec
+    }
+
+    /// Returns the digests of its images.
+    #[must_use]
+    pub fn digests(&self) -> BTreeSet<String> {
+        self.services.values().filter_map(|service| service.digest.clone()).collect()
+    }
+}
+
+impl Service {
+    /// Returns the tag from which a newer image can come. `None`: the image was uploaded, or is named by its digest.
+    #[must_use]
+    pub fn moving_tag(&self) -> Option<ImageReference> {
+        let image: ImageReference = self.image.parse().ok()?;
+        (image.digest.is_none() && image.registry != "localhost").then_some(image)
+    }
+
+    /// Lets the service run an image that a node has pulled.
+    pub fn pin(&mut self, image: ImageView) {
+        let digest = Some(image.digest.to_string());
+        if self.digest != digest {
+            (self.digest, self.architectures) = (digest, image.architectures);
+        }
+    }
+}
+
+fn published(services: &BTreeMap<String, Service>) -> BTreeSet<(Protocol, u16)> {
+    services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect()
+}

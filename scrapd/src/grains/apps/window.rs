@@ -1,0 +1,90 @@
+//! Updates applications in the window of their policy, one at a time. Only the leader does this.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_decide::cluster::{Cluster, Grain};
+use scrap_host::os::clock;
+use scrap_schema::api::PullBody;
+use scrap_schema::command::{Command, Proposal};
+use scrap_schema::id::GrainId;
+use scrap_schema::operation::Work;
+use scrap_schema::spec::app::Version;
+use scrap_schema::time::Timestamp;
+use tokio_util::sync::CancellationToken;
+
+use super::images;
+use crate::local::LocalNode;
+use crate::local::host_alerts::report_problem;
+use crate::logging::{BoxError, chain};
+
+const CHECK_EVERY: Duration = Duration::from_secs(20);
+
+pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    let mut checked: BTreeMap<GrainId, Timestamp> = BTreeMap::new();
+    let work = async {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            while local.consensus.leadership().borrow().is_leader
+                && let Some(grain) = local.consensus.read(|cluster| due(cluster, &mut checked))
+            {
+                if let Err(error) = update(&local, &grain).await {
+                    let message =
+                        format!("it cannot update grain {}: {}", grain.name, chain(error.as_ref()));
+                    report_problem(&local, &format!("update {}", grain.id), message).await;
+                }
+            }
+        }
+    };
+    shutdown.run_until_cancelled(work).await;
+}
+
+/// Returns a grain whose registry this leader has not asked in the present window, and records it.
+fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<Grain> {
+    let now = clock::wall();
+    checked.retain(|grain, _| cluster.grains.contains_key(grain));
+    let mut updates =
+        cluster.operations.values().filter(|it| matches!(it.work, Work::Update { .. }));
+    if updates.any(|it| !it.state.is_final()) {
+        return None;
+    }
+    let is_due = |grain: &&Grain| {
+        let is_running = grain.is_free() && grain.should_run() && grain.started.is_some();
+        let window = || cluster.policy_of(grain).updates.as_ref()?.open_since(now);
+        grain.spec.app.is_some()
+            && is_running
+            && grain.maintenance.is_none()
+            && !grain.backups.is_test
+            && window().is_some_and(|opened| checked.get(&grain.id).is_none_or(|at| *at < opened))
+    };
+    let grain = cluster.grains.values().find(is_due)?;
+    checked.insert(grain.id, now);
+    Some(grain.clone())
+}
+
+/// Pulls the present images of the tags, and begins an update if they are neither the running nor the undone ones.
+async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
+    let mut spec = grain.spec.clone();
+    let Some(app) = &mut spec.app else { return Ok(()) };
+    let architectures = Vec::from_iter(grain.app.architecture.clone().or(app.architecture.clone()));
+    for service in app.services.values_mut() {
+        let Some(image) = service.moving_tag() else { continue };
+        let body = PullBody {
+            image,
+            architectures: architectures.clone(),
+            secret: app.pull_secret.clone(),
+        };
+        let pulled = images::pull(local, &body, &|_, _, _| ()).await;
+        service.pin(pulled.map_err(|error| images::one_sentence(&service.image, error))?);
+    }
+    let digests = Version::of(&spec).map(|version| version.digests());
+    if spec == grain.spec || grain.app.undone.as_ref().map(|it| &it.digests) == digests.as_ref() {
+        return Ok(());
+    }
+    let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
+    let if_index = Some(grain.modified);
+    let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
+    local.consensus.propose(Proposal::own(clock::wall(), command)).await?.outcome?;
+    Ok(())
+}

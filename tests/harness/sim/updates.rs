@@ -1,0 +1,107 @@
+//! Models the versions of applications: each has a number, and may be broken. A broken version writes, but never becomes
+//! healthy. Checks that no version starts with data that a later one has written.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use scrap_decide::plan_node::HostAction;
+use scrap_schema::command::{Command, UpdateStep};
+use scrap_schema::id::GrainId;
+use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::app::{App, Service};
+
+use super::Sim;
+use super::execute::Effect;
+
+const SERVICE: &str = "main";
+
+/// The version that an instance runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SimVersion {
+    /// Later versions have higher numbers. Grains that are no applications have 0.
+    pub number: u32,
+    /// Whether it never becomes healthy.
+    pub is_broken: bool,
+}
+
+impl SimVersion {
+    pub(super) fn of(spec: &GrainSpec) -> Self {
+        let image =
+            spec.app.as_ref().and_then(|app| app.services.get(SERVICE)?.image.split_once(':'));
+        let (name, tag) = image.unwrap_or_default();
+        Self { number: tag.parse().unwrap_or_default(), is_broken: name == "broken" }
+    }
+
+    /// Returns the application with this version.
+    pub(super) fn app(self) -> App {
+        let image = format!("{}:{}", if self.is_broken { "broken" } else { "good" }, self.number);
+        let services = [(SERVICE.to_owned(), Service { image, ..Service::default() })].into();
+        App { services, architecture: Some("x86_64".to_owned()), ..App::default() }
+    }
+}
+
+/// The versions of all applications.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Versions {
+    /// The number of updates that were requested.
+    updates: u32,
+    /// For each grain: the numbers of the writes from which on another version has written.
+    writers: BTreeMap<GrainId, BTreeMap<u32, u32>>,
+}
+
+impl Versions {
+    pub(super) fn record_write(&mut self, grain: GrainId, write: u32, version: SimVersion) {
+        let writers = self.writers.entry(grain).or_default();
+        if writers.values().next_back() != Some(&version.number) {
+            writers.insert(write, version.number);
+        }
+    }
+}
+
+impl Sim {
+    /// Runs `update GRAIN good|broken`. Returns `false` for all other commands.
+    pub(super) fn run_update_command(&mut self, parts: &[&str]) -> Result<bool> {
+        let ["update", grain, kind @ ("good" | "broken")] = parts else { return Ok(false) };
+        let state = &self.committed.grains[&self.grain(grain)?];
+        ensure!(
+            state.spec.app.is_some() && !state.app.is_blank,
+            "{grain} is no application with data"
+        );
+        self.versions.updates += 1;
+        let version =
+            SimVersion { number: self.versions.updates + 1, is_broken: *kind == "broken" };
+        self.change_spec(grain, |spec| spec.app = Some(version.app()))?;
+        Ok(true)
+    }
+
+    pub(super) fn prepare_update(&mut self, at: usize, action: HostAction) -> Effect {
+        let HostAction::PrepareUpdate { grain, operation } = action else {
+            return Err("all simulated machines have the same architecture".to_owned());
+        };
+        let machine = &self.machines[at];
+        let Some(epoch) = machine.cluster.grains.get(&grain).map(|it| it.epoch) else {
+            return Ok(());
+        };
+        let step = UpdateStep::Prepared { operation, node: machine.id };
+        let command = Command::AdvanceUpdate { grain, epoch, step };
+        // The lock of the action stays taken until the node has applied the report.
+        self.report(at, command)?;
+        let running = self.machines[at].running_actions.last_mut();
+        running
+            .into_iter()
+            .for_each(|it| it.action = HostAction::PrepareUpdate { grain, operation });
+        Ok(())
+    }
+
+    pub(super) fn judge_version(&mut self, at: usize, grain: GrainId, version: SimVersion) {
+        let last = self.machines[at].datasets.get(&grain).and_then(|it| it.head.bounds());
+        let writers = self.versions.writers.get(&grain).zip(last);
+        let writer = writers.and_then(|(all, (_, last))| all.range(..=last).next_back());
+        if let Some((_, writer)) = writer.filter(|(_, writer)| **writer > version.number) {
+            let (name, number) = (self.name(grain), version.number);
+            self.report_violation(format!(
+                "version {number} of grain {name} starts with data of version {writer}"
+            ));
+        }
+    }
+}

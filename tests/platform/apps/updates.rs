@@ -1,0 +1,104 @@
+//! Updates of the example `notes`, whose file `notes.txt` contains `first` before and after each function.
+
+use std::path::Path;
+
+use scrap_schema::api::GrainState;
+use scrap_tests::platform::Lab;
+use scrap_tests::platform::web_site::policy;
+
+use super::{request, sh};
+
+/// Pushes further tags. The server of `1.38` damages the notes, serves them for a moment, and ends.
+const PUSH: &str = r#"push() { skopeo --insecure-policy copy --dest-tls-verify=false "oci:tags:$1" "docker://127.0.0.1:5000/library/$2"; }
+cp -a image tags
+printf '#!/bin/sh\necho damaged >/srv/notes.txt; timeout 3 busybox httpd "$@"; echo bad schema; exit 1\n' >httpd
+chmod 755 httpd && umoci insert --image tags:1.37 --tag broken httpd /bin/httpd && push broken busybox:1.38
+umoci config --image tags:1.37 --tag good --config.env RELEASE=1.39 && push good busybox:1.39
+for major in 15 16; do
+  umoci config --image tags:1.37 --tag $major --config.env PG_MAJOR=$major && push $major postgres:$major
+done"#;
+const MOVE_TAG: &str = "umoci config --image tags:1.37 --tag moved --config.env RELEASE=moved
+skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.37";
+
+pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
+    sh(folder, PUSH).await?;
+    let offers = lab.ctl(&["update", "--check"]).await?;
+    assert!(offers.contains("unchanged") && offers.contains("1.39"), "{offers}");
+    undo_broken_update(lab).await?;
+    lab.ctl(&["rehearse", "notes", "--to", "1.39"]).await?;
+    assert_eq!(release(lab).await?, "\n");
+    assert!(!lab.ctl(&["ls"]).await?.contains("rehearsal"));
+    lab.ctl(&["update", "notes", "--to", "1.39"]).await?;
+    assert_eq!(release(lab).await?, "1.39\n");
+    request(lab, "notes", "cgi-bin/save -d newer").await?;
+    let newer = request(lab, "notes", "notes.txt").await?;
+    lab.ctl(&["update", "notes", "--undo", "--yes"]).await?;
+    assert_eq!([release(lab).await?, request(lab, "notes", "notes.txt").await?], ["\n", "first"]);
+    let kept = lab.api.grain("notes").await?.status.snapshots.pop().unwrap().guid.to_string();
+    assert_eq!(
+        lab.ctl(&["pull", "notes:/volumes/pages/notes.txt", "-", "--snapshot", &kept]).await?,
+        newer
+    );
+    lab.ctl(&["image", "rm", "busybox:1.39", "--yes"]).await?;
+    assert!(!lab.ctl(&["image", "ls"]).await?.contains("1.39"));
+    let running = lab.try_ctl(&["image", "rm", "busybox:1.37", "--yes"]).await?.combined();
+    assert!(running.contains("grain notes runs image"), "{running}");
+    refuse_new_major_version(lab).await
+}
+
+async fn release(lab: &Lab) -> anyhow::Result<String> {
+    lab.ctl(&["exec", "notes", "--service", "web", "--", "sh", "-c", "echo $RELEASE"]).await
+}
+
+/// No client may reach the broken version.
+async fn undo_broken_update(lab: &Lab) -> anyhow::Result<()> {
+    let address = lab.api.grain("notes").await?.status.address.unwrap();
+    let watch = async {
+        let script = format!(
+            "until curl -s -m 1 http://{address}/notes.txt | grep damaged; do sleep 0.2; done"
+        );
+        lab.sh("client", &script).await
+    };
+    let failed = tokio::select! {
+        seen = watch => anyhow::bail!("a client has reached the new version: {seen:?}"),
+        failed = lab.try_ctl(&["update", "notes", "--to", "1.38"]) => failed?,
+    };
+    let message = failed.combined();
+    assert!(!failed.status.success(), "{message}");
+    assert!(
+        message.contains("previous version and data") && message.contains("bad schema"),
+        "{message}"
+    );
+    assert_eq!(request(lab, "notes", "notes.txt").await?, "first");
+    assert!(lab.ctl(&["info", "notes"]).await?.contains("undone"));
+    Ok(())
+}
+
+async fn refuse_new_major_version(lab: &Lab) -> anyhow::Result<()> {
+    let script = "mkdir -p /data/pg && echo $PG_MAJOR >/data/pg/PG_VERSION && exec sleep 1000000";
+    let options = ["--volume", "/data", "--disk", "1GiB", "--", "sh", "-c", script];
+    lab.ctl(&[&["launch", "--image", "postgres:15", "db"], options.as_slice()].concat()).await?;
+    let before = lab.api.grain("db").await?;
+    let refused = lab.try_ctl(&["update", "db", "--to", "16"]).await?.combined();
+    assert!(
+        refused.contains("data of PostgreSQL 15") && refused.contains("pg_dumpall"),
+        "{refused}"
+    );
+    let after = lab.api.grain("db").await?;
+    assert_eq!((after.spec, after.status.started), (before.spec, before.status.started));
+    lab.ctl(&["rm", "db", "--purge", "--yes"]).await.map(drop)
+}
+
+/// Lets the tag name another image, in a window that is open all day.
+pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
+    sh(folder, MOVE_TAG).await?;
+    let before = lab.api.grain("notes").await?.spec.app;
+    lab.apply(&format!("{}  updates: {{at: '04:00', within: 1d}}\n", policy(2))).await?;
+    lab.wait_for_grain("notes", "is updated", |grain| {
+        let is_done = grain.status.state == GrainState::Running && grain.status.operation.is_none();
+        is_done && grain.spec.app != before
+    })
+    .await?;
+    assert_eq!(release(lab).await?, "moved\n");
+    lab.apply(&policy(2)).await.map(drop)
+}
