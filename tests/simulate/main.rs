@@ -53,7 +53,7 @@ struct SimulateArgs {
     #[arg(long)]
     minutes: Option<u64>,
     /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
-    /// `battery`. By default, all kinds except the last two take turns.
+    /// `battery`, `updates`. By default, the first six take turns, and every 23rd history has updates.
     #[arg(long)]
     kind: Option<HistoryKind>,
     /// Plant one bug after another, and print the history that finds it. `--seeds` limits the histories for each bug.

@@ -150,9 +150,14 @@ async fn undo(ctx: &Ctx, view: &GrainView, args: &UpdateArgs) -> Result<(), Comm
         grain::confirm(ctx, &format!("This replaces the data of grain {name}."), name.as_str())?;
     }
     grain_content::restore_or_plan(ctx, name, &snapshot, false, args.wait).await?;
-    ctx.print.note(&format!(
-        "note: the newer data are kept as the last entry of `scrapctl snapshots {name}`"
-    ));
+    if !args.wait.no_wait
+        && let Some(newer) = application(ctx, name).await?.status.snapshots.last()
+    {
+        ctx.print.note(&format!(
+            "note: the newer data are kept; to return to them: scrapctl restore {name} {}",
+            newer.guid
+        ));
+    }
     Ok(())
 }
 
@@ -205,6 +210,10 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), Comma
     let start: String = name.as_str().chars().take(40).collect();
     let twin = format!("{}-rehearsal", start.trim_end_matches('-')).parse::<Name>();
     let twin = twin.map_err(|error| CommandFailure::usage(error.to_string()))?;
+    if ctx.client.send(&ApiCall::get(&["grains", twin.as_str()])).await.is_ok() {
+        let hint = format!("if it is left from an earlier rehearsal: scrapctl rm {twin} --purge");
+        return Err(CommandFailure::local_with_hint(format!("grain {twin} exists already"), hint));
+    }
     let (env, ids, snapshot) = Default::default();
     let body = CloneBody { name: twin.clone(), snapshot, env, ids, running: true, isolated: true };
     let cloned = ctx

@@ -141,8 +141,16 @@ fn blocker_lines(need: &OperationBlocker, clock: &LocalClock, theme: Theme) -> V
 }
 
 fn phase_line(operation: &OperationView, at: usize, theme: Theme) -> String {
-    let failed = at + 1 == operation.phases.len()
-        && matches!(operation.state, OperationState::Failed | OperationState::Cancelled);
+    // An update fails with its trial. If the previous version does not start either, the result has a hint.
+    let undo = operation
+        .phases
+        .iter()
+        .position(|it| it.phase == Phase::Undo)
+        .filter(|_| operation.kind == "update");
+    let failed = undo == Some(at + 1)
+        || at + 1 == operation.phases.len()
+            && matches!(operation.state, OperationState::Failed | OperationState::Cancelled)
+            && (undo.is_none() || operation.summary.hint.is_some());
     let mark = if failed {
         theme.paint(Tone::Bad, theme.cross())
     } else {
@@ -216,7 +224,8 @@ pub(crate) fn end(operation: &OperationView, clock: &LocalClock, theme: Theme) -
     }
     let summary = &operation.summary;
     if !summary.message.is_empty() {
-        text.push_str(&format!(": {}", clock.localize(&summary.message)));
+        let lines: Vec<_> = summary.message.lines().map(|line| clock.localize(line)).collect();
+        text.push_str(&format!(": {}", lines.join("\n    ")));
     }
     text.push('\n');
     if let Some(downtime) = summary.downtime_ms {

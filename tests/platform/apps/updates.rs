@@ -36,7 +36,7 @@ pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<
     assert_eq!([release(lab).await?, request(lab, "notes", "notes.txt").await?], ["\n", "first"]);
     let kept = lab.api.grain("notes").await?.status.snapshots.pop().unwrap().guid.to_string();
     assert_eq!(
-        lab.ctl(&["pull", "notes:/volumes/pages/notes.txt", "-", "--snapshot", &kept]).await?,
+        lab.ctl(&["pull", &format!("notes@{kept}:/volumes/pages/notes.txt"), "-"]).await?,
         newer
     );
     lab.ctl(&["image", "rm", "busybox:1.39", "--yes"]).await?;

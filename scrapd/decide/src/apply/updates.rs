@@ -16,7 +16,7 @@ use super::operation_record::{begin, enter, finish_with};
 use super::{app_data, grains, operations, snapshots};
 use crate::cluster::{Cluster, Grain, Outcome, PendingUpdate, Period, Stage, Undone, mark_of};
 use crate::refusal::Refusal;
-use crate::rules::{BEFORE_UPDATE, undo_snapshot};
+use crate::rules::{BEFORE_UPDATE, is_undoing, undo_snapshot};
 
 /// Number of snapshots from before updates that stay.
 const SNAPSHOTS_KEPT: usize = 3;
@@ -162,7 +162,9 @@ fn undo(
     let (name, at) = (grain.name.clone(), change.at);
     let digests = Version::of(&grain.spec).map(|it| it.digests()).unwrap_or_default();
     let running = change.cluster.operation_of(grain);
-    let running = running.map(|it| (it.id, matches!(it.work, Work::Update { .. })));
+    // An operation restores only once. The previous version can be on trial, too.
+    let running =
+        running.map(|it| (it.id, matches!(it.work, Work::Update { .. }) && !is_undoing(it)));
     let message = format!("the update of grain {name} is undone: {why}");
     let operation = match running {
         Some((operation, true)) => operation,

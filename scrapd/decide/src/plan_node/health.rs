@@ -68,7 +68,9 @@ pub(super) fn lasting_failure(context: GrainContext<'_>) -> Option<String> {
 /// reported.
 pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
     let (grain, epoch, seen) = (context.grain.id, context.grain.epoch, context.seen());
-    let run = context.run.filter(|run| run.epoch == epoch)?;
+    // The undo of a trial reports its failure.
+    let is_undone = context.grain.app.present.on_trial && !context.grain.stage.allows_running();
+    let run = context.run.filter(|run| run.epoch == epoch && !is_undone)?;
     let is_reported = context.grain.health_error.is_some();
     let Some(health_error) = failure(context) else {
         let is_healthy = run.healthy == Some(true) || context.grain.spec.health.is_none();
