@@ -131,12 +131,12 @@ async fn launch_images(lab: &Lab, layout: &str) -> anyhow::Result<()> {
 }
 
 /// Requests a path of a grain from the client of the lab. Options of curl can follow the path.
-async fn request(lab: &Lab, grain: &str, path: &str) -> anyhow::Result<String> {
+pub(super) async fn request(lab: &Lab, grain: &str, path: &str) -> anyhow::Result<String> {
     let address = lab.api.grain(grain).await?.status.address.context("it has no address")?;
     lab.sh("client", &format!("curl -fsS -m 20 http://{address}/{path}")).await
 }
 
-async fn start_registry(folder: &Path) -> anyhow::Result<Child> {
+pub(super) async fn start_registry(folder: &Path) -> anyhow::Result<Child> {
     std::fs::write(folder.join("registry.yaml"), REGISTRY)?;
     let mut command = Command::new("docker-registry");
     command.args(["serve", "registry.yaml"]).current_dir(folder).kill_on_drop(true);
@@ -147,7 +147,7 @@ async fn start_registry(folder: &Path) -> anyhow::Result<Child> {
     Ok(registry)
 }
 
-async fn sh(folder: &Path, script: &str) -> anyhow::Result<()> {
+pub(super) async fn sh(folder: &Path, script: &str) -> anyhow::Result<()> {
     let output = Command::new("sh").args(["-ec", script]).current_dir(folder).output().await?;
     ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())

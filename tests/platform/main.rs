@@ -4,6 +4,8 @@
 #![expect(clippy::print_stderr, reason = "the tests print measurements")]
 
 mod announced;
+mod app_backups;
+mod app_restarts;
 mod apps;
 mod backups;
 mod by_hand;
