@@ -117,7 +117,9 @@ async fn application_gets_its_images_from_restic() -> anyhow::Result<()> {
     let kept = lab.try_ctl(&["backup", "restore", "site", "--yes"]).await?.combined();
     assert!(kept.contains("keeps its data") && kept.contains("--as NEW"), "{kept}");
     lab.ctl(&["backup", "restore", "site", "--as", "data"]).await?;
-    assert_eq!(lab.ctl(&["pull", "data:/volumes/pages/index.html", "-"]).await?, "old\nold\n");
+    lab.ctl(&["snapshot", "data", "all"]).await?;
+    let page = lab.ctl(&["pull", "data@all:/volumes/pages/index.html", "-"]).await?;
+    assert_eq!(page, "old\nold\n");
     let incomplete = lab.try_ctl(&["backup", "now", "data"]).await?.combined();
     assert!(incomplete.contains("it lacks image"), "{incomplete}");
     eprintln!("{failed}{kept}{incomplete}");
