@@ -122,7 +122,6 @@ async fn application_gets_its_images_from_restic() -> anyhow::Result<()> {
     assert_eq!(page, "old\nold\n");
     let incomplete = lab.try_ctl(&["backup", "now", "data"]).await?.combined();
     assert!(incomplete.contains("it lacks image"), "{incomplete}");
-    eprintln!("{failed}{kept}{incomplete}");
     lab.end().await?;
 
     let lab = start_lab().await?;
