@@ -1,3 +1,5 @@
+//! The choice of the images to prune, and the check of `/app.json`.
+
 use std::sync::Arc;
 
 use scrap_decide::cluster::Series;
