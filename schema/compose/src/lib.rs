@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::Name;
+use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{App, PrivateValues};
 use serde_json::{Map, Value};
 
@@ -62,6 +63,8 @@ pub struct Project {
     pub name: Name,
     /// The services.
     pub app: App,
+    /// The ports of the grain that get no rule in `ingress`, because the project binds them to a loopback address.
+    pub local_ports: BTreeSet<(u16, Protocol)>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
     /// The top-level block `x-scrap`.
@@ -100,11 +103,11 @@ pub fn translate(
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let State { app, private, errors, notices, missing, .. } = reader.state;
+    let State { app, local_ports, private, errors, notices, missing, .. } = reader.state;
     match translated {
         Some((name, extension)) if errors.is_empty() => {
             let (notices, missing) = (notices.finish(), missing.finish());
-            Ok(Project { name, app, private, extension, notices, missing })
+            Ok(Project { name, app, local_ports, private, extension, notices, missing })
         }
         _ => Err(errors.finish()),
     }
@@ -133,6 +136,7 @@ struct State {
     /// The networks that services use.
     networks: BTreeSet<String>,
     ports: Vec<ports::Request>,
+    local_ports: BTreeSet<(u16, Protocol)>,
     errors: remarks::Remarks,
     notices: remarks::Remarks,
     missing: remarks::Remarks,

@@ -1,6 +1,7 @@
 //! Translates published ports.
 //!
-//! **Invariant:** a port that Docker publishes only on a loopback address is not published.
+//! **Invariant:** a port that Docker publishes only on a loopback address is among the local ports of the project,
+//! unless another entry publishes it for all machines.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,6 +24,8 @@ pub(crate) struct Request {
     choices: Option<RangeInclusive<u16>>,
     target: u16,
     protocol: Protocol,
+    /// Whether other machines must not reach it.
+    is_local: bool,
 }
 
 /// An entry of `ports`.
@@ -66,12 +69,12 @@ impl Reader<'_> {
                 self.note(item, "`ports` has no effect with this `network_mode`, as in Docker", "");
                 continue;
             }
-            if address.is_some_and(|address| address.to_canonical().is_loopback()) {
-                let message = "these ports are only for the local host, and are not published";
-                self.note_item(item, message, &text, "remove the address to publish a port");
-                continue;
-            }
-            if address.is_some_and(|address| !address.is_unspecified()) {
+            let is_local = address.is_some_and(|address| address.to_canonical().is_loopback());
+            if is_local {
+                let message = "other machines cannot connect to these ports";
+                let hint = "use `scrapctl forward GRAIN PORT`, or remove the address";
+                self.note_item(item, message, &text, hint);
+            } else if address.is_some_and(|address| !address.is_unspecified()) {
                 self.note_item(
                     item,
                     "these ports are published on all addresses of the grain",
@@ -91,6 +94,7 @@ impl Reader<'_> {
                 choices: paired.next().map(|port| port..=port).or(published.clone()),
                 target,
                 protocol,
+                is_local,
             }));
         }
     }
@@ -118,12 +122,14 @@ impl Reader<'_> {
         Some((text, mapping?))
     }
 
-    /// Assigns the ports of the grain, first to the requests that leave no choice.
+    /// Assigns the ports of the grain, first to the requests that leave no choice, and last to the local ones.
     pub(crate) fn publish_ports(&mut self) {
         let mut requests = std::mem::take(&mut self.state.ports);
-        requests.sort_by_key(|it| it.choices.as_ref().map_or(usize::MAX, ExactSizeIterator::len));
+        requests.sort_by_key(|it| {
+            (it.is_local, it.choices.as_ref().map_or(usize::MAX, ExactSizeIterator::len))
+        });
         let mut taken = BTreeMap::new();
-        for Request { at, service, choices, target, protocol } in requests {
+        for Request { at, service, choices, target, protocol, is_local } in requests {
             self.state.service.clone_from(&service);
             let owner = (service, target);
             let mut ports = choices.clone().unwrap_or(target..=target);
@@ -140,7 +146,12 @@ impl Reader<'_> {
                     let service = self.state.app.services.entry(owner.0.clone()).or_default();
                     if taken.insert((port, protocol), owner).is_none() {
                         service.ports.push(PublishedPort { port, target, protocol });
+                        self.state.local_ports.extend(is_local.then_some((port, protocol)));
                     }
+                }
+                (None, Some(_)) if is_local => {
+                    let message = format!("local port {first} is left out, because it is taken");
+                    self.note(&at, &message, "choose another port on the left side");
                 }
                 (None, None) => {
                     let message =

@@ -144,7 +144,11 @@ fn manifest(
     merge(&mut document, &json!({"spec": rest}));
     merge(&mut document, &json!({"spec": {"app": services}}));
     if project.extension.contains_key("network") || !document["spec"]["network"].is_null() {
-        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&project.app)}}));
+        let mut open = project.app.clone();
+        for service in open.services.values_mut() {
+            service.ports.retain(|it| !project.local_ports.contains(&(it.port, it.protocol)));
+        }
+        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&open)}}));
     }
     merge(&mut document, &json!({"spec": project.extension}));
     app::parse_manifest("x-scrap", &document)

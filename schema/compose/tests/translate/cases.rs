@@ -35,7 +35,7 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
     ("ports: [{target: 80, published: '8080'}]", "/ports/0/port", "8080"),
     ("ports: [80]", "/ports/0/port", "80"),
     ("ports: [80]\n|  b: {image: x, ports: ['80:81']}", "/ports", "null"),
-    ("ports: [127.0.0.1:5432:5432, '[::1]:1:1']", "/ports", "null"),
+    ("ports: [127.0.0.1:8080:80]", "/ports", r#"[{"port":8080,"target":80,"protocol":"tcp"}]"#),
     (
         "volumes: [data:/data/:ro]\n|volumes: {data: }",
         "/mounts",

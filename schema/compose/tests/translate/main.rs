@@ -107,7 +107,7 @@ fn differences_from_docker_have_a_notice() {
         ),
         ("user: $A", "not set, and count as empty: `A`"),
         ("volumes: [/srv/a:/a]", "become empty volumes: `/srv/a`"),
-        ("ports: [127.0.0.1:1:1]", "not published: `127.0.0.1:1:1`"),
+        ("ports: [127.0.0.1:1:1]", "cannot connect to these ports: `127.0.0.1:1:1`"),
         ("networks: [n]\n|networks: {n: {internal: true}}", "can reach the outside: `n`"),
         ("networks: [n, default]\n|networks: {n: }", "the networks become one"),
         ("command: a && b", "ends before `&`"),
@@ -116,6 +116,18 @@ fn differences_from_docker_have_a_notice() {
     ] {
         let found = text(&accepted(run(with(keys), &[])).notices);
         assert_eq!(found.matches(expected).count(), 1, "{found}");
+    }
+}
+
+#[test]
+fn ports_on_a_loopback_address_are_local() {
+    for (ports, expected) in [
+        ("127.0.0.1:1:1, '[::1]:2:1/udp', '3:3'", json!([[1, "tcp"], [2, "udp"]])),
+        ("127.0.0.1:1:1, '1:1'", json!([])),
+        ("127.0.0.1:1:1, 192.0.2.1:1:2", json!([])),
+    ] {
+        let project = accepted(run(with(&format!("ports: [{ports}]")), &[]));
+        assert_eq!(json!(project.local_ports), expected, "{ports}");
     }
 }
 
