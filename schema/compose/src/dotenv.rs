@@ -13,7 +13,9 @@ const SINGLE_QUOTES: &str = "put a value that contains `$` into single quotes";
 impl Reader<'_> {
     /// Returns a variable of the process, or else of `.env`.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        self.files.variable(name).or_else(|| self.state.variables.get(name).cloned())
+        let value = self.files.variable(name).or_else(|| self.state.variables.get(name).cloned());
+        self.unset.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
+        value
     }
 
     /// Adds the variables of a file to `values`. The values of a raw file are used as they are.

@@ -5,6 +5,7 @@
 //!
 //! **Never:** access files or the environment except through [`Files`].
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::Name;
@@ -17,6 +18,7 @@ mod load;
 mod mounts;
 mod network;
 mod ports;
+mod present;
 mod private;
 mod process;
 mod project;
@@ -89,7 +91,8 @@ pub fn is_compose(text: &str) -> bool {
 }
 
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its
-/// override file. `folder_name` is the name of a project that has no other.
+/// override file. `folder_name` is the name of a project that has no other. `present` is the application that the
+/// project replaces.
 ///
 /// # Errors
 /// Returns all reasons why SCRAP cannot run the project.
@@ -97,8 +100,10 @@ pub fn translate(
     names: &[String],
     folder_name: &str,
     files: &dyn Files,
+    present: Option<&App>,
 ) -> Result<Project, Vec<Remark>> {
-    let mut reader = Reader { files, budget: BUDGET_BYTES, state: State::default() };
+    let unset = RefCell::default();
+    let mut reader = Reader { files, present, unset, budget: BUDGET_BYTES, state: State::default() };
     let loaded = reader.load(names, folder_name);
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
@@ -116,6 +121,9 @@ pub fn translate(
 /// A translation in progress. Its methods record an error and continue, so that one run finds all errors.
 struct Reader<'f> {
     files: &'f dyn Files,
+    present: Option<&'f App>,
+    /// The variables that the project has asked for, and that have no value.
+    unset: RefCell<BTreeSet<String>>,
     /// What is left of [`BUDGET_BYTES`].
     budget: usize,
     state: State,
@@ -125,6 +133,8 @@ struct Reader<'f> {
 struct State {
     /// The values of `.env`.
     variables: BTreeMap<String, String>,
+    /// The variables without which the grain would lose a value or a volume.
+    emptied: BTreeSet<String>,
     /// The service that is being translated, or an empty text.
     service: String,
     app: App,

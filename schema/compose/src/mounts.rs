@@ -73,11 +73,12 @@ impl Reader<'_> {
         }
         let mut mounts = Vec::new();
         for (mount, at) in written.into_values() {
-            mounts.extend(match mount.kind {
+            let mount = match mount.kind {
                 MountKind::Folder => self.bind(mount, at),
                 MountKind::Volume => self.volume(root, mount, at),
                 MountKind::Tmpfs | MountKind::Project | MountKind::TimeZone => Some(mount),
-            });
+            };
+            mounts.extend(mount.inspect(|mount| self.compare_mount(mount, at)));
         }
         for (text, at) in self.strings(node, "tmpfs") {
             let (target, options) = text.split_once(':').unwrap_or((&text, ""));

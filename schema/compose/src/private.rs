@@ -19,6 +19,8 @@ const SECRET_BYTES_MAX: usize = (64 << 10) - 1;
 /// Upper limit of the JSON around the path and the content of a file.
 const FILE_OVERHEAD_BYTES: usize = 32;
 const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
+const USE_VOLUME: &str = "mount a named volume at the folder of a large file instead, run `apply` with \
+    `--no-wait`, and then `scrapctl push FILE GRAIN:/volumes/NAME`";
 
 fn file(mode: u32, content: &[u8]) -> ProjectFile {
     ProjectFile { mode: mode & 0o777, base64: STANDARD.encode(content) }
@@ -72,11 +74,7 @@ impl Reader<'_> {
     pub(crate) fn add_file(&mut self, at: &Node, source: &str, mode: u32, content: &[u8]) {
         if content.len() > SECRET_BYTES_MAX / 4 * 3 {
             let message = format!("the file in line {} is too large: {NO_ROOM}", at.line);
-            self.refuse(
-                at,
-                &message,
-                "bind its folder, and copy it with `scrapctl push FILE GRAIN:/volumes/_project/DIR`",
-            );
+            self.refuse(at, &message, USE_VOLUME);
         } else if spend(&mut self.budget, content.len()).is_some() {
             self.state.private.files.insert(source.to_owned(), file(mode, content));
         }
@@ -150,27 +148,26 @@ impl Reader<'_> {
     pub(crate) fn fill_folders(&mut self, root: &Node) {
         let used = serde_json::to_vec(&self.state.private).map_or(usize::MAX, |json| json.len());
         let Some(mut room) = SECRET_BYTES_MAX.checked_sub(used).filter(|_| self.budget > 0) else {
-            let hint = "bind the folders of large files, and use `scrapctl push FILE GRAIN:/volumes/_project/DIR`";
             let message = if self.budget > 0 { NO_ROOM } else { TOO_LARGE };
-            return self.refuse(&Node::at(&root.source, 0), message, hint);
+            return self.refuse(&Node::at(&root.source, 0), message, USE_VOLUME);
         };
         for (source, (path, at)) in std::mem::take(&mut self.state.folders) {
+            let later = "these folders are copied to the grain only at their first use";
+            let push = "copy later changes with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR`";
             match self.read_folder(&path, &source, room) {
                 Ok((files, _)) if files.is_empty() => (),
                 Ok((files, left)) => {
                     room = left;
                     self.state.private.files.extend(files);
-                    let message = "these folders are copied to the grain only at their first use";
-                    let hint =
-                        "copy later changes with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR`";
-                    self.note_item(&at, message, &path, hint);
+                    self.note_item(&at, later, &path, push);
                 }
+                Err(_) if self.has_volume(&source) => self.note_item(&at, later, &path, push),
                 Err(reason) => {
                     let message =
                         format!("cannot copy the folder `{path}` with the project: {reason}");
                     let hint = format!(
-                        "move it away, apply the project, and copy its content with \
-                         `scrapctl push DIR/. GRAIN:/volumes/{source}`"
+                        "move it away for the first `apply`, and add `--no-wait`. Then move it back, and run \
+                         `scrapctl push {path}/. GRAIN:/volumes/{source}`"
                     );
                     self.state.missing.add(&at, "", &message, &hint);
                 }

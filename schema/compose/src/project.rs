@@ -70,6 +70,7 @@ impl Reader<'_> {
         self.state.service.clear();
         self.check_networks(root);
         self.fill_folders(root);
+        self.require_variables();
         self.validate(root, &services);
         let lost = "what a service writes outside of its volumes is lost at a move or an update";
         self.note(&Node::at(&root.source, 0), lost, "");

@@ -208,6 +208,9 @@ impl Reader<'_> {
         let path = self.path(item.get("path").unwrap_or(item))?;
         let is_optional = self.flag(item, "required") == Some(false);
         let exists = if is_optional { self.exists(&path) } else { self.require(item, &path) };
+        if !exists && is_optional && path == ".env" {
+            self.miss_environment();
+        }
         let text = exists.then(|| self.read_text(item, &path))??;
         self.dotenv((&path, &text), is_raw.is_some(), values);
         Some(())

@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use scrap_compose::{Entry, Files, Project, Remark};
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
-use scrap_schema::spec::app::PrivateValues;
+use scrap_schema::spec::app::{App, PrivateValues};
 use serde_json::{Value, json};
 
 use super::{Ctx, app, show};
@@ -42,8 +42,8 @@ impl Files for Folder {
     }
 }
 
-/// Reads the project of a compose file and of the files that override it.
-pub(super) fn read(files: &[PathBuf]) -> Result<Project, CommandFailure> {
+/// Reads the project of a compose file and of the files that override it. `present` is what it replaces.
+fn read(files: &[PathBuf], present: Option<&App>) -> Result<Project, CommandFailure> {
     let first = files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
     let absolute =
         |path: &Path| std::path::absolute(path).map_err(|it| CommandFailure::unreadable(path, it));
@@ -56,7 +56,7 @@ pub(super) fn read(files: &[PathBuf]) -> Result<Project, CommandFailure> {
     }
     let resolved = folder.canonicalize().unwrap_or_else(|_| folder.clone());
     let name = resolved.file_name().unwrap_or_default().to_string_lossy();
-    scrap_compose::translate(&names, &name, &Folder(folder)).map_err(refusal)
+    scrap_compose::translate(&names, &name, &Folder(folder), present).map_err(refusal)
 }
 
 fn refusal(remarks: Vec<Remark>) -> CommandFailure {
@@ -74,7 +74,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked = read(files).and_then(|project| Ok((manifest(&project, None, None)?, project)));
+    let checked = read(files, None).and_then(|project| Ok((manifest(&project, None, None)?, project)));
     let (_, project) = match checked {
         Ok(checked) => checked,
         Err(failure) => {
@@ -105,11 +105,14 @@ pub(super) async fn for_cluster(
     ctx: &Ctx,
     files: &[PathBuf],
 ) -> Result<(Manifest, PrivateValues), CommandFailure> {
-    let project = read(files)?;
+    let mut project = read(files, None)?;
+    let present = app::present_grain(ctx, &project.name).await?;
+    if let Some(ManifestKind::Grain(spec)) = present.as_ref().map(|it| &it.kind) {
+        project = read(files, spec.app.as_ref())?;
+    }
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
-    let present = app::present_grain(ctx, &project.name).await?;
     let has_network = present.is_some() || project.extension.contains_key("network");
     let network = match has_network {
         true => None,

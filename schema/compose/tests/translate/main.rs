@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 
 use proptest::prelude::*;
 use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
+use scrap_schema::spec::app::App;
 use scrap_schema::strict::Validate;
 use serde_json::{Value, json};
 
@@ -37,9 +38,13 @@ impl Files for Memory {
 type Outcome = Result<Project, Vec<Remark>>;
 
 fn run(compose: impl AsRef<[u8]>, others: &[(&str, &str)]) -> Outcome {
+    replace(None, compose, others)
+}
+
+fn replace(present: Option<&App>, compose: impl AsRef<[u8]>, others: &[(&str, &str)]) -> Outcome {
     let others = others.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec()));
     let files = others.chain([("compose.yaml".to_owned(), compose.as_ref().to_vec())]);
-    translate(&["compose.yaml".to_owned()], "My_Photos", &Memory(files.collect()))
+    translate(&["compose.yaml".to_owned()], "My_Photos", &Memory(files.collect()), present)
 }
 
 /// Returns a project whose service `a` has these keys from line 4 on. Lines after `|` follow as they are.
@@ -216,6 +221,34 @@ fn what_the_user_must_supply_is_listed() {
         assert!(text(&project.missing).contains(expected), "{}", text(&project.missing));
         assert!(project.missing.len() == 1 && project.private.files.is_empty(), "{keys}");
     }
+}
+
+#[test]
+fn variables_of_a_grain_are_missing_without_their_file() {
+    for keys in [
+        "environment: [P=$A]",
+        "command: run ${A:-default}",
+        "environment: [A]",
+        "env_file: [{path: .env, required: false}]",
+        "volumes: ['${A}/db:/db']",
+    ] {
+        let missing = |first: &[(&str, &str)], second: &[(&str, &str)]| {
+            let present = accepted(run(with(keys), first)).app;
+            text(&accepted(replace(Some(&present), with(keys), second)).missing)
+        };
+        let dotenv = [(".env", "A=/srv")];
+        assert!(missing(&dotenv, &[]).contains("would lose their values: `A`"), "{keys}");
+        assert_eq!(missing(&dotenv, &[(".env", "")]), "", "{keys}");
+        assert_eq!(missing(&[], &[]), "", "{keys}");
+    }
+}
+
+#[test]
+fn large_folder_is_not_missing_after_its_first_use() {
+    let compose = with("volumes: [./d:/d]");
+    let present = accepted(run(&compose, &[])).app;
+    let project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
+    assert_eq!((project.missing, project.app), (Vec::new(), present));
 }
 
 #[test]
