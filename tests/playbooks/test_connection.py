@@ -46,13 +46,15 @@ def test_options_select_the_cluster_and_the_user(scrapctl: Callable[[str], Scrap
     variables = {
         "scrap_grain": "mail",
         "scrap_user": "ana",
+        "scrap_service": "db",
         "scrap_wait": "5",
         "scrap_context": "home",
         "scrap_server": "ada,ben:1",
     }
     connect(fake, **variables).exec_command("true")
     expected = (
-        "--quiet --context home --server ada,ben:1 exec --no-tty --wait 5s --user ana mail -- "
+        "--quiet --context home --server ada,ben:1 exec --no-tty --wait 5s "
+        "--user ana --service db mail -- "
     )
     assert fake.calls()[-1].startswith(expected)
 

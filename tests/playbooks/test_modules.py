@@ -77,6 +77,16 @@ def test_apply_sends_manifests_as_documents(scrapctl: Callable[[str], Scrapctl])
         assert "failed" not in run("apply", fake, manifests=manifests)
 
 
+def test_apply_passes_variables_and_hides_them(scrapctl: Callable[[str], Scrapctl]) -> None:
+    """The values are neither arguments nor part of the result."""
+    variables = {"A": "hush $HOME", "B": 8080, "C": True, "D": None}
+    script = '[ "$A|$B|$C|${D-unset}" = \'hush $HOME|8080|true|\' ] && echo "wrong size $A" >&2; exit 2'
+    fake = scrapctl(script)
+    result = run("apply", fake, src="compose.yaml", variables=variables)
+    assert result["msg"].startswith("wrong size")
+    assert "hush" not in json.dumps([result, fake.calls()])
+
+
 def test_info_returns_a_critical_cluster(scrapctl: Callable[[str], Scrapctl]) -> None:
     """The exit status of `scrapctl status` is no failure of the module."""
     fake = scrapctl(prints({"health": "critical"}, 1))

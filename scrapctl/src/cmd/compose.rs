@@ -5,9 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use scrap_compose::{Entry, Files, Project, Remark};
+use scrap_schema::api::ApplyView;
 use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
 use scrap_schema::spec::app::{App, PrivateValues};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Ctx, app, show};
@@ -16,6 +18,16 @@ use crate::render::text::clean;
 
 /// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
 const FILE_MAX: u64 = 16 << 20;
+
+/// The result of `apply` and `diff` for programs.
+#[derive(Serialize)]
+pub(super) struct Applied<'a> {
+    #[serde(flatten)]
+    pub(super) view: &'a ApplyView,
+    /// What differs from Docker in the compose projects.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) notices: &'a [String],
+}
 
 /// The folder of a project on this machine.
 struct Folder(PathBuf);
@@ -74,7 +86,8 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked = read(files, None).and_then(|project| Ok((manifest(&project, None, None)?, project)));
+    let checked =
+        read(files, None).and_then(|project| Ok((manifest(&project, None, None)?, project)));
     let (_, project) = match checked {
         Ok(checked) => checked,
         Err(failure) => {
@@ -100,10 +113,11 @@ pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> 
     })
 }
 
-/// Returns the manifest of a project for this cluster, and the content of its secret.
+/// Returns the manifest of a project for this cluster, and the content of its secret. Adds its notices to `notices`.
 pub(super) async fn for_cluster(
     ctx: &Ctx,
     files: &[PathBuf],
+    notices: &mut Vec<String>,
 ) -> Result<(Manifest, PrivateValues), CommandFailure> {
     let mut project = read(files, None)?;
     let present = app::present_grain(ctx, &project.name).await?;
@@ -123,6 +137,7 @@ pub(super) async fn for_cluster(
     };
     let manifest = manifest(&project, present.as_ref(), network.map(|name| json!({"name": name})))?;
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
+    notices.extend(project.notices.iter().map(Remark::to_string));
     Ok((manifest, project.private))
 }
 

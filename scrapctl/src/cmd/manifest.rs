@@ -20,8 +20,8 @@ use crate::render::changes;
 
 /// Applies the manifests in one change.
 pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFailure> {
-    let mut call =
-        call(ctx, &args.files, args.dry_run).await?.query_if("checkIndex", args.check_index);
+    let (call, notices) = call(ctx, &args.files, args.dry_run).await?;
+    let mut call = call.query_if("checkIndex", args.check_index);
     if args.dry_run {
         call = call.query("dryRun", true);
     }
@@ -30,7 +30,7 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
     let print = |applied: &ApplyView| {
         show::one(
             ctx,
-            applied,
+            &compose::Applied { view: applied, notices: &notices },
             |theme| changes::text(applied, args.dry_run, theme),
             |theme| changes::grid(applied, theme),
         )
@@ -80,8 +80,8 @@ pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
 
 /// Shows what `apply` would change.
 pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailure> {
-    let call = call(ctx, &args.files, true).await?.query("dryRun", true);
-    let applied: ApplyView = ctx.client.send_for_json(&call).await?;
+    let (call, notices) = call(ctx, &args.files, true).await?;
+    let applied: ApplyView = ctx.client.send_for_json(&call.query("dryRun", true)).await?;
     print_notes(ctx, &applied);
     match ctx.settings.output {
         Output::Table | Output::Wide => {
@@ -89,7 +89,7 @@ pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailur
         }
         Output::Json | Output::Yaml | Output::Name | Output::Csv => show::one(
             ctx,
-            &applied,
+            &compose::Applied { view: &applied, notices: &notices },
             |theme| changes::diff(&applied, theme),
             |theme| changes::grid(&applied, theme),
         )?,
@@ -98,14 +98,19 @@ pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailur
 }
 
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
-async fn call(ctx: &Ctx, files: &FilesArgs, is_dry: bool) -> Result<ApiCall, CommandFailure> {
+/// Also returns the notices of compose projects.
+async fn call(
+    ctx: &Ctx,
+    files: &FilesArgs,
+    is_dry: bool,
+) -> Result<(ApiCall, Vec<String>), CommandFailure> {
     let (composed, texts): (Vec<_>, _) = read_texts(&files.file, files.recursive)?
         .into_iter()
         .partition(|(_, text)| is_compose(text));
     let mut manifests = parse_texts(texts)?;
-    let mut secrets = Vec::new();
+    let (mut secrets, mut notices) = (Vec::new(), Vec::new());
     for project in projects(ctx, composed, &files.file)? {
-        let (manifest, values) = compose::for_cluster(ctx, &project).await?;
+        let (manifest, values) = compose::for_cluster(ctx, &project, &mut notices).await?;
         secrets.push((manifest.clone(), values));
         manifests.push(manifest);
     }
@@ -116,7 +121,7 @@ async fn call(ctx: &Ctx, files: &FilesArgs, is_dry: bool) -> Result<ApiCall, Com
         app::store_secret(ctx, manifest, values).await?;
     }
     let prune = files.prune.as_ref().map(|(key, value)| format!("{key}={value}"));
-    Ok(ApiCall::post(&["apply"]).json(&manifests).query_if("prune", prune))
+    Ok((ApiCall::post(&["apply"]).json(&manifests).query_if("prune", prune), notices))
 }
 
 /// Groups compose files into projects. A file with a default name begins a project, and other files of the command line

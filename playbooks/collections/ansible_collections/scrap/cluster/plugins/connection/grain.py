@@ -20,9 +20,15 @@ options:
     vars:
       - name: inventory_hostname
       - name: scrap_grain
+  service:
+    description: The service of an application in which tasks run. Its image needs C(/bin/sh), and C(dd) for copies.
+    type: str
+    version_added: 0.1.6
+    vars:
+      - name: scrap_service
   remote_user:
     description:
-      - User inside the grain.
+      - User inside the grain. In a service, the default is the user of the service, and V(0) selects root.
       - C(ansible_user), C(--user) and C(ansible.cfg) have no effect on it, because they usually belong to the nodes.
     type: str
     default: root
@@ -242,6 +248,8 @@ class Connection(ConnectionBase):
         user = self.get_option("remote_user")
         if user != "root":
             words += ["--user", user]
+        if service := self.get_option("service"):
+            words += ["--service", service]
         words += [self.get_option("grain"), "--", *program]
         result = self._scrapctl(*words, data=data, stdin=stdin, stdout=stdout, becomes=becomes)
         status, _, errors = result

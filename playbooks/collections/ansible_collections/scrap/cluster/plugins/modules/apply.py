@@ -1,20 +1,24 @@
 #!/usr/bin/python
-"""Creates and changes objects of a SCRAP cluster from manifests."""
+"""Creates and changes objects of a SCRAP cluster from manifests and compose files."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: apply
-short_description: Create and change grains from manifests
+short_description: Create and change grains from manifests and compose files
 description:
   - Applies all manifests as one change, or none of them.
   - Waits until the grains of the manifests run, and fails if one cannot run.
+  - A compose project becomes one grain. The values of its variables are stored in a secret, so the result shows only
+    that the name of this secret changes.
 author:
   - The SCRAP authors (@scrap)
 options:
   src:
     description:
-      - Files or directories with manifests. Relative paths begin at the directory of the playbook.
+      - Files or directories with manifests or compose files. Relative paths begin at the directory of the playbook.
+      - A file named C(compose.yaml) or C(docker-compose.yml) begins a project. Other compose files override the one
+        before them.
       - Either O(src) or O(manifests) is required.
     type: list
     elements: path
@@ -22,6 +26,14 @@ options:
     description: The manifests themselves.
     type: list
     elements: dict
+  variables:
+    description:
+      - Variables for the compose files. They take precedence over C(.env).
+      - Ansible hides these values wherever they occur in the result. For values that are not secret, such as a tag, use
+        the keyword C(environment).
+    type: dict
+    default: {}
+    version_added: 0.1.6
   recursive:
     description: Whether to read subdirectories of O(src), too.
     type: bool
@@ -40,7 +52,7 @@ extends_documentation_fragment:
   - scrap.cluster.scrapctl
 attributes:
   check_mode:
-    description: The cluster computes what would change.
+    description: The cluster computes what would change. It pulls no image and stores no secret.
     support: full
   diff_mode:
     description: Shows the changed fields.
@@ -51,6 +63,12 @@ EXAMPLES = r"""
 - name: Create and change all grains of a directory
   scrap.cluster.apply:
     src: grains/
+
+- name: Run a compose project
+  scrap.cluster.apply:
+    src: book/compose.yaml
+    variables:
+      DB_PASSWORD: "{{ vault_book_password }}"
 
 - name: Run a web site
   scrap.cluster.apply:
@@ -79,6 +97,12 @@ items:
         - pointer: /spec/resources/memory
           before: 64MiB
           after: 256MiB
+notices:
+  description: What behaves differently from Docker in the compose projects.
+  returned: success
+  type: list
+  elements: str
+  sample: ["compose.yaml:9: these keys have no effect: `tty`"]
 """
 
 import json
@@ -111,6 +135,12 @@ def documents(manifests: list[dict[str, Any]] | None) -> str | None:
     if manifests is None:
         return None
     return "".join(f"---\n{json.dumps(manifest)}\n" for manifest in manifests)
+
+
+def environment(variables: dict[str, Any]) -> dict[str, str]:
+    """Return variables as texts. Numbers and booleans are written as in YAML, and null is empty."""
+    texts = {name: "" if value is None else value for name, value in variables.items()}
+    return {name: it if isinstance(it, str) else json.dumps(it) for name, it in texts.items()}
 
 
 def differences(items: list[dict[str, Any]]) -> list[dict[str, str]]:
@@ -147,6 +177,7 @@ def main() -> None:
         argument_spec={
             "src": {"type": "list", "elements": "path"},
             "manifests": {"type": "list", "elements": "dict"},
+            "variables": {"type": "dict", "default": {}, "no_log": True},
             "recursive": {"type": "bool", "default": False},
             "prune": {"type": "str"},
             "wait": {"type": "bool", "default": True},
@@ -157,6 +188,7 @@ def main() -> None:
         mutually_exclusive=[("src", "manifests")],
         supports_check_mode=True,
     )
+    module.run_command_environ_update = environment(module.params["variables"])
     words = arguments(module.params, check=module.check_mode)
     status, applied, errors = scrapctl.run(
         module, *words, data=documents(module.params["manifests"])
@@ -167,6 +199,7 @@ def main() -> None:
     result = {
         "changed": applied["changed"],
         "items": applied["items"],
+        "notices": applied.get("notices", []),
         "diff": differences(applied["items"]),
     }
     if status != 0:
