@@ -27,6 +27,8 @@ with tempfile.TemporaryFile() as file: os.setxattr(file.fileno(), "user.probe", 
 has_mounts() { [ "$(id -u)" = 0 ] && { [ "$(uname)" = FreeBSD ] || unshare --mount --net --uts true 2>/dev/null; }; }
 has_lab() { .ci/tools platform --check; }
 has_openzfs() { [ -e /dev/zfs ] && has_lab; }
+# Version 1 of docker-compose cannot print JSON.
+has_compose() { docker-compose config --help 2>/dev/null | grep -e --format >/dev/null; }
 is_set() { [ -n "${!1:-}" ]; }
 
 need root - 'root' test "$(id -u)" = 0
@@ -34,6 +36,7 @@ need mounts - 'root with the right to mount' has_mounts
 need priority - 'the right to raise their priority' has_priority
 need xattrs - 'extended attributes in the temporary directory' has_xattrs
 need bsdtar - 'bsdtar' test -x /usr/bin/bsdtar
+optional docker-compose - 'docker-compose 2 or later in PATH, for example from conda-forge' has_compose
 
 need zfs host 'ZFS pools' has_lab
 need lxc host 'LXC' has_lab

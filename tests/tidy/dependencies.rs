@@ -225,7 +225,14 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrap-fuzz",
-        workspace: &["scrap-schema", "scrap-wire", "scrap-decide", "scrap-host", "scrapd"],
+        workspace: &[
+            "scrap-schema",
+            "scrap-compose",
+            "scrap-wire",
+            "scrap-decide",
+            "scrap-host",
+            "scrapd",
+        ],
         external: &[],
         forbidden: &[],
     },

@@ -103,7 +103,8 @@ pub fn translate(
     present: Option<&App>,
 ) -> Result<Project, Vec<Remark>> {
     let unset = RefCell::default();
-    let mut reader = Reader { files, present, unset, budget: BUDGET_BYTES, state: State::default() };
+    let mut reader =
+        Reader { files, present, unset, budget: BUDGET_BYTES, state: State::default() };
     let loaded = reader.load(names, folder_name);
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());

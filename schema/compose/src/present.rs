@@ -43,7 +43,8 @@ impl Reader<'_> {
         };
         self.state.emptied.extend(self.unset.take().into_iter().filter(is_emptied));
         let at = Node::at(&Source::new(".env", ""), 0);
-        let message = "the file does not exist, so these variables of the grain would lose their values";
+        let message =
+            "the file does not exist, so these variables of the grain would lose their values";
         let hint = "restore the file, or create an empty one to apply the project without them";
         for name in &self.state.emptied {
             self.state.missing.add_item(&at, message, name, hint);

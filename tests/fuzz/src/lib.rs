@@ -21,6 +21,8 @@ use scrap_schema::strict::strict_json;
 use scrap_wire::{ConnectionString, Token};
 use tokio::runtime::Runtime;
 
+mod compose;
+
 /// A fuzz target.
 #[derive(Debug, Clone, Copy)]
 pub struct FuzzTarget {
@@ -31,9 +33,10 @@ pub struct FuzzTarget {
 }
 
 /// All targets. The parser of `services` belongs to LXC, which only Linux has.
-pub const TARGETS: [FuzzTarget; if cfg!(target_os = "linux") { 10 } else { 9 }] = [
+pub const TARGETS: [FuzzTarget; if cfg!(target_os = "linux") { 11 } else { 10 }] = [
     FuzzTarget { name: "token", feed: token },
     FuzzTarget { name: "manifest", feed: manifest },
+    FuzzTarget { name: "compose", feed: compose::feed },
     FuzzTarget { name: "body", feed: body },
     FuzzTarget { name: "zfs", feed: scrap_host::storage::zfs::parse_output },
     #[cfg(target_os = "linux")]

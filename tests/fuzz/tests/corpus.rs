@@ -103,4 +103,4 @@ async fn dir_backend_accepts_stream_of_current_format() {
     assert_eq!(to.receive_template(template, &mut &bytes[..]).await.unwrap().guid, sealed.guid);
 }
 
-targets! { token manifest body zfs #[cfg(target_os = "linux")] services stream dataset peer certificate change }
+targets! { token manifest compose body zfs #[cfg(target_os = "linux")] services stream dataset peer certificate change }

@@ -66,7 +66,11 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         r#"{"b":"healthy"}"#,
     ),
     ("depends_on: [b]\n|  b: {image: x, scale: 0}", "/dependsOn", "null"),
-    ("depends_on: {b: {required: false}}\n|  b: {image: x, profiles: [p]}", "/dependsOn", "null"),
+    (
+        "depends_on: {b: {condition: service_started, required: false}}\n|  b: {image: x, profiles: [p]}",
+        "/dependsOn",
+        "null",
+    ),
     ("", "/restart", r#""on-failure""#),
     ("restart: no", "/restart", r#""never""#),
     ("restart: unless-stopped", "/restart", r#""always""#),
@@ -76,13 +80,13 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         r#""never""#,
     ),
     (
-        "container_name: c\nhostname: h\n|  b: {image: x, links: [a:l]}",
+        "container_name: c1\nhostname: h\n|  b: {image: x, links: [a:l]}",
         "/network",
-        r#"{"hostname":"h","aliases":["c","h","l"]}"#,
+        r#"{"hostname":"h","aliases":["c1","h","l"]}"#,
     ),
     ("network_mode: host", "/network/mode", r#""grain""#),
     (
-        "network_mode: container:c\n|  b: {image: x, container_name: c}",
+        "network_mode: container:c1\n|  b: {image: x, container_name: c1}",
         "/network/mode",
         r#""service:b""#,
     ),
@@ -116,7 +120,11 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         "/process",
         r#"{"capAdd":["NET_ADMIN"],"capDrop":["ALL"]}"#,
     ),
-    ("privileged: yes\nstop_signal: 2", "/process", r#"{"capAdd":["ALL"],"stopSignal":"SIGINT"}"#),
+    (
+        "privileged: yes\nstop_signal: '2'",
+        "/process",
+        r#"{"capAdd":["ALL"],"stopSignal":"SIGINT"}"#,
+    ),
     (
         "security_opt: [no-new-privileges:true]\ninit: true",
         "/process",

@@ -10,6 +10,7 @@ use scrap_schema::strict::Validate;
 use serde_json::{Value, json};
 
 mod cases;
+mod docker;
 
 use cases::{REFUSALS, TRANSLATIONS};
 
