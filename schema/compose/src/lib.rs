@@ -86,8 +86,9 @@ pub fn is_compose(text: &str) -> bool {
         Ok(documents) => documents.iter().flat_map(yaml::Node::entries).map(|it| it.0).collect(),
         Err(_) => text.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect(),
     };
-    let has = |wanted: [&str; 2]| keys.iter().any(|key| wanted.contains(key));
-    has(["services", "include"]) && !has(["apiVersion", "kind"])
+    let has = |wanted: &[&str]| keys.iter().any(|key| wanted.contains(key));
+    // An override file needs no `services`.
+    has(&["services", "include", "networks", "volumes", "x-scrap"]) && !has(&["apiVersion", "kind"])
 }
 
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its

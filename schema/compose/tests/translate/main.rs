@@ -340,6 +340,7 @@ fn compose_files_differ_from_manifests() {
         ("\u{feff}services:\r\n  a: {}", true),
         (r#"{"services": {}}"#, true),
         ("include: [a.yaml]", true),
+        ("x-scrap: {policy: standard}", true),
         ("services:\n  a: [", true),
         ("kind: Grain\nservices: {}", false),
         ("spec:\n  services: {}", false),
