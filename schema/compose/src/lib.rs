@@ -5,9 +5,11 @@
 //!
 //! **Never:** access files or the environment except through [`Files`].
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::Name;
+use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{App, PrivateValues};
 use serde_json::{Map, Value};
 
@@ -16,6 +18,7 @@ mod load;
 mod mounts;
 mod network;
 mod ports;
+mod present;
 mod private;
 mod process;
 mod project;
@@ -62,6 +65,8 @@ pub struct Project {
     pub name: Name,
     /// The services.
     pub app: App,
+    /// The ports of the grain that get no rule in `ingress`, because the project binds them to a loopback address.
+    pub local_ports: BTreeSet<(u16, Protocol)>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
     /// The top-level block `x-scrap`.
@@ -81,12 +86,14 @@ pub fn is_compose(text: &str) -> bool {
         Ok(documents) => documents.iter().flat_map(yaml::Node::entries).map(|it| it.0).collect(),
         Err(_) => text.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect(),
     };
-    let has = |wanted: [&str; 2]| keys.iter().any(|key| wanted.contains(key));
-    has(["services", "include"]) && !has(["apiVersion", "kind"])
+    let has = |wanted: &[&str]| keys.iter().any(|key| wanted.contains(key));
+    // An override file needs no `services`.
+    has(&["services", "include", "networks", "volumes", "x-scrap"]) && !has(&["apiVersion", "kind"])
 }
 
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its
-/// override file. `folder_name` is the name of a project that has no other.
+/// override file. `folder_name` is the name of a project that has no other. `present` is the application that the
+/// project replaces.
 ///
 /// # Errors
 /// Returns all reasons why SCRAP cannot run the project.
@@ -94,17 +101,20 @@ pub fn translate(
     names: &[String],
     folder_name: &str,
     files: &dyn Files,
+    present: Option<&App>,
 ) -> Result<Project, Vec<Remark>> {
-    let mut reader = Reader { files, budget: BUDGET_BYTES, state: State::default() };
+    let unset = RefCell::default();
+    let mut reader =
+        Reader { files, present, unset, budget: BUDGET_BYTES, state: State::default() };
     let loaded = reader.load(names, folder_name);
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let State { app, private, errors, notices, missing, .. } = reader.state;
+    let State { app, local_ports, private, errors, notices, missing, .. } = reader.state;
     match translated {
         Some((name, extension)) if errors.is_empty() => {
             let (notices, missing) = (notices.finish(), missing.finish());
-            Ok(Project { name, app, private, extension, notices, missing })
+            Ok(Project { name, app, local_ports, private, extension, notices, missing })
         }
         _ => Err(errors.finish()),
     }
@@ -113,6 +123,9 @@ pub fn translate(
 /// A translation in progress. Its methods record an error and continue, so that one run finds all errors.
 struct Reader<'f> {
     files: &'f dyn Files,
+    present: Option<&'f App>,
+    /// The variables that the project has asked for, and that have no value.
+    unset: RefCell<BTreeSet<String>>,
     /// What is left of [`BUDGET_BYTES`].
     budget: usize,
     state: State,
@@ -122,6 +135,8 @@ struct Reader<'f> {
 struct State {
     /// The values of `.env`.
     variables: BTreeMap<String, String>,
+    /// The variables without which the grain would lose a value or a volume.
+    emptied: BTreeSet<String>,
     /// The service that is being translated, or an empty text.
     service: String,
     app: App,
@@ -133,6 +148,7 @@ struct State {
     /// The networks that services use.
     networks: BTreeSet<String>,
     ports: Vec<ports::Request>,
+    local_ports: BTreeSet<(u16, Protocol)>,
     errors: remarks::Remarks,
     notices: remarks::Remarks,
     missing: remarks::Remarks,

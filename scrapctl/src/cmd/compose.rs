@@ -5,9 +5,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use scrap_compose::{Entry, Files, Project, Remark};
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
+use scrap_schema::api::ApplyView;
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
-use scrap_schema::spec::app::PrivateValues;
+use scrap_schema::spec::app::{App, PrivateValues};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Ctx, app, show};
@@ -16,6 +18,16 @@ use crate::render::text::clean;
 
 /// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
 const FILE_MAX: u64 = 16 << 20;
+
+/// The result of `apply` and `diff` for programs.
+#[derive(Serialize)]
+pub(super) struct Applied<'a> {
+    #[serde(flatten)]
+    pub(super) view: &'a ApplyView,
+    /// What differs from Docker in the compose projects.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) notices: &'a [String],
+}
 
 /// The folder of a project on this machine.
 struct Folder(PathBuf);
@@ -42,8 +54,8 @@ impl Files for Folder {
     }
 }
 
-/// Reads the project of a compose file and of the files that override it.
-pub(super) fn read(files: &[PathBuf]) -> Result<Project, CommandFailure> {
+/// Reads the project of a compose file and of the files that override it. `present` is what it replaces.
+fn read(files: &[PathBuf], present: Option<&App>) -> Result<Project, CommandFailure> {
     let first = files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
     let absolute =
         |path: &Path| std::path::absolute(path).map_err(|it| CommandFailure::unreadable(path, it));
@@ -56,7 +68,7 @@ pub(super) fn read(files: &[PathBuf]) -> Result<Project, CommandFailure> {
     }
     let resolved = folder.canonicalize().unwrap_or_else(|_| folder.clone());
     let name = resolved.file_name().unwrap_or_default().to_string_lossy();
-    scrap_compose::translate(&names, &name, &Folder(folder)).map_err(refusal)
+    scrap_compose::translate(&names, &name, &Folder(folder), present).map_err(refusal)
 }
 
 fn refusal(remarks: Vec<Remark>) -> CommandFailure {
@@ -74,7 +86,8 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked = read(files).and_then(|project| Ok((manifest(&project, None, None)?, project)));
+    let checked =
+        read(files, None).and_then(|project| Ok((manifest(&project, None, None)?, project)));
     let (_, project) = match checked {
         Ok(checked) => checked,
         Err(failure) => {
@@ -100,16 +113,20 @@ pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> 
     })
 }
 
-/// Returns the manifest of a project for this cluster, and the content of its secret.
+/// Returns the manifest of a project for this cluster, and the content of its secret. Adds its notices to `notices`.
 pub(super) async fn for_cluster(
     ctx: &Ctx,
     files: &[PathBuf],
+    notices: &mut Vec<String>,
 ) -> Result<(Manifest, PrivateValues), CommandFailure> {
-    let project = read(files)?;
+    let mut project = read(files, None)?;
+    let present = app::present_grain(ctx, &project.name).await?;
+    if let Some(ManifestKind::Grain(spec)) = present.as_ref().map(|it| &it.kind) {
+        project = read(files, spec.app.as_ref())?;
+    }
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
-    let present = app::present_grain(ctx, &project.name).await?;
     let has_network = present.is_some() || project.extension.contains_key("network");
     let network = match has_network {
         true => None,
@@ -120,6 +137,7 @@ pub(super) async fn for_cluster(
     };
     let manifest = manifest(&project, present.as_ref(), network.map(|name| json!({"name": name})))?;
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
+    notices.extend(project.notices.iter().map(Remark::to_string));
     Ok((manifest, project.private))
 }
 
@@ -146,7 +164,11 @@ fn manifest(
     merge(&mut document, &json!({"spec": rest}));
     merge(&mut document, &json!({"spec": {"app": services}}));
     if project.extension.contains_key("network") || !document["spec"]["network"].is_null() {
-        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&project.app)}}));
+        let mut open = project.app.clone();
+        for service in open.services.values_mut() {
+            service.ports.retain(|it| !project.local_ports.contains(&(it.port, it.protocol)));
+        }
+        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&open)}}));
     }
     merge(&mut document, &json!({"spec": project.extension}));
     app::parse_manifest("x-scrap", &document)

@@ -5,10 +5,12 @@ use std::io::{self, ErrorKind};
 
 use proptest::prelude::*;
 use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
+use scrap_schema::spec::app::App;
 use scrap_schema::strict::Validate;
 use serde_json::{Value, json};
 
 mod cases;
+mod docker;
 
 use cases::{REFUSALS, TRANSLATIONS};
 
@@ -37,9 +39,13 @@ impl Files for Memory {
 type Outcome = Result<Project, Vec<Remark>>;
 
 fn run(compose: impl AsRef<[u8]>, others: &[(&str, &str)]) -> Outcome {
+    replace(None, compose, others)
+}
+
+fn replace(present: Option<&App>, compose: impl AsRef<[u8]>, others: &[(&str, &str)]) -> Outcome {
     let others = others.iter().map(|(path, text)| ((*path).to_owned(), text.as_bytes().to_vec()));
     let files = others.chain([("compose.yaml".to_owned(), compose.as_ref().to_vec())]);
-    translate(&["compose.yaml".to_owned()], "My_Photos", &Memory(files.collect()))
+    translate(&["compose.yaml".to_owned()], "My_Photos", &Memory(files.collect()), present)
 }
 
 /// Returns a project whose service `a` has these keys from line 4 on. Lines after `|` follow as they are.
@@ -107,7 +113,7 @@ fn differences_from_docker_have_a_notice() {
         ),
         ("user: $A", "not set, and count as empty: `A`"),
         ("volumes: [/srv/a:/a]", "become empty volumes: `/srv/a`"),
-        ("ports: [127.0.0.1:1:1]", "not published: `127.0.0.1:1:1`"),
+        ("ports: [127.0.0.1:1:1]", "cannot connect to these ports: `127.0.0.1:1:1`"),
         ("networks: [n]\n|networks: {n: {internal: true}}", "can reach the outside: `n`"),
         ("networks: [n, default]\n|networks: {n: }", "the networks become one"),
         ("command: a && b", "ends before `&`"),
@@ -116,6 +122,18 @@ fn differences_from_docker_have_a_notice() {
     ] {
         let found = text(&accepted(run(with(keys), &[])).notices);
         assert_eq!(found.matches(expected).count(), 1, "{found}");
+    }
+}
+
+#[test]
+fn ports_on_a_loopback_address_are_local() {
+    for (ports, expected) in [
+        ("127.0.0.1:1:1, '[::1]:2:1/udp', '3:3'", json!([[1, "tcp"], [2, "udp"]])),
+        ("127.0.0.1:1:1, '1:1'", json!([])),
+        ("127.0.0.1:1:1, 192.0.2.1:1:2", json!([])),
+    ] {
+        let project = accepted(run(with(&format!("ports: [{ports}]")), &[]));
+        assert_eq!(json!(project.local_ports), expected, "{ports}");
     }
 }
 
@@ -207,6 +225,34 @@ fn what_the_user_must_supply_is_listed() {
 }
 
 #[test]
+fn variables_of_a_grain_are_missing_without_their_file() {
+    for keys in [
+        "environment: [P=$A]",
+        "command: run ${A:-default}",
+        "environment: [A]",
+        "env_file: [{path: .env, required: false}]",
+        "volumes: ['${A}/db:/db']",
+    ] {
+        let missing = |first: &[(&str, &str)], second: &[(&str, &str)]| {
+            let present = accepted(run(with(keys), first)).app;
+            text(&accepted(replace(Some(&present), with(keys), second)).missing)
+        };
+        let dotenv = [(".env", "A=/srv")];
+        assert!(missing(&dotenv, &[]).contains("would lose their values: `A`"), "{keys}");
+        assert_eq!(missing(&dotenv, &[(".env", "")]), "", "{keys}");
+        assert_eq!(missing(&[], &[]), "", "{keys}");
+    }
+}
+
+#[test]
+fn large_folder_is_not_missing_after_its_first_use() {
+    let compose = with("volumes: [./d:/d]");
+    let present = accepted(run(&compose, &[])).app;
+    let project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
+    assert_eq!((project.missing, project.app), (Vec::new(), present));
+}
+
+#[test]
 fn private_values_stay_below_their_limit() {
     for keys in ["volumes: [./d:/d]", "volumes: [./d/f:/f]"] {
         let mut fitting = 0;
@@ -294,6 +340,7 @@ fn compose_files_differ_from_manifests() {
         ("\u{feff}services:\r\n  a: {}", true),
         (r#"{"services": {}}"#, true),
         ("include: [a.yaml]", true),
+        ("x-scrap: {policy: standard}", true),
         ("services:\n  a: [", true),
         ("kind: Grain\nservices: {}", false),
         ("spec:\n  services: {}", false),
