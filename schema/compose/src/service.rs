@@ -39,8 +39,7 @@ pub(crate) const NO_DEVICES: &str = "services cannot use devices of the node";
 pub(crate) const WITHOUT_DEVICE: &str =
     "remove this if the application also works without the device, or run it outside of SCRAP";
 pub(crate) const NO_DOCKER: &str = "there is no Docker socket in an application";
-pub(crate) const RUN_DOCKER: &str =
-    "remove this if the application also works without it, or run Docker in an ordinary grain";
+pub(crate) const RUN_DOCKER: &str = "remove this if the application also works without it, or run Docker in an ordinary grain: docs/containers.md#docker-in-a-grain";
 /// Stands for an image that is wrong or lacks a variable, so that the rest of the service can be validated.
 const UNKNOWN_IMAGE: &str = "image.invalid/unknown";
 

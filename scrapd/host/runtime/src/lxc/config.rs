@@ -236,7 +236,7 @@ impl Description<'_> {
 
     fn security_options(&self, lines: &mut Lines) -> Result<(), InvalidValue> {
         lines.add("lxc.autodev", 1);
-        // Without `force`, LXC leaves the cgroups to the init. crun needs them. The files with the limits of
+        // Without `force`, LXC leaves the cgroups to the init. crun and Docker need them. The files with the limits of
         // the grain belong to the root of the node.
         let force = if self.mounts_cgroups { ":force" } else { "" };
         lines.add("lxc.mount.auto", format_args!("proc:mixed sys:ro cgroup:mixed{force}"));

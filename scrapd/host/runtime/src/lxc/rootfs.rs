@@ -1,4 +1,4 @@
-//! Reads files of a running container from the host, but never leaves its root: names are resolved as in the container.
+//! Reads files of a container from the host, but never leaves its root: names are resolved as in the container.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -11,7 +11,8 @@ use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use scrap_host_os::processes::Process;
-use scrap_host_os::sys::files::is_in_memory;
+use scrap_host_os::sys::Mounts;
+use scrap_host_os::sys::files::{is_in_memory, open_in_root};
 
 /// Maximum number of bytes that are read of a file.
 const TEXT_MAX: u64 = 4 << 20;
@@ -28,6 +29,16 @@ pub(super) fn has_executed_init(init: Process, maker: &Path) -> bool {
         Err(error) => return error.kind() == io::ErrorKind::PermissionDenied,
     };
     fs::metadata(maker).map_or(true, |maker| (runs.dev(), runs.ino()) != (maker.dev(), maker.ino()))
+}
+
+/// Returns whether a program in the root of a container that does not run is systemd, or a link to it.
+pub(super) fn is_systemd(root: &Path, program: &str) -> bool {
+    let resolve = || {
+        let (root, flags) = (fs::File::open(root).ok()?, OFlags::PATH | OFlags::CLOEXEC);
+        let file = open_in_root(root, program, flags, Mode::empty(), Mounts::Reject).ok()?;
+        fs::read_link(path_of(&file)).ok()
+    };
+    resolve().is_some_and(|path| path.ends_with("systemd"))
 }
 
 /// Opens a path as the container would, only to identify the file.
@@ -128,6 +139,17 @@ pub(super) fn find_program(init: Process, program: &str) -> io::Result<()> {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn systemd_is_found_through_links_of_the_container() {
+        let root = tempfile::tempdir().unwrap();
+        for (program, link) in [("systemd", "init"), ("runit", "other")] {
+            fs::write(root.path().join(program), "").unwrap();
+            std::os::unix::fs::symlink(format!("/{program}"), root.path().join(link)).unwrap();
+        }
+        let found = ["/init", "/other", "/missing"].map(|it| is_systemd(root.path(), it));
+        assert_eq!(found, [true, false, false]);
+    }
 
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the test needs a process that exits")]

@@ -13,7 +13,7 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::config::{Description, is_in_run};
-use super::{Containers, idmap, machine, rootfs, seccomp, supervisor};
+use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
@@ -90,8 +90,10 @@ impl Containers {
         let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(&folder);
         created.map_err(|error| io_cause(format!("cannot create {}", folder.display()), error))?;
         let profile = folder.join("seccomp");
+        let (root, init) =
+            (start.data.join("rootfs"), start.command.first().map_or(INIT, String::as_str));
         let description = Description {
-            rootfs: &start.data.join("rootfs"),
+            rootfs: &root,
             seccomp: &profile,
             group: &self.group(start.grain)?,
             env: &start.env,
@@ -101,7 +103,8 @@ impl Containers {
             system,
             machine: &self.machine,
             lxcfs: machine::has_lxcfs(),
-            mounts_cgroups: start.command.first().is_some_and(|it| it == supervisor::PROGRAM),
+            // systemd mounts them itself. Recent versions do not start if they find those of cgroup v1.
+            mounts_cgroups: !rootfs::is_systemd(&root, init),
         };
         let text = description.text().map_err(|invalid| RuntimeCause::NotReady {
             what: invalid.to_string(),
