@@ -30,6 +30,8 @@ mod shared_state;
 mod signals;
 mod start;
 mod sweep;
+#[cfg(target_os = "linux")]
+mod thaw;
 mod watch;
 mod watchdog;
 

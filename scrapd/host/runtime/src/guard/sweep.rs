@@ -97,6 +97,10 @@ impl Sweep {
         let unclear = self.search.find(target, &mut |_| found += 1)?;
         if mode == SweepMode::Kill && found > 0 {
             self.search.kill_found(target)?;
+            #[cfg(target_os = "linux")]
+            if let Some(ScopeSelector { kind: ScopeKind::Cgroup, name, .. }) = target.scope {
+                super::thaw::thaw_all(&self.hierarchies, name);
+            }
         }
         unclear.map_or(Ok(found), Err)
     }
@@ -115,8 +119,8 @@ impl Sweep {
     }
 
     /// Kills all processes in the cgroup where the kernel supports this, prevents new ones, and thaws frozen ones so
-    /// that they can die. Unlike [`cgroups::Cgroup::kill`], reaches only the cgroups that SCRAP has created, because
-    /// listing those that the grain has created would allocate memory.
+    /// that they can die. Unlike [`cgroups::Cgroup::kill`], reaches only the cgroups that SCRAP has created, so
+    /// that the number of those that the grain has created cannot delay the signals.
     fn kill_group(&self, group: &str) {
         for hierarchy in &self.hierarchies {
             let base = hierarchy.base.as_os_str().as_bytes();
