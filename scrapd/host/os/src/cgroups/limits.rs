@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::{Bytes, MilliCpu};
 
-use super::field;
+use super::{collect_directories, field};
 
 /// Period of the CPU limit, in microseconds.
 const PERIOD_US: u64 = 100_000;
@@ -93,11 +93,43 @@ pub fn write_limits(
     let (memory, others): (Vec<_>, Vec<_>) =
         files.iter().partition(|file| file.controller() == "memory");
     for file in others {
-        fs::write(folder(file)?.join(file.name), &file.value)?;
+        let folder = folder(file)?;
+        let write = || fs::write(folder.join(file.name), &file.value);
+        write().or_else(|_| adapt_cgroups_below(&folder, file).and_then(|()| write()))?;
     }
     let Some(first) = memory.first() else { return Ok(MemoryLimit::Set) };
     let folder = folder(first)?;
     if first.unified { limit_memory(&folder, &memory) } else { limit_memory_v1(&folder, &memory) }
+}
+
+/// Fits the cgroups that a grain has created into its new processor limit. cgroup v1 rejects a limit that they exceed.
+fn adapt_cgroups_below(folder: &Path, file: &CgroupFile) -> io::Result<()> {
+    let mut all = Vec::new();
+    collect_directories(folder, &mut all)?;
+    let below = all.iter().filter(|it| *it != folder);
+    match (file.unified, file.name) {
+        (false, "cpu.cfs_quota_us") => {
+            let wanted: u64 = file.value.parse().map_err(io::Error::other)?;
+            for group in below {
+                let quota = read_number(&group.join(file.name))?.saturating_mul(PERIOD_US);
+                if quota > wanted.saturating_mul(read_number(&group.join("cpu.cfs_period_us"))?) {
+                    fs::write(group.join(file.name), "-1")?;
+                }
+            }
+        }
+        (false, "cpuset.cpus") => {
+            // At each step, a cgroup must have all processors of those below it.
+            let old = fs::read_to_string(folder.join(file.name))?;
+            for group in all.iter().rev() {
+                fs::write(group.join(file.name), format!("{},{}", old.trim(), file.value))?;
+            }
+            for group in below {
+                fs::write(group.join(file.name), &file.value)?;
+            }
+        }
+        _ => (),
+    }
+    Ok(())
 }
 
 /// Reads a file with one number. The word `max` stands for the largest one.
