@@ -1,6 +1,7 @@
 //! The commands of `scrap-keeper service`. They are processes of their own, so the supervisor neither waits for crun
 //! nor expands the values of the secret.
 
+use std::fs::File;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
@@ -11,6 +12,8 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use rustix::fs::{Mode, OFlags};
 use rustix::process::WaitOptions;
 use rustix::termios::{tcgetwinsize, tcsetwinsize};
+use scrap_host_os::sys::Mounts;
+use scrap_host_os::sys::files::open_in_root;
 use serde_json::{Value, json};
 
 use super::bundle::Bundle;
@@ -23,6 +26,9 @@ pub(super) const USAGE: &str =
     "usage: service exec [--user USER] [--env K=V]... NAME -- COMMAND... | service restart NAME";
 /// The answer of the supervisor to a restart that has succeeded.
 pub(super) const STARTED: &str = "started";
+/// The exit statuses that a shell has for a program that it cannot start.
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;
 
 /// Returns the file with the description (`json`) or the pid (`pid`) of the process that `client` runs in a service.
 pub(super) fn exec_file(client: u32, extension: &str) -> PathBuf {
@@ -108,6 +114,11 @@ fn run_inside(name: &str, process: &Value) -> Result<ExitCode> {
     signals.thread_block().cannot("block signals")?;
     loop {
         if let Some(status) = child.try_wait().cannot("wait for `crun`")? {
+            // crun writes the file only if it has started the program.
+            if !status.success() && !pid_file.exists() {
+                let is_missing = lacks_program(name, process).unwrap_or(false);
+                return Ok(ExitCode::from(if is_missing { NOT_FOUND } else { NOT_EXECUTABLE }));
+            }
             let code = status.code().and_then(|code| u8::try_from(code).ok());
             return Ok(ExitCode::from(code.unwrap_or(OWN_ERROR)));
         }
@@ -115,6 +126,21 @@ fn run_inside(name: &str, process: &Value) -> Result<ExitCode> {
             copy_window_size(&pid_file);
         }
     }
+}
+
+/// Returns whether a running service has no file with the name of the program of a process.
+fn lacks_program(name: &str, process: &Value) -> Option<bool> {
+    let root =
+        File::open(format!("/proc/{}/root", read_pid(&folder_of(name).join("pid"))?)).ok()?;
+    let program = process.pointer("/args/0")?.as_str()?;
+    let start = Path::new(process.get("cwd")?.as_str()?);
+    let mut env = process.get("env")?.as_array()?.iter();
+    let path = env.find_map(|it| it.as_str()?.strip_prefix("PATH="))?;
+    let mut folders = if program.contains('/') { "" } else { path }.split(':');
+    Some(folders.all(|folder| {
+        let (file, flags) = (start.join(folder).join(program), OFlags::PATH | OFlags::CLOEXEC);
+        open_in_root(&root, file, flags, Mode::empty(), Mounts::Cross).is_err()
+    }))
 }
 
 /// Passes a new size to the terminal of a program, which older versions of crun omit.
