@@ -22,19 +22,43 @@ use crate::tar_entry::{Entry, invalid, padding};
 const OVERFLOW_ID: u64 = 65_534;
 const BUFFER: usize = 128 << 10;
 
-/// Applies layers, the lowest first. The grain has `count` ids.
-pub(super) fn apply_all(layers: Vec<File>, tree: &Path, count: u64) -> Result<()> {
-    let (mut total, mut foreign) = (Unpacked::default(), None);
-    for (at, layer) in layers.into_iter().enumerate() {
-        let mut limits = ArchiveLimits::default();
-        limits.bytes.0 -= total.bytes.0;
-        limits.entries -= total.entries;
-        let unpacked = apply(layer, tree, count, limits, &mut foreign);
-        let unpacked = unpacked.map_err(|error| explain(at + 1, error))?;
-        total.bytes.0 += unpacked.bytes.0;
-        total.entries += unpacked.entries;
+/// The state that all layers of an image share.
+struct Totals {
+    limits: ArchiveLimits,
+    /// Number of entries, and of the folders that were created for them without an entry of their own.
+    files: u64,
+    bytes: u64,
+    /// The first file with an owner that the grain lacks.
+    foreign: Option<String>,
+}
+
+impl Totals {
+    fn count_file(&mut self) -> io::Result<()> {
+        self.files += 1;
+        match self.files > self.limits.entries {
+            true => Err(invalid(too_many(self.limits.entries))),
+            false => Ok(()),
+        }
     }
-    if let Some(name) = foreign {
+}
+
+fn too_many(limit: u64) -> String {
+    format!("there are more than {limit} files in total")
+}
+
+/// Applies layers, the lowest first. The grain has `count` ids.
+pub(super) fn apply_all(
+    layers: Vec<File>,
+    tree: &Path,
+    count: u64,
+    limits: ArchiveLimits,
+) -> Result<()> {
+    let mut totals = Totals { limits, files: 0, bytes: 0, foreign: None };
+    for (at, layer) in layers.into_iter().enumerate() {
+        let unpacked = apply(layer, tree, count, &mut totals);
+        totals.bytes += unpacked.map_err(|error| explain(at + 1, limits, error))?.bytes.0;
+    }
+    if let Some(name) = totals.foreign {
         let warning = "some files get another owner, because the grain lacks their ids, such as";
         let _has_reader = writeln!(io::stderr(), "{warning} `{name}`");
     }
@@ -45,25 +69,26 @@ fn apply(
     layer: File,
     tree: &Path,
     count: u64,
-    limits: ArchiveLimits,
-    foreign: &mut Option<String>,
+    totals: &mut Totals,
 ) -> std::result::Result<Unpacked, ArchiveError> {
     let plain = archive::decompress(BufReader::with_capacity(BUFFER, layer));
     let input = BufReader::with_capacity(BUFFER, plain.map_err(ArchiveError::Damaged)?).take(0);
+    let mut limits = totals.limits;
+    limits.bytes.0 -= totals.bytes;
     let (headers, written) = Default::default();
-    let filter = Filter { input, size: 0, headers, tree, count, written, folder: None, foreign };
+    let filter = Filter { input, size: 0, headers, tree, count, written, folder: None, totals };
     match archive::unpack(filter, tree, limits) {
         Err(ArchiveError::Empty) => Ok(Unpacked::default()),
         other => other,
     }
 }
 
-fn explain(number: usize, error: ArchiveError) -> ImageError {
-    let ArchiveLimits { bytes, entries } = ArchiveLimits::default();
+fn explain(number: usize, limits: ArchiveLimits, error: ArchiveError) -> ImageError {
+    let ArchiveLimits { bytes, entries } = limits;
     let why = match error {
         ArchiveError::Write { .. } => return ImageError::of_disk(error),
         ArchiveError::TooLarge(_) => format!("the files exceed {bytes} in total"),
-        ArchiveError::TooMany(_) => format!("there are more than {entries} files in total"),
+        ArchiveError::TooMany(_) => too_many(entries),
         ArchiveError::Damaged(cause) => cause.to_string(),
         ArchiveError::Empty | ArchiveError::BadEntry { .. } => error.to_string(),
     };
@@ -83,8 +108,7 @@ struct Filter<'a, R> {
     written: HashSet<u64>,
     /// The folder of the last entry, if its path has no links.
     folder: Option<PathBuf>,
-    /// The first file with an owner that the grain lacks.
-    foreign: &'a mut Option<String>,
+    totals: &'a mut Totals,
 }
 
 impl<R: Read> Read for Filter<'_, R> {
@@ -110,6 +134,7 @@ impl<R: Read> Filter<'_, R> {
         io::repeat(0).take(padding(self.size)).read_to_end(&mut headers)?;
         match Entry::read(self.input.get_mut(), std::mem::take(&mut self.size))? {
             Some(mut entry) => {
+                self.totals.count_file()?;
                 let name = shown(&entry.path.to_string_lossy());
                 self.prepare(&mut entry).map_err(|error| invalid(format!("`{name}`: {error}")))?;
                 self.size = entry.size;
@@ -139,7 +164,7 @@ impl<R: Read> Filter<'_, R> {
                 None | Some(b"" | b"." | b"..") => (),
                 Some(deleted) => self.remove_lower(&folder.join(OsStr::from_bytes(deleted)))?,
             }
-            // `scrap-archive` skips a device, but counts it for the limits.
+            // `scrap-archive` skips a device.
             entry.header.set_entry_type(EntryType::Char);
             return Ok(());
         }
@@ -151,6 +176,8 @@ impl<R: Read> Filter<'_, R> {
         for path in entry.path.ancestors() {
             if !self.written.insert(self.written.hasher().hash_one(path)) {
                 break;
+            } else if path != entry.path && !is_folder(&self.tree.join(path)) {
+                self.totals.count_file()?;
             }
         }
         self.limit_owner(entry)
@@ -196,7 +223,7 @@ impl<R: Read> Filter<'_, R> {
             if *id >= self.count {
                 *id = OVERFLOW_ID.min(self.count.saturating_sub(1));
                 entry.header.set_mode(entry.header.mode()? & !set_id_bit);
-                self.foreign.get_or_insert_with(|| shown(&entry.path.to_string_lossy()));
+                self.totals.foreign.get_or_insert_with(|| shown(&entry.path.to_string_lossy()));
             }
         }
         Ok(())

@@ -14,6 +14,7 @@ use rustix::process::{Resource, Rlimit};
 use rustix::thread::{self, UnshareFlags};
 
 use super::{COMMAND, Job, layer};
+use crate::archive::ArchiveLimits;
 use crate::error::{ImageError, Result};
 use crate::paths::remove;
 
@@ -144,7 +145,7 @@ pub(super) fn unpack() -> Result<()> {
     })?;
     rustix::process::chdir(tree).map_err(ImageError::of_disk)?;
     confine().map_err(|error| no_namespace(&error))?;
-    layer::apply_all(layers, Path::new("/"), count)
+    layer::apply_all(layers, Path::new("/"), count, ArchiveLimits::default())
 }
 
 /// Makes the working directory the root of the file system, and this process the root of a new user namespace.

@@ -1,7 +1,8 @@
 //! Tests with crafted layers. The test program is also the child process.
 
 use std::fs;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::io::Seek as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
 use tar::EntryType::{self, Char, Directory, Fifo, Link, Regular, Symlink};
@@ -9,6 +10,7 @@ use tar::{Builder, Header};
 use tempfile::TempDir;
 
 use super::*;
+use crate::archive::ArchiveLimits;
 use crate::paths::children;
 use crate::store::tests::{Blobs, fetch, store};
 
@@ -200,6 +202,49 @@ async fn bad_layer_leaves_nothing() {
         let error = bench.create().await.unwrap_err();
         assert!(error.what.contains(expected) && error.hint.is_some(), "{expected}: {error}");
         assert_eq!((bench.roots().len(), fs::metadata(out).unwrap().nlink()), (0, 1));
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn limits_apply_to_all_layers_together_and_to_folders_without_entries() {
+    let limits = ArchiveLimits { bytes: scrap_schema::unit::Bytes(4), entries: 4 };
+    for (name, text, expected) in [
+        ("a/b/c", "12", ""),
+        ("a/b/c", "123", "layer 2: the files exceed 4"),
+        ("a/b/c/d", "", "more than 4 files"),
+    ] {
+        let files = [(Regular, "a/first", "12"), (Regular, name, text)].map(|item| {
+            let mut file = tempfile::tempfile().unwrap();
+            file.write_all(&layer(&[item])).and_then(|()| file.rewind()).unwrap();
+            file
+        });
+        let tree = tempfile::tempdir().unwrap();
+        let error = layer::apply_all(files.into(), tree.path(), 1, limits).err();
+        let what = error.map(|it| it.what).unwrap_or_default();
+        assert!(what.contains(expected) && what.is_empty() == expected.is_empty(), "{what}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn cap_on_memory_allows_large_files_and_ends_a_layer_that_needs_more() {
+    let large = layer(&[(Regular, "large", &"x".repeat(64 << 20))]);
+    // The attributes of folders stay in memory until the end of their layer.
+    let mut folders = Builder::new(Vec::new());
+    for _ in 0..1024 {
+        append(&mut folders, (Directory, "a", ""), &[("SCHILY.xattr.user.a", &[b'x'; 60 << 10])]);
+    }
+    for (plain, fits) in [(large, true), (folders.into_inner().unwrap(), false)] {
+        let bench = Bench::new(&[zstd::encode_all(&plain[..], 1).unwrap()]).await;
+        let (program, own) = (bench.folder.path().join("capped"), std::env::current_exe().unwrap());
+        let script = format!("#!/bin/sh\nulimit -d 32768; exec '{}' \"$@\"", own.display());
+        fs::write(&program, script).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+        let created = create(&program, &bench.store, &bench.image, &bench.root, BASE, 1).await;
+        let hint = created.as_ref().err().and_then(|it| it.hint.as_deref());
+        assert_eq!(hint.map(|it| it.contains("memory")), (!fits).then_some(true), "{created:?}");
+        assert_eq!(bench.roots().len(), usize::from(fits));
     }
 }
 
