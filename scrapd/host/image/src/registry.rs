@@ -5,9 +5,9 @@
 //!
 //! **Never:** go from HTTPS to HTTP, or put a login, a token or a signed URL into a message.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Cursor};
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures_util::TryStreamExt as _;
 use reqwest::{Client, Response};
@@ -29,6 +29,8 @@ pub struct Registry {
     endpoints: Vec<Endpoint>,
     /// The result of the first [`Registry::resolve`]. Registries limit the number of requests for manifests.
     resolved: OnceLock<(Digest, Vec<u8>)>,
+    /// For each blob, the index of the endpoint that delivers it or is asked next.
+    positions: Mutex<BTreeMap<Digest, usize>>,
 }
 
 impl Registry {
@@ -47,7 +49,12 @@ impl Registry {
         let endpoint = |base| Endpoint::new(client.clone(), reference, base, login.take());
         let mut endpoints: Vec<Endpoint> = endpoints.into_iter().rev().map(endpoint).collect();
         endpoints.reverse();
-        Self { reference: reference.clone(), endpoints, resolved: OnceLock::new() }
+        let (resolved, positions) = Default::default();
+        Self { reference: reference.clone(), endpoints, resolved, positions }
+    }
+
+    fn positions(&self) -> MutexGuard<'_, BTreeMap<Digest, usize>> {
+        self.positions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the base URL of the registry that a reference names.
@@ -89,7 +96,7 @@ impl Registry {
     async fn document(&self, kind: &str, expected: Option<&Digest>) -> Result<(Digest, Vec<u8>)> {
         let tag = || self.reference.tag.clone().unwrap_or_else(|| "latest".to_owned());
         let name = expected.map_or_else(tag, Digest::to_string);
-        self.request(kind, &name, |response: Response| async move {
+        let read = |response: Response| async move {
             let header = response.headers().get("docker-content-digest");
             let stated = header.and_then(|it| it.to_str().ok()?.parse::<Digest>().ok());
             let text = read_body(response).await?;
@@ -106,31 +113,36 @@ impl Registry {
                     .with_hint("try again, and check the mirrors and proxies of this node")),
                 None => Ok((found, text)),
             }
-        })
-        .await
+        };
+        Ok(self.request(0, kind, &name, read).await?.1)
     }
 
-    /// Returns the first response that an endpoint gives and `read` accepts, or the error of the last endpoint.
+    /// Asks the endpoints from the index `first` on. Returns the first response that `read` accepts with the index of
+    /// its endpoint, or the error of the last endpoint.
     async fn request<T, F: Future<Output = Result<T>>>(
         &self,
+        first: usize,
         kind: &str,
         name: &str,
         read: impl Fn(Response) -> F,
-    ) -> Result<T> {
+    ) -> Result<(usize, T)> {
         let mut failure = ImageError::new(format!("{} has no registry", self.reference));
-        for (at, endpoint) in self.endpoints.iter().enumerate() {
+        for (at, endpoint) in self.endpoints.iter().enumerate().skip(first) {
             if endpoint.is_down() && at + 1 < self.endpoints.len() {
                 continue;
             }
-            let error = match async { read(endpoint.get(kind, name).await?).await }.await {
-                Ok(result) => return Ok(result),
-                Err(error) => error,
-            };
-            let what = format!("cannot pull {} from {endpoint}: {error}", self.reference);
-            tracing::debug!("{what}");
-            failure = ImageError { what, ..error };
+            match async { read(endpoint.get(kind, name).await?).await }.await {
+                Ok(result) => return Ok((at, result)),
+                Err(error) => failure = self.failure_of(endpoint, error),
+            }
         }
         Err(failure)
+    }
+
+    fn failure_of(&self, endpoint: &Endpoint, error: ImageError) -> ImageError {
+        let what = format!("cannot pull {} from {endpoint}: {error}", self.reference);
+        tracing::debug!("{what}");
+        ImageError { what, ..error }
     }
 }
 
@@ -141,9 +153,26 @@ impl Source for Registry {
         } else if is_manifest {
             return Ok(Box::pin(Cursor::new(self.document("manifests", Some(digest)).await?.1)));
         }
-        let response = self.request("blobs", &digest.to_string(), |it| async { Ok(it) }).await?;
+        let first = self.positions().get(digest).copied().unwrap_or_default();
+        let (at, response) =
+            self.request(first, "blobs", &digest.to_string(), |it| async { Ok(it) }).await?;
+        self.positions().insert(digest.clone(), at);
         let body = response.bytes_stream().map_err(|error| io::Error::other(error.without_url()));
         Ok(Box::pin(StreamReader::new(body)))
+    }
+
+    fn reject(&self, digest: &Digest, error: ImageError) -> Result<()> {
+        let mut positions = self.positions();
+        let at = positions.remove(digest);
+        let Some((at, endpoint)) = at.and_then(|at| Some((at, self.endpoints.get(at)?))) else {
+            return Err(error);
+        };
+        let failure = self.failure_of(endpoint, error);
+        if at + 1 == self.endpoints.len() {
+            return Err(failure);
+        }
+        positions.insert(digest.clone(), at + 1);
+        Ok(())
     }
 }
 

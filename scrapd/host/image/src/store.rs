@@ -72,6 +72,14 @@ pub trait Source: Sync {
         digest: &Digest,
         is_manifest: bool,
     ) -> impl Future<Output = Result<Reader, ImageError>> + Send;
+
+    /// Records that the content from the last [`Source::open`] of a blob was incomplete or wrong.
+    ///
+    /// # Errors
+    /// Returns the error unless the next call reads from another place.
+    fn reject(&self, _digest: &Digest, error: ImageError) -> Result<(), ImageError> {
+        Err(error)
+    }
 }
 
 impl Store {

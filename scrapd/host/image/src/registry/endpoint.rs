@@ -27,6 +27,17 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
 
 const NETWORK: &str =
     "check that the registry runs, and that this node can reach it and trusts its certificate";
+/// Hints for errors of `rustls`, by a part of their text.
+const TLS: [(&str, &str); 2] = [
+    (
+        "InvalidContentType",
+        "the registry uses no TLS: name its `http://` address in `[registries]` of scrapd.toml on each node",
+    ),
+    (
+        "UnknownIssuer",
+        "copy the certificate of its CA to /usr/local/share/ca-certificates/NAME.crt on each node, and run `update-ca-certificates`",
+    ),
+];
 const OPERATOR: &str = "try again later, or use a mirror";
 
 pub(super) struct Endpoint {
@@ -185,7 +196,7 @@ impl Endpoint {
             ),
             401 | 403 => (
                 "access is denied",
-                "check the name of the image; a private image needs a login for its registry"
+                "check the name of the image; a private image needs a login: `--pull-secret`, or `app.pullSecret`"
                     .into(),
             ),
             404 => ("the image or a part of it is missing", "check its name and its tag".into()),
@@ -218,7 +229,8 @@ async fn in_time<T>(what: &str, step: impl Future<Output = reqwest::Result<T>>) 
         Ok(Err(error)) => ImageError::caused(what, &error.without_url()),
         Err(_) => ImageError::new(format!("{what} within {STALL:?}")),
     };
-    Err(error.with_hint(NETWORK))
+    let hint = TLS.iter().find(|(text, _)| error.what.contains(text));
+    Err(error.with_hint(hint.map_or(NETWORK, |(_, hint)| hint)))
 }
 
 /// Reads a JSON document, with limits for its size and for the total time.

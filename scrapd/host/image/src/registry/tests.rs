@@ -1,10 +1,13 @@
 //! Tests with small registries on the loopback interface.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpSocket};
+use rcgen::{CertifiedKey, KeyPair};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, copy_bidirectional,
+};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::*;
 use crate::store::Image;
@@ -74,14 +77,46 @@ fn content(request: &str) -> String {
     data.map_or(reply(404, "", ""), |data| reply(200, &header, data))
 }
 
-#[expect(deprecated, reason = "`ring` is the only provider, and these tests use no TLS")]
+/// The only certificate that the client trusts.
+static TRUSTED: LazyLock<CertifiedKey<KeyPair>> = LazyLock::new(|| certificate("trusted"));
+
+fn certificate(issuer: &str) -> CertifiedKey<KeyPair> {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, issuer);
+    let signing_key = KeyPair::generate().unwrap();
+    CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key }
+}
+
+/// Starts a proxy that adds TLS to a server. Returns its URL.
+#[expect(deprecated, reason = "`ring` is the only provider")]
+async fn with_tls(server: &Server, key: &CertifiedKey<KeyPair>) -> String {
+    let private = key.signing_key.serialize_der().try_into().unwrap();
+    let config = rustls::ServerConfig::builder_with_provider(
+        rustls::crypto::ring::default_provider().into(),
+    );
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = config.with_single_cert(vec![key.cert.der().clone()], private).unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let target = server.url.replace("http://", "");
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (outer, inner) = (acceptor.accept(stream), TcpStream::connect(target.clone()));
+            tokio::spawn(async { copy_bidirectional(&mut outer.await?, &mut inner.await?).await });
+        }
+    });
+    url
+}
+
+#[expect(deprecated, reason = "`ring` is the only provider")]
 fn registry(tag: &str, endpoints: &[&str], login: Option<&str>) -> Registry {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(TRUSTED.cert.der().clone()).unwrap();
     let tls = rustls::ClientConfig::builder_with_provider(
         rustls::crypto::ring::default_provider().into(),
-    )
-    .with_safe_default_protocol_versions()
-    .unwrap()
-    .with_root_certificates(rustls::RootCertStore::empty());
+    );
+    let tls = tls.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
     let client = Client::builder().tls_backend_preconfigured(tls.with_no_client_auth());
     let client = client.no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let reference = format!("registry.test/team/app{tag}").parse().unwrap();
@@ -177,7 +212,7 @@ async fn pull_passes_over_broken_mirrors_and_waits_only_once() {
 }
 
 #[tokio::test]
-async fn faults_of_the_registry_have_a_message_and_a_hint() {
+async fn fault_has_a_message_and_a_hint_unless_another_endpoint_works() {
     let layer = hash(LAYER.as_bytes()).to_string();
     let wrong = format!("docker-content-digest: {layer}");
     let limit = r#"{"errors":[{"message":"slow\u001b down"}]}"#;
@@ -192,19 +227,23 @@ async fn faults_of_the_registry_have_a_message_and_a_hint() {
         ("/1", reply(302, "location: 1", ""), "redirects more than 10 times"),
         ("/1", String::new(), "no response from"),
         ("/manifests/sha256", reply(200, "", "{}"), "does not match"),
+        (&layer, reply(401, "", ""), "access is denied"),
+        (&layer, reply(429, "", ""), "limits the number of pulls"),
         (&layer, reply(200, "", "linux/wrong"), "does not match the digest"),
         (&layer, reply(200, "", "linux/amd64 and more"), "sent more than 11 bytes"),
         (&layer, reply(200, "", "linux"), "ended after 5 of 11 bytes"),
         (&layer, reply(200, "content-length: 11", "linux"), "the transfer broke off"),
-        (&layer, "HTTP/1.1 200 X\r\n\r\nlinux".to_owned(), "no data arrived"),
+        (&layer, "HTTP/1.1 200 X\r\n\r\nlinux".to_owned(), "only 5 bytes arrived"),
     ];
     let check = async |(part, fault, expected): (&str, String, &str)| {
         let part = part.to_owned();
         let server =
             serve(move |it| if path(it).contains(&part) { fault.clone() } else { content(it) });
-        let error = pull(&[&server.await.url], None).await.unwrap_err();
+        let (faulty, good) = (server.await.url, serve(content).await.url);
+        let error = pull(&[&faulty], None).await.unwrap_err();
         let text = format!("{error} {}", error.hint.as_ref().unwrap());
-        assert!(text.contains(expected), "{expected}: {text}");
+        assert!(text.contains(expected) && text.contains(&faulty), "{expected}: {text}");
+        pull(&[&faulty, &good], None).await.expect(expected);
     };
     futures_util::future::join_all(cases.map(check)).await;
 }
@@ -217,6 +256,25 @@ async fn registry_that_is_off_is_named() {
     let url = format!("http://{}", socket.local_addr().unwrap());
     let error = pull(&[&url], None).await.unwrap_err();
     assert!(error.what.contains(&url) && error.what.contains("refused"), "{error}");
+}
+
+#[tokio::test]
+async fn registry_with_tls_needs_a_trusted_certificate() {
+    let server = serve(content).await;
+    let plain = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let without_tls = format!("https://{}", plain.local_addr().unwrap());
+    tokio::spawn(async move {
+        let (mut stream, _) = plain.accept().await?;
+        stream.write_all(reply(400, "", "").as_bytes()).await?;
+        stream.read_to_end(&mut Vec::new()).await
+    });
+    let stranger = with_tls(&server, &certificate("other")).await;
+    for (url, hint) in [(stranger, "update-ca-certificates"), (without_tls, "[registries]")] {
+        let error = pull(&[&url], None).await.unwrap_err();
+        assert!(error.hint.as_ref().unwrap().contains(hint), "{error}");
+    }
+    assert_eq!(server.count("GET"), 0);
+    pull(&[&with_tls(&server, &TRUSTED).await], None).await.unwrap();
 }
 
 #[test]

@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use scrap_schema::image::Digest;
 use serde::Deserialize as _;
 use tokio::io::AsyncReadExt as _;
+use tokio::time::{Instant, timeout_at};
 
 use super::{CHUNK, Image, Reader, Source, Store, if_present};
 use crate::archive::ArchiveLimits;
@@ -18,6 +19,8 @@ use crate::manifest::{
 
 /// Time after which a source without progress counts as failed.
 pub(crate) const STALL: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 60 });
+/// Number of bytes that count as progress. Otherwise a source could keep a download open for years.
+const PROGRESS_MIN: usize = 16 << 10;
 /// Number of layers that are downloaded at once.
 const PARALLEL: usize = 3;
 
@@ -31,6 +34,13 @@ enum Found {
     NoConfig(Digest),
     /// The image is known. Its layers, which have these sizes, can be missing.
     Described(Image, BTreeMap<Digest, u64>),
+}
+
+/// The result of one attempt to download a blob.
+enum Received {
+    Stored,
+    /// The source has failed. Contains the reason and a hint.
+    Faulty(String, &'static str),
 }
 
 impl Store {
@@ -135,29 +145,45 @@ impl Store {
         size: Option<u64>,
         report: &(dyn Fn(u64) + Sync),
     ) -> Result<()> {
-        let (claim, limit) = (self.claim(digest), size.unwrap_or(JSON_MAX));
+        let claim = self.claim(digest);
         let _download = claim.lock().await;
         let (store, name) = (self.clone(), digest.clone());
         if blocking(move || store.present(&name)).await?.is_some() {
-            report(limit);
+            report(size.unwrap_or(JSON_MAX));
             return Ok(());
         }
-        let mut reader = source.open(digest, is_manifest).await?;
-        let failed = |why: String, hint| {
-            ImageError::new(format!("cannot download {digest}: {why}")).with_hint(hint)
-        };
-        let store = self.clone();
+        loop {
+            let reader = source.open(digest, is_manifest).await?;
+            match self.receive_blob(reader, digest, size, report).await? {
+                Received::Stored => return Ok(()),
+                Received::Faulty(why, hint) => {
+                    let error = ImageError::new(format!("cannot download {digest}: {why}"));
+                    source.reject(digest, error.with_hint(hint))?;
+                }
+            }
+        }
+    }
+
+    /// Verifies and stores a blob. Only a failure of the disk is an error.
+    async fn receive_blob(
+        &self,
+        mut reader: Reader,
+        digest: &Digest,
+        size: Option<u64>,
+        report: &(dyn Fn(u64) + Sync),
+    ) -> Result<Received> {
+        let (store, limit) = (self.clone(), size.unwrap_or(JSON_MAX));
         let (mut partial, mut file) =
             blocking(move || store.partial().map_err(ImageError::of_disk)).await?;
         loop {
-            let chunk = read_chunk(&mut reader).await.map_err(|it| failed(it.what, RETRY))?;
-            if chunk.is_empty() {
-                break;
-            } else if partial.size + chunk.len() as u64 > limit {
-                return Err(failed(
-                    format!("the source sent more than {limit} bytes"),
-                    OTHER_SOURCE,
-                ));
+            let chunk = match read_chunk(&mut reader).await {
+                Ok(chunk) if chunk.is_empty() => break,
+                Ok(chunk) => chunk,
+                Err(error) => return Ok(Received::Faulty(error.what, RETRY)),
+            };
+            if partial.size + chunk.len() as u64 > limit {
+                let why = format!("the source sent more than {limit} bytes");
+                return Ok(Received::Faulty(why, OTHER_SOURCE));
             }
             (partial, file) = blocking(move || {
                 partial.append(&file, &chunk).map_err(ImageError::of_disk)?;
@@ -167,12 +193,15 @@ impl Store {
             report(partial.size);
         }
         if size.is_some_and(|size| partial.size < size) {
-            return Err(failed(format!("it ended after {} of {limit} bytes", partial.size), RETRY));
+            let why = format!("it ended after {} of {limit} bytes", partial.size);
+            return Ok(Received::Faulty(why, RETRY));
         } else if partial.digest() != *digest {
-            return Err(failed("the content does not match the digest".to_owned(), OTHER_SOURCE));
+            let why = "the content does not match the digest".to_owned();
+            return Ok(Received::Faulty(why, OTHER_SOURCE));
         }
         let store = self.clone();
-        blocking(move || store.commit(&partial).map_err(ImageError::of_disk)).await
+        blocking(move || store.commit(&partial).map_err(ImageError::of_disk)).await?;
+        Ok(Received::Stored)
     }
 }
 
@@ -180,12 +209,17 @@ impl Store {
 async fn read_chunk(reader: &mut Reader) -> Result<Vec<u8>> {
     let mut chunk = Vec::with_capacity(usize::try_from(CHUNK).unwrap_or_default());
     let mut reader = reader.take(CHUNK);
+    let (mut counted, mut deadline) = (0, Instant::now() + STALL);
     loop {
-        match tokio::time::timeout(STALL, reader.read_buf(&mut chunk)).await {
+        match timeout_at(deadline, reader.read_buf(&mut chunk)).await {
             Ok(Ok(0)) => return Ok(chunk),
-            Ok(Ok(_)) => (),
+            Ok(Ok(_)) if chunk.len() - counted < PROGRESS_MIN => (),
+            Ok(Ok(_)) => (counted, deadline) = (chunk.len(), Instant::now() + STALL),
             Ok(Err(error)) => return Err(ImageError::caused("the transfer broke off", &error)),
-            Err(_) => return Err(ImageError::new(format!("no data arrived for {STALL:?}"))),
+            Err(_) => {
+                let arrived = chunk.len() - counted;
+                return Err(ImageError::new(format!("only {arrived} bytes arrived in {STALL:?}")));
+            }
         }
     }
 }

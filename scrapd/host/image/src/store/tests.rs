@@ -208,6 +208,27 @@ async fn running_fetch_survives_a_prune_and_leaves_no_partial_file_when_dropped(
     }
 }
 
+#[tokio::test]
+async fn fetch_ends_when_its_source_sends_single_bytes() {
+    struct Slow(Blobs, Digest);
+    impl Source for Slow {
+        async fn open(&self, digest: &Digest, _: bool) -> Result<Reader, ImageError> {
+            if *digest != self.1 {
+                return self.0.open(digest, false).await;
+            }
+            let bytes = futures_util::stream::unfold((), async |()| {
+                tokio::time::sleep(STALL / 10).await;
+                Some((io::Result::Ok(&b"x"[..]), ()))
+            });
+            Ok(Box::pin(tokio_util::io::StreamReader::new(bytes)))
+        }
+    }
+    let ((_folder, store), mut blobs, layer) = (store(), Blobs::default(), [b'x'; 1000]);
+    let image = blobs.image("linux/amd64", &[layer]);
+    let error = fetch(&store, &Slow(blobs, hash(&layer)), &image).await.unwrap_err();
+    assert!(error.what.contains("bytes arrived in") && partial_files(&store) == 0, "{error}");
+}
+
 #[test]
 fn open_removes_partial_files() {
     let (folder, store) = store();
