@@ -2,6 +2,7 @@
 //! the test moves into the network of the client, a computer beside the nodes, so that it reaches what a client
 //! reaches. Nothing is left when a test ends.
 
+pub mod docker;
 pub mod leftovers;
 pub mod single_instance_check;
 pub mod template;

@@ -8,6 +8,7 @@ mod apps;
 mod backups;
 mod by_hand;
 mod chaos;
+mod docker;
 mod faults;
 mod files;
 mod full;
