@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use scrap_schema::api::GrainState;
 use scrap_tests::platform::Lab;
 use scrap_tests::platform::web_site::policy;
@@ -34,7 +35,16 @@ pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<
     let newer = request(lab, "notes", "notes.txt").await?;
     lab.ctl(&["update", "notes", "--undo", "--yes"]).await?;
     assert_eq!([release(lab).await?, request(lab, "notes", "notes.txt").await?], ["\n", "first"]);
-    let kept = lab.api.grain("notes").await?.status.snapshots.pop().unwrap().guid.to_string();
+    let kept = lab
+        .api
+        .grain("notes")
+        .await?
+        .status
+        .snapshots
+        .pop()
+        .context("no snapshot")?
+        .guid
+        .to_string();
     assert_eq!(
         lab.ctl(&["pull", &format!("notes@{kept}:/volumes/pages/notes.txt"), "-"]).await?,
         newer
@@ -52,7 +62,7 @@ async fn release(lab: &Lab) -> anyhow::Result<String> {
 
 /// No client may reach the broken version.
 async fn undo_broken_update(lab: &Lab) -> anyhow::Result<()> {
-    let address = lab.api.grain("notes").await?.status.address.unwrap();
+    let address = lab.api.grain("notes").await?.status.address.context("it has no address")?;
     let watch = async {
         let script = format!(
             "until curl -s -m 1 http://{address}/notes.txt | grep damaged; do sleep 0.2; done"

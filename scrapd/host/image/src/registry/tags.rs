@@ -32,7 +32,7 @@ impl Registry {
                 let page: Page = parse(read_body(response).await?.as_slice(), "its list of tags")?;
                 Ok((page.tags.unwrap_or_default(), has_more))
             };
-            let (page, has_more) = self.request("tags", &query, read).await?;
+            let (_, (page, has_more)) = self.request(0, "tags", &query, read).await?;
             let is_plain = |tag: &&String| {
                 tag.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
             };
