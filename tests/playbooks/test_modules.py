@@ -80,7 +80,9 @@ def test_apply_sends_manifests_as_documents(scrapctl: Callable[[str], Scrapctl])
 def test_apply_passes_variables_and_hides_them(scrapctl: Callable[[str], Scrapctl]) -> None:
     """The values are neither arguments nor part of the result."""
     variables = {"A": "hush $HOME", "B": 8080, "C": True, "D": None}
-    script = '[ "$A|$B|$C|${D-unset}" = \'hush $HOME|8080|true|\' ] && echo "wrong size $A" >&2; exit 2'
+    script = (
+        '[ "$A|$B|$C|${D-unset}" = \'hush $HOME|8080|true|\' ] && echo "wrong size $A" >&2; exit 2'
+    )
     fake = scrapctl(script)
     result = run("apply", fake, src="compose.yaml", variables=variables)
     assert result["msg"].startswith("wrong size")
