@@ -104,6 +104,10 @@ fn statement(text: &str, is_raw: bool) -> Result<(&str, Option<String>, &str), &
             character if character == quote => break,
             '\\' => match (chars.next().unwrap_or_default(), quote) {
                 (character, _) if character == quote => value.push(quote),
+                ('a', '"') => value.push('\x07'),
+                ('b', '"') => value.push('\x08'),
+                ('f', '"') => value.push('\x0c'),
+                ('v', '"') => value.push('\x0b'),
                 ('n', '"') => value.push('\n'),
                 ('r', '"') => value.push('\r'),
                 ('t', '"') => value.push('\t'),
