@@ -20,6 +20,7 @@ mod limits;
 mod names;
 mod planted;
 mod share;
+mod stacks;
 mod story;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
