@@ -144,6 +144,9 @@ impl Reader<'_> {
         yaml::parse(&text, &source, &mut self.budget).unwrap_or_else(|(line, message)| {
             let hint = match message.as_str() {
                 TOO_LARGE => SPLIT_UP,
+                _ if text.contains('\u{a0}') => {
+                    "replace the no-break spaces (U+00A0) of the file, which look like spaces"
+                }
                 _ => "check the indentation and the quotes in this line and above it",
             };
             self.refuse(&Node::at(&source, line), &format!("invalid YAML: {message}"), hint);

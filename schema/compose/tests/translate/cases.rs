@@ -148,6 +148,7 @@ pub(crate) const REFUSALS: &[(&str, &str)] = &[
     ("enviroment: []", "unknown key `enviroment` [did you mean `environment`?]"),
     ("image: y", "the key `image` is already in line 3"),
     ("user: a: b", "invalid YAML"),
+    ("user:\u{a0}a", "no-break spaces"),
     ("user: ${A B}", "`$$` for a dollar sign"),
     ("user: &a [*a]", "alias"),
     ("devices: [/dev/dri]", "devices of the node"),
