@@ -1,5 +1,5 @@
-//! The examples `site` and `book` of the documentation, with real nginx, PHP, PostgreSQL and Redis from a registry in the
-//! lab. `images/build` makes their images.
+//! The examples `site` and `book` of the documentation, with real nginx, PHP, PostgreSQL and Redis from a registry in
+//! the lab. `images/build` makes their images.
 
 use std::collections::BTreeSet;
 use std::path::Path;

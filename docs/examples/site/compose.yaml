@@ -1,4 +1,4 @@
-# One service: nginx without root serves the folder `html`. `scrapctl apply -f compose.yaml` makes the grain `site` of it.
+# One service: nginx without root serves the folder `html`. `scrapctl apply -f compose.yaml` makes the grain `site`.
 services:
   web:
     image: nginxinc/nginx-unprivileged:stable
