@@ -33,6 +33,7 @@ mod contained_tests {
         failed_service_restarts_alone
         service_that_cannot_start_fails_the_application
         exec_runs_in_the_service_and_ends_with_its_client
+        exec_has_the_status_of_a_shell_when_its_program_cannot_start
         service_has_its_limits_and_permissions
     }
 }
@@ -413,6 +414,24 @@ async fn exec_runs_in_the_service_and_ends_with_its_client() {
     wait_until(async || bench.shell("", "ps").await.contains("sleep 777")).await;
     drop(sleeper);
     wait_until(async || !bench.shell("", "ps").await.contains("sleep 777")).await;
+    bench.stop().await;
+}
+
+async fn exec_has_the_status_of_a_shell_when_its_program_cannot_start() {
+    let bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+    bench.start_and_wait(1).await;
+    bench.shell("one", "touch /bin/text /dev/shm/text").await;
+    for (words, status) in [
+        (&["absent"][..], 127),
+        (&["/bin/absent"], 127),
+        (&["text"], 126),
+        (&["dev/shm/text"], 126),
+        (&["sh", "-c", "exit 255"], 255),
+    ] {
+        let command = [&[PROGRAM, "service", "exec", "one", "--"], words].concat();
+        let (text, code) = bench.lxc.run_inside(&command).await;
+        assert_eq!(code, Some(status), "{words:?}: {text}");
+    }
     bench.stop().await;
 }
 

@@ -111,7 +111,7 @@ async fn container_cannot_modify_host() {
         "unshare -U true",
         "test $(head -c 1 /proc/kcore | wc -c) = 1",
         "cat /proc/kmsg",
-        "echo 99999999 > /sys/fs/cgroup/memory.max",
+        "cd /sys/fs/cgroup; [ -e memory.max ] && f=memory.max || f=memory/memory.limit_in_bytes; echo 99999999 >$f",
         "ls /proc/1/cwd/../../../../../home/.",
         "cat /etc/shadow",
     ] {

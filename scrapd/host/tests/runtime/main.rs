@@ -19,6 +19,8 @@ mod jail;
 mod limits;
 #[cfg(target_os = "linux")]
 mod lxc;
+#[cfg(target_os = "linux")]
+mod nested;
 mod process;
 
 /// Returns the path of a program of the package `scrapd`. Cargo puts it above the folder of the tests.
