@@ -6,6 +6,8 @@
 #[cfg(target_os = "linux")]
 mod backups;
 #[cfg(target_os = "linux")]
+mod image;
+#[cfg(target_os = "linux")]
 mod launch;
 #[cfg(target_os = "linux")]
 mod moves;
@@ -23,7 +25,7 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 6] = ["stream", "increment", "migrate", "launch", "many", "backup"];
+const ALL: [&str; 7] = ["stream", "increment", "migrate", "launch", "many", "backup", "image"];
 
 /// Returns the median.
 #[cfg(target_os = "linux")]
@@ -68,6 +70,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
     use scrap_tests::platform::web_site::{NETWORK, WebServer, policy};
     use scrap_tests::platform::{Lab, LabSpec, NAMES, SOON, template};
 
+    if name == "image" {
+        return image::image().await;
+    }
     let kinds: &[WebServer] = match name {
         "many" | "backup" => &[WebServer::Busybox],
         "launch" => &[WebServer::Busybox, WebServer::Nginx],
