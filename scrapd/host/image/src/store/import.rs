@@ -65,6 +65,12 @@ impl Store {
             |digest: &Digest| blobs.get(digest).map(|it| it.path.clone()).unwrap_or_default();
         let (needed, is_complete) = reachable(&image, path).map_err(ImageError::of_disk)?;
         if !is_complete {
+            // An invalid manifest also counts as incomplete.
+            let document = File::open(path(&image)).ok().and_then(|it| parse(it, &image).ok());
+            document
+                .filter(|it: &Document| it.manifests.is_none())
+                .map(Document::into_parts)
+                .transpose()?;
             return Err(unusable("a blob of its image is missing or does not match its digest"));
         }
         let _claims: Vec<_> = needed.iter().map(|digest| self.claim(digest)).collect();

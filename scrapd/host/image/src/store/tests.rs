@@ -298,10 +298,12 @@ fn import_of_a_bad_archive_leaves_nothing() {
     let ((folder, store), mut blobs) = (store(), Blobs::default());
     let [one, two] = ["one", "two"].map(|layer| blobs.image("linux/amd64", &[layer]));
     blobs.all.insert(hash(b"two"), b"changed".into());
+    let tall = blobs.image("linux/amd64", &["one"; 257]);
     let mut cut = pack(&blobs.layout(&[&one]));
     cut.get_mut().truncate(513);
     for (archive, expected) in [
         (pack(&blobs.layout(&[&one, &two])), "it has 2 images"),
+        (pack(&blobs.layout(&[&tall])), "at most 256 layers"),
         (pack(&blobs.layout(&[&two])), "missing or does not match"),
         (pack(&saved_by_docker(&[0; 1024], &hash(b"other"))), "does not match its digest"),
         (pack(&[("etc/passwd".into(), vec![])]), "no file `manifest.json`"),
