@@ -140,14 +140,20 @@ pub(super) async fn request(lab: &Lab, grain: &str, path: &str) -> anyhow::Resul
     lab.sh("client", &format!("curl -fsS -m 20 http://{address}/{path}")).await
 }
 
+/// Starts a registry with `busybox:1.37`.
 pub(super) async fn start_registry(folder: &Path) -> anyhow::Result<Child> {
+    let registry = start_empty_registry(folder).await?;
+    sh(folder, PUSH).await?;
+    Ok(registry)
+}
+
+pub(super) async fn start_empty_registry(folder: &Path) -> anyhow::Result<Child> {
     std::fs::write(folder.join("registry.yaml"), REGISTRY)?;
     let mut command = Command::new("docker-registry");
     command.args(["serve", "registry.yaml"]).current_dir(folder).kill_on_drop(true);
     let registry = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let listens = async || Ok(tokio::net::TcpStream::connect("127.0.0.1:5000").await.ok());
     wait_for(SOON, "the registry listens", listens).await?;
-    sh(folder, PUSH).await?;
     Ok(registry)
 }
 

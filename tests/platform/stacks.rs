@@ -2,30 +2,25 @@
 //! the lab. `images/build` makes their images.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
 use scrap_schema::api::GrainState;
 use scrap_schema::time::Timestamp;
-use scrap_tests::cluster::{now, wait_for};
+use scrap_tests::cluster::now;
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
 use scrap_tests::platform::writer::Writer;
 use scrap_tests::platform::{Lab, LabSpec, SOON};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 const TESTS: &str = env!("CARGO_MANIFEST_DIR");
-/// The nodes of a lab ask this port of its client instead of `docker.io`.
-const REGISTRY: &str =
-    "version: 0.1\nstorage: {filesystem: {rootdirectory: blobs}}\nhttp: {addr: ':5000'}\n";
 /// The address of the grain of an example is 10.99.1.20.
 const HOST: u8 = 20;
 
 #[tokio::test]
 #[ignore = "needs lab"]
-async fn book_keeps_its_entries_in_a_move_and_a_power_cut() -> anyhow::Result<()> {
+async fn book_keeps_its_entries_in_updates_a_move_and_a_power_cut() -> anyhow::Result<()> {
     let mut book = Example::start("book", LabSpec::default(), 2).await?;
     book.apply().await?;
     let writer = Writer::start(&book.site, 0);
@@ -34,8 +29,7 @@ async fn book_keeps_its_entries_in_a_move_and_a_power_cut() -> anyhow::Result<()
     assert!(page.starts_with("Guest book\npage "), "{page}");
     check_local_port(&book).await?;
     check_refusal_without_variables(&book).await?;
-
-    // Steps that pull images belong here. The registry also has `postgres:15.1` and `postgres:16`.
+    update(&book, &writer).await?;
 
     book.lab.wait_for_copies("book", 2).await?;
     book.registry.kill().await?;
@@ -83,7 +77,7 @@ impl Example {
         let lab = Lab::start(spec).await?;
         lab.apply(&format!("{NETWORK}---\n{}", policy(copies))).await?;
         let folder = tempfile::tempdir()?;
-        let registry = start_registry(folder.path()).await?;
+        let registry = super::apps::start_empty_registry(folder.path()).await?;
         run(Command::new(&build).arg("127.0.0.1:5000")).await?;
         let original = format!("{TESTS}/../docs/examples/{name}");
         run(Command::new("cp").args(["-a", &original]).arg(folder.path())).await?;
@@ -133,6 +127,30 @@ async fn lost_entries(book: &Example, writer: &Writer) -> anyhow::Result<Vec<(u6
     Ok(lost)
 }
 
+/// Applies a version that deletes all entries and ends, a new major version of the database, and a good version.
+async fn update(book: &Example, writer: &Writer) -> anyhow::Result<()> {
+    let (file, server) = (book.file("compose.yaml"), "php -S 0.0.0.0:8080 /srv/index.php");
+    let original = std::fs::read_to_string(&file)?;
+    let damage = "php -r \"(new PDO('pgsql:host=db;dbname=book', 'book', getenv('DB_PASSWORD')))\
+                  ->exec('DELETE FROM entries'); echo 'all deleted', PHP_EOL; exit(1);\"";
+    for (old, new, error) in [
+        (server, damage, Some("all deleted")),
+        ("postgres:15", "postgres:16", Some("PostgreSQL 16 with data of PostgreSQL 15")),
+        ("postgres:15", "postgres:15.1", None),
+    ] {
+        std::fs::write(&file, original.replace(old, new))?;
+        let failure = book.apply().await.err().map(|error| format!("{error:#}"));
+        assert_eq!(failure.is_some(), error.is_some(), "{failure:?}");
+        assert!(
+            failure.clone().unwrap_or_default().contains(error.unwrap_or_default()),
+            "{failure:?}"
+        );
+        assert_eq!(lost_entries(book, writer).await?, []);
+    }
+    assert_eq!(book.exec("db", &["sh", "-c", "echo $PG_VERSION"]).await?, "15.1\n");
+    Ok(())
+}
+
 /// Cuts the power of the owner. Only entries within the reported loss may be missing, and none that the copies had.
 async fn cut_power(book: &Example, writer: &Writer) -> anyhow::Result<()> {
     let (lab, copied) = (&book.lab, now());
@@ -174,16 +192,6 @@ async fn check_refusal_without_variables(book: &Example) -> anyhow::Result<()> {
     let refused = book.apply().await.err().context("the project is applied without `.env`")?;
     assert!(format!("{refused:#}").contains("lose their values: `DB_PASSWORD`"), "{refused:#}");
     Ok(std::fs::rename(book.file("away"), book.file(".env"))?)
-}
-
-async fn start_registry(folder: &Path) -> anyhow::Result<Child> {
-    std::fs::write(folder.join("registry.yaml"), REGISTRY)?;
-    let mut command = Command::new("docker-registry");
-    command.args(["serve", "registry.yaml"]).current_dir(folder).kill_on_drop(true);
-    let registry = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    let listens = async || Ok(TcpStream::connect("127.0.0.1:5000").await.ok());
-    wait_for(SOON, "the registry listens", listens).await?;
-    Ok(registry)
 }
 
 /// Runs a program in the network of this thread, and returns its output.

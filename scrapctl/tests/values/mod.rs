@@ -76,29 +76,7 @@ pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
 
 /// Returns a grain that runs on ada and has a copy on bob.
 pub(crate) fn grain(of: &str) -> GrainView {
-    let spec = GrainSpec {
-        backup: None,
-        template: Template::Process,
-        app: None,
-        command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
-        env: BTreeMap::new(),
-        secrets: Vec::new(),
-        resources: scrap_schema::spec::Resources {
-            cpu: MilliCpu(500),
-            memory: Bytes(256 * MIB),
-            disk: Bytes(1 << 30),
-            ..scrap_schema::spec::Resources::default()
-        },
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        egress: Egress::default_rules(),
-        health: None,
-        policy: Policy::standard_name(),
-        placement: scrap_schema::spec::Placement::default(),
-        stop: scrap_schema::spec::Stop::default(),
-        running: true,
-    };
+    let spec = grain_spec();
     let status = GrainStatus {
         backups: Vec::new(),
         state: GrainState::Running,
@@ -380,5 +358,31 @@ pub(crate) fn orphan() -> OrphanView {
         kept: ago(80_000),
         missing: false,
         operation: None,
+    }
+}
+
+fn grain_spec() -> GrainSpec {
+    GrainSpec {
+        backup: None,
+        template: Template::Process,
+        app: None,
+        command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
+        env: BTreeMap::new(),
+        secrets: Vec::new(),
+        resources: scrap_schema::spec::Resources {
+            cpu: MilliCpu(500),
+            memory: Bytes(256 * MIB),
+            disk: Bytes(1 << 30),
+            ..scrap_schema::spec::Resources::default()
+        },
+        network: None,
+        second_network: None,
+        ingress: Vec::new(),
+        egress: Egress::default_rules(),
+        health: None,
+        policy: Policy::standard_name(),
+        placement: scrap_schema::spec::Placement::default(),
+        stop: scrap_schema::spec::Stop::default(),
+        running: true,
     }
 }

@@ -17,6 +17,7 @@ mod battery;
 mod change;
 mod child_datasets;
 mod facts;
+mod grain_spec;
 mod grains;
 mod items;
 mod maintenance;
@@ -89,6 +90,10 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
     let outcome = dispatch(&mut change, &proposal.command);
     if may_end_mixed_operation && outcome.is_ok() {
         versions::end_mixed_operation(&mut change);
+    }
+    for grain in change.changed_grains() {
+        // This fails only for a grain that was removed.
+        let _ = updates::repeat_restore(&mut change, grain);
     }
     grains::restart_outdated(&mut change);
     debug_assert!(
@@ -188,7 +193,7 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         }
         Command::UpdateGrain { grain, if_index, labels, annotations, spec } => {
             let operation = change.operation_id(*grain);
-            grains::update(change, (*grain, operation), *if_index, labels, annotations, spec)
+            grain_spec::update(change, (*grain, operation), *if_index, labels, annotations, spec)
         }
         Command::TrashGrain { grain, if_index, keep_until } => {
             grains::trash(change, *grain, *if_index, *keep_until)

@@ -29,6 +29,7 @@ use crate::mutant::{self, Mutant};
 
 mod addresses;
 mod app;
+mod app_versions;
 mod backups;
 mod grain;
 mod key;

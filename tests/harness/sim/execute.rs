@@ -204,22 +204,23 @@ impl Sim {
         machine.failed.insert(lock, ActionFailure { attempts, retry_at, why: error });
     }
 
+    fn demote(&mut self, at: usize, grain: GrainId, epoch: Epoch) -> Effect {
+        let dataset = self.dataset(at, grain)?;
+        if dataset.writes_since_snapshot() > 0 {
+            return Err("the dataset has writes since its last snapshot".to_owned());
+        }
+        (dataset.role, dataset.epoch) = (DatasetRole::Standby, epoch);
+        self.machines[at].dirty.remove(&grain);
+        Ok(())
+    }
+
     /// Applies the effect of an action.
     fn apply_action(&mut self, at: usize, running: RunningAction) -> Effect {
         let RunningAction { action, started, new_writes, copies, .. } = running;
         match action {
             HostAction::Create { grain, epoch } => self.create_dataset(at, grain, epoch),
             HostAction::Promote { grain, epoch } => self.promote(at, grain, epoch),
-            HostAction::Demote { grain, epoch } => {
-                let dataset = self.dataset(at, grain)?;
-                if dataset.writes_since_snapshot() > 0 {
-                    return Err("the dataset has writes since its last snapshot".to_owned());
-                }
-                dataset.role = DatasetRole::Standby;
-                dataset.epoch = epoch;
-                self.machines[at].dirty.remove(&grain);
-                Ok(())
-            }
+            HostAction::Demote { grain, epoch } => self.demote(at, grain, epoch),
             HostAction::Orphan { .. }
             | HostAction::RestoreOrphan { .. }
             | HostAction::Discard { .. }

@@ -86,15 +86,19 @@ impl Sim {
         Ok(())
     }
 
+    /// Runs a command if another module has it.
+    fn run_command_of_topic(&mut self, parts: &[&str]) -> Result<bool> {
+        Ok(self.run_fault_command(parts)?
+            || self.run_name_command(parts)?
+            || self.run_battery_command(parts)?
+            || self.run_backup_command(parts)?
+            || self.run_update_command(parts)?)
+    }
+
     /// Runs a command of a script, without its time.
     pub(super) fn run_command(&mut self, text: &str) -> Result<()> {
         let parts: Vec<&str> = text.split_whitespace().collect();
-        if self.run_fault_command(&parts)?
-            || self.run_name_command(&parts)?
-            || self.run_battery_command(&parts)?
-            || self.run_backup_command(&parts)?
-            || self.run_update_command(&parts)?
-        {
+        if self.run_command_of_topic(&parts)? {
             return Ok(());
         }
         match parts.as_slice() {

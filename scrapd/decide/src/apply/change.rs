@@ -123,6 +123,12 @@ impl StateChange<'_> {
         OperationId(time | (grain.0 & 0x7fff) << 64 | u128::from(self.index))
     }
 
+    /// Returns the grains that this entry has changed or removed.
+    pub(super) fn changed_grains(&self) -> Vec<GrainId> {
+        let grain = |key: &Key| if let Key::Grain(grain) = key { Some(*grain) } else { None };
+        self.changed_rows.iter().filter_map(grain).collect()
+    }
+
     /// Returns the ids of the grains that meet a condition.
     pub(crate) fn grain_ids(&self, condition: impl Fn(&Grain) -> bool) -> Vec<GrainId> {
         self.cluster.grains.values().filter(|grain| condition(grain)).map(|it| it.id).collect()

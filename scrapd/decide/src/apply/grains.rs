@@ -1,4 +1,4 @@
-//! Commands of users about grains: create, change, and the trash.
+//! Commands of users about grains: create, and the trash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +7,19 @@ use scrap_schema::command::GrainDefinition;
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, Work};
-use scrap_schema::spec::{GrainSpec, Labels};
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::time::Timestamp;
 
 use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
-use super::policies::shortens_limit_of_copies;
-use super::{app_data, secrets, updates};
+use super::{app_data, secrets};
 use crate::cluster::{
     AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
 };
 use crate::refusal::Refusal;
-use crate::rules::{changes_needing_restart, has_changed_owner, may_run};
+use crate::rules::{has_changed_owner, may_run};
 
 /// Adds a new grain. Refuses a name or id that is taken, and an unknown policy or secret.
 pub(super) fn insert(
@@ -89,7 +88,7 @@ pub(super) fn insert(
     Ok(())
 }
 
-fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusal> {
+pub(super) fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result<(), Refusal> {
     if change.cluster.policies.contains_key(&spec.policy) {
         Ok(())
     } else {
@@ -172,63 +171,6 @@ pub(super) fn create(
     Ok(Outcome::Grain { grain: id, operation: Some(operation) })
 }
 
-/// Changes a grain. `operation` is the id for the update that another version of an application needs.
-pub(super) fn update(
-    change: &mut StateChange<'_>,
-    (id, operation): (GrainId, OperationId),
-    if_index: Option<u64>,
-    labels: &Labels,
-    annotations: &Labels,
-    spec: &GrainSpec,
-) -> Result<Outcome, Refusal> {
-    let index = change.index;
-    let grain = change.grain(id)?;
-    not_trashed(grain)?;
-    unchanged_since("grain", &grain.name, grain.modified, if_index)?;
-    let wanted = spec;
-    let (spec, version) = updates::split(change.cluster, grain, wanted)?;
-    let spec = &spec;
-    let is_same =
-        grain.labels == *labels && grain.annotations == *annotations && grain.spec == *spec;
-    if is_same && version.is_none() {
-        return Ok(Outcome::Unchanged);
-    }
-    known_policy(change, spec)?;
-    secrets::require_secrets(change, &wanted.secrets)?;
-    let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
-    let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
-    let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
-    let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
-    let grain = change.grain_mut(id)?;
-    allocation.write_to(grain);
-    if shortens {
-        grain.mark_as_behind(&grain.receivers());
-    }
-    if grain.spec != *spec {
-        grain.generation = grain.generation.saturating_add(1);
-    }
-    grain.labels = labels.clone();
-    grain.annotations = annotations.clone();
-    let replaced = std::mem::replace(&mut grain.spec, spec.clone());
-    grain.modified = index;
-    grain.needs_restart |= restarts;
-    let name = &grain.name;
-    let message = match (restarts && grain.should_run(), grain.is_free()) {
-        (true, true) => format!("grain {name} was changed and restarts to apply the change"),
-        (true, false) => {
-            format!("grain {name} was changed and restarts when its current operation has ended")
-        }
-        (false, _) => format!("grain {name} was changed"),
-    };
-    change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
-    app_data::remove_unused_secrets(change, replaced.app.and_then(|app| app.secret).as_slice());
-    let operation = version.is_some().then_some(operation);
-    if let Some((operation, version)) = operation.zip(version) {
-        updates::start(change, id, operation, version)?;
-    }
-    Ok(Outcome::Grain { grain: id, operation })
-}
-
 pub(super) fn trash(
     change: &mut StateChange<'_>,
     id: GrainId,
@@ -295,13 +237,7 @@ fn drop_unfinished_clone(
 
 /// Restarts running grains that lack a change of their spec, as soon as nothing else works on them.
 pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
-    let changed_rows = change.changed_rows.iter().filter_map(|key| {
-        let Key::Grain(grain) = key else { return None };
-        Some(*grain)
-    });
-    for id in changed_rows.collect::<Vec<_>>() {
-        // This fails only for a grain that was removed.
-        let _ = updates::repeat_restore(change, id);
+    for id in change.changed_grains() {
         if let Some(grain) = change.cluster.grains.get_mut(&id)
             && grain.needs_restart
             && grain.is_free()

@@ -10,7 +10,7 @@ use scrap_schema::spec::Labels;
 use scrap_schema::time::Timestamp;
 
 use super::change::StateChange;
-use super::{backups, grains, networks, nodes, objects, operations, policies};
+use super::{backups, grain_spec, grains, networks, nodes, objects, operations, policies};
 use crate::cluster::{Cluster, Grain, Outcome};
 use crate::refusal::{IS_RENAMED, Refusal};
 
@@ -146,7 +146,7 @@ fn grain(
         let outcome = grains::create(change, new_id, operation, definition)?;
         return Ok(result("Grain", &definition.name, false, &outcome, Some(operation)));
     };
-    let outcome = grains::update(
+    let outcome = grain_spec::update(
         change,
         (id, operation),
         None,

@@ -102,12 +102,11 @@ impl Blocked {
     pub fn hint(&self, cluster: &Cluster) -> Option<String> {
         let name = self.command_argument(cluster);
         let named = |name: &str| cluster.grains.values().find(|it| it.name.as_str() == name);
+        let confirm = |owner| Some(self.confirmation(cluster, owner));
         match &self.reason {
             BlockedReason::NoPlace { .. } => Some(place_hint(cluster, self.grain(cluster)?)),
             BlockedReason::NoPlaceFor { grain, .. } => Some(place_hint(cluster, named(grain)?)),
-            BlockedReason::NeedsOperatorConfirmation { owner } => {
-                Some(self.confirmation(cluster, owner))
-            }
+            BlockedReason::NeedsOperatorConfirmation { owner } => confirm(owner),
             BlockedReason::ManualPolicy { .. }
             | BlockedReason::StoppedThere { .. }
             | BlockedReason::Disarmed { .. }

@@ -38,6 +38,7 @@ impl fmt::Display for BlockedReason {
                 predicted.rounded()
             ),
             Self::PreparingCopy { to } => write!(f, "{to} is creating the files of its copy"),
+            Self::Unpacking { node } => write!(f, "{node} is unpacking the new images"),
             Self::Stopping { owner } => write!(f, "{owner} is stopping it"),
             Self::SendingFinalIncrement { to, pending } => {
                 write!(f, "sending its last {} to {to}", pending.rounded())
@@ -58,7 +59,6 @@ impl fmt::Display for BlockedReason {
             | Self::CutsPower { .. }
             | Self::CannotCutPower { .. }
             | Self::Working { .. }
-            | Self::Unpacking { .. }
             | Self::GrainBusy { .. }
             | Self::DataGone { .. }
             | Self::LeavesData { .. }
@@ -130,7 +130,6 @@ impl BlockedReason {
             Self::CopyUnsettled { node } => {
                 write!(f, "{node} has newer data and is still converting it to a copy")
             }
-            Self::Unpacking { node } => write!(f, "{node} is unpacking the new images"),
             Self::Working { owner } => write!(f, "{owner} is working on its data"),
             Self::GrainBusy { grain } => write!(f, "another operation works on grain {grain}"),
             Self::DataGone { grain, owner } => data_gone(f, grain, owner),

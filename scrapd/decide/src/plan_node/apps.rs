@@ -4,9 +4,8 @@
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::snapshot::Purpose;
 
-use super::context::GrainContext;
+use super::context::{GrainContext, last_state};
 use super::failed_start;
-use super::reports::last_state;
 use crate::cluster::Stage;
 use crate::host::{ActionLock, HostAction};
 use crate::place::can_run;

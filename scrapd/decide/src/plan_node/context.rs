@@ -2,6 +2,7 @@
 
 use scrap_schema::id::NodeId;
 use scrap_schema::operation::Operation;
+use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
 
@@ -113,4 +114,18 @@ impl GrainContext<'_> {
         let locks = [ActionLock::Dataset(self.grain.id), ActionLock::Run(self.grain.id)];
         !self.is_alive() && locks.into_iter().all(|lock| self.is_free(lock))
     }
+}
+
+/// Returns the last snapshot before a hand-over. It is the newest one, was taken for this purpose after the grain had
+/// stopped, and nothing was written since.
+pub(super) fn last_state<'a>(context: GrainContext<'a>, purpose: &Purpose) -> Option<&'a Snapshot> {
+    let data = context.data?;
+    let newest = data.snapshots.last()?;
+    if newest.name.purpose != *purpose || newest.name.epoch != context.grain.epoch {
+        return None;
+    }
+    let dirty = data.dirty.filter(|dirty| dirty.bytes.0 == 0)?;
+    let stopped = context.run.and_then(|run| run.stopped);
+    // A check that began before the stop does not show what was written until the stop.
+    stopped.is_none_or(|stopped| dirty.probed >= stopped).then_some(newest)
 }

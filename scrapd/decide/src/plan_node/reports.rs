@@ -7,7 +7,7 @@ use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::{Now, Timestamp};
 use scrap_schema::unit::Span;
 
-use super::context::GrainContext;
+use super::context::{GrainContext, last_state};
 use super::data::is_data_lost;
 use super::{apps, failed_start, health};
 use crate::cluster::{DaemonVersion, Grain, Stage};
@@ -127,20 +127,6 @@ fn started_at(context: GrainContext<'_>, run: &RunFacts) -> Option<Timestamp> {
             counts.then_some(context.now.wall)
         }
     }
-}
-
-/// Returns the last snapshot before a hand-over. It is the newest one, was taken for this purpose after the grain had
-/// stopped, and nothing was written since.
-pub(super) fn last_state<'a>(context: GrainContext<'a>, purpose: &Purpose) -> Option<&'a Snapshot> {
-    let data = context.data?;
-    let newest = data.snapshots.last()?;
-    if newest.name.purpose != *purpose || newest.name.epoch != context.grain.epoch {
-        return None;
-    }
-    let dirty = data.dirty.filter(|dirty| dirty.bytes.0 == 0)?;
-    let stopped = context.run.and_then(|run| run.stopped);
-    // A check that began before the stop does not show what was written until the stop.
-    stopped.is_none_or(|stopped| dirty.probed >= stopped).then_some(newest)
 }
 
 fn release_report(context: GrainContext<'_>) -> Option<Command> {

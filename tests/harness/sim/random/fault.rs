@@ -371,11 +371,9 @@ impl Case {
             SimFault::Drain(a) => format!("drain {}", n(a)),
             SimFault::CancelDrain(a) => format!("cancel {}", n(a)),
             SimFault::Undrain(a) => format!("undrain {}", n(a)),
-            SimFault::Update(a, is_broken) => {
-                format!("update {} {}", g(a), if *is_broken { "broken" } else { "good" })
-            }
             SimFault::Ups(a, event) => self.ups_command(*a, *event),
             SimFault::StopOrder(..)
+            | SimFault::Update(..)
             | SimFault::Stop(_)
             | SimFault::Run(_)
             | SimFault::Restart(_)
@@ -412,6 +410,9 @@ impl Case {
         match fault {
             SimFault::Stop(a) => format!("stop {}", g(a)),
             SimFault::StopOrder(a, order) => format!("stop-order {} {order}", g(a)),
+            SimFault::Update(a, is_broken) => {
+                format!("update {} {}", g(a), if *is_broken { "broken" } else { "good" })
+            }
             SimFault::Run(a) => format!("run {}", g(a)),
             SimFault::Restart(a) => format!("restart {}", g(a)),
             SimFault::Failover(a) => format!("failover {} accept-loss=1h", g(a)),

@@ -9,8 +9,8 @@ use crate::cluster::{DaemonVersion, Stage};
 use crate::host::{ActionLock, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
 use crate::plan_node::apps::awaited_snapshot;
-use crate::plan_node::context::GrainContext;
-use crate::plan_node::reports::{last_state, requested_snapshot};
+use crate::plan_node::context::{GrainContext, last_state};
+use crate::plan_node::reports::requested_snapshot;
 use crate::rules::awaited_backup;
 
 /// Plans the snapshots of the writable dataset of the present epoch: for a hand-over, a restore or a user.

@@ -1,0 +1,71 @@
+//! Changes the labels, the annotations and the spec of a grain.
+
+use scrap_schema::codes::EventCode;
+use scrap_schema::id::{GrainId, OperationId};
+use scrap_schema::spec::{GrainSpec, Labels};
+
+use super::allocations::Allocation;
+use super::change::{EventSubject, StateChange, unchanged_since};
+use super::grains::{known_policy, not_trashed};
+use super::policies::shortens_limit_of_copies;
+use super::{app_data, secrets, updates};
+use crate::cluster::Outcome;
+use crate::refusal::Refusal;
+use crate::rules::changes_needing_restart;
+
+/// Changes a grain. `operation` is the id for the update that another version of an application needs.
+pub(super) fn update(
+    change: &mut StateChange<'_>,
+    (id, operation): (GrainId, OperationId),
+    if_index: Option<u64>,
+    labels: &Labels,
+    annotations: &Labels,
+    spec: &GrainSpec,
+) -> Result<Outcome, Refusal> {
+    let index = change.index;
+    let grain = change.grain(id)?;
+    not_trashed(grain)?;
+    unchanged_since("grain", &grain.name, grain.modified, if_index)?;
+    let wanted = spec;
+    let (spec, version) = updates::split(change.cluster, grain, wanted)?;
+    let spec = &spec;
+    let is_same =
+        grain.labels == *labels && grain.annotations == *annotations && grain.spec == *spec;
+    if is_same && version.is_none() {
+        return Ok(Outcome::Unchanged);
+    }
+    known_policy(change, spec)?;
+    secrets::require_secrets(change, &wanted.secrets)?;
+    let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
+    let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
+    let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
+    let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
+    let grain = change.grain_mut(id)?;
+    allocation.write_to(grain);
+    if shortens {
+        grain.mark_as_behind(&grain.receivers());
+    }
+    if grain.spec != *spec {
+        grain.generation = grain.generation.saturating_add(1);
+    }
+    grain.labels = labels.clone();
+    grain.annotations = annotations.clone();
+    let replaced = std::mem::replace(&mut grain.spec, spec.clone());
+    grain.modified = index;
+    grain.needs_restart |= restarts;
+    let name = &grain.name;
+    let message = match (restarts && grain.should_run(), grain.is_free()) {
+        (true, true) => format!("grain {name} was changed and restarts to apply the change"),
+        (true, false) => {
+            format!("grain {name} was changed and restarts when its current operation has ended")
+        }
+        (false, _) => format!("grain {name} was changed"),
+    };
+    change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
+    app_data::remove_unused_secrets(change, replaced.app.and_then(|app| app.secret).as_slice());
+    let operation = version.is_some().then_some(operation);
+    if let Some((operation, version)) = operation.zip(version) {
+        updates::start(change, id, operation, version)?;
+    }
+    Ok(Outcome::Grain { grain: id, operation })
+}

@@ -1,0 +1,65 @@
+//! Finds the versions of an application: the one that has written some data, and those that it may need again.
+
+use scrap_schema::id::NodeId;
+use scrap_schema::snapshot::{Snapshot, SnapshotName};
+use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::app::Version;
+
+use super::app::{EarlierPeriod, Mark, mark_of};
+use super::grain::Grain;
+use super::orphan::Orphan;
+
+impl Grain {
+    /// Returns the spec with the version that has written a snapshot.
+    #[must_use]
+    pub fn spec_for(&self, snapshot: &SnapshotName) -> GrainSpec {
+        self.spec_at(mark_of(snapshot))
+    }
+
+    /// Returns the spec with the version that has written an orphan.
+    #[must_use]
+    pub fn spec_for_orphan(&self, orphan: &Orphan) -> GrainSpec {
+        self.spec_at(self.mark_on(orphan.key.node, &orphan.head.name, orphan.shared_until))
+    }
+
+    fn spec_at(&self, mark: Mark) -> GrainSpec {
+        match self.app.earlier_period(mark) {
+            Some(earlier) => earlier.version.applied_to(self.spec.clone()),
+            None => self.spec.clone(),
+        }
+    }
+
+    /// Returns the mark of a snapshot that a node has taken. The last one of an orphan has a number of its own, but
+    /// contains nothing newer than `shared_until` unless the node has owned the epoch.
+    pub(crate) fn mark_on(
+        &self,
+        node: NodeId,
+        name: &SnapshotName,
+        shared_until: Option<u64>,
+    ) -> Mark {
+        let has_owned =
+            self.epoch_history.iter().any(|it| (it.epoch, it.node) == (name.epoch, node));
+        (name.epoch, shared_until.filter(|_| !has_owned).unwrap_or(name.seq))
+    }
+
+    /// Returns the snapshot from before the update to the present version, if it still exists.
+    #[must_use]
+    pub fn before_update(&self) -> Option<&Snapshot> {
+        self.snapshots.iter().find(|it| Some(it.guid) == self.app.present.before)
+    }
+
+    /// Returns the other versions whose images the nodes keep: that of an update, and those of listed snapshots.
+    pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
+        let is_needed = |it: &&EarlierPeriod| it.snapshots(&self.snapshots).next().is_some();
+        let earlier = self.app.earlier.iter().filter(is_needed).map(|it| &it.version);
+        earlier.chain(self.app.pending.as_ref().map(|pending| &pending.version))
+    }
+
+    /// Returns the version that may have to start next: that of an update, or the one before a trial.
+    #[must_use]
+    pub fn next_version(&self) -> Option<&Version> {
+        let before = self.before_update().filter(|_| self.app.present.on_trial);
+        let earlier = || Some(&self.app.earlier_period(mark_of(&before?.name))?.version);
+        self.app.pending.as_ref().map(|pending| &pending.version).or_else(earlier)
+    }
+}
