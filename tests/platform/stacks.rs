@@ -30,6 +30,7 @@ async fn book_keeps_its_entries_in_updates_a_move_and_a_power_cut() -> anyhow::R
     check_local_port(&book).await?;
     check_refusal_without_variables(&book).await?;
     update(&book, &writer).await?;
+    convert_database(&book, &writer).await?;
 
     book.lab.wait_for_copies("book", 2).await?;
     book.registry.kill().await?;
@@ -127,17 +128,15 @@ async fn lost_entries(book: &Example, writer: &Writer) -> anyhow::Result<Vec<(u6
     Ok(lost)
 }
 
-/// Applies a version that deletes all entries and ends, a new major version of the database, and a good version.
+/// Applies a version that deletes all entries and ends, and a good version.
 async fn update(book: &Example, writer: &Writer) -> anyhow::Result<()> {
     let (file, server) = (book.file("compose.yaml"), "php -S 0.0.0.0:8080 /srv/index.php");
     let original = std::fs::read_to_string(&file)?;
     let damage = "php -r \"(new PDO('pgsql:host=db;dbname=book', 'book', getenv('DB_PASSWORD')))\
                   ->exec('DELETE FROM entries'); echo 'all deleted', PHP_EOL; exit(1);\"";
-    for (old, new, error) in [
-        (server, damage, Some("all deleted")),
-        ("postgres:15", "postgres:16", Some("PostgreSQL 16 with data of PostgreSQL 15")),
-        ("postgres:15", "postgres:15.1", None),
-    ] {
+    for (old, new, error) in
+        [(server, damage, Some("all deleted")), ("postgres:15", "postgres:15.1", None)]
+    {
         std::fs::write(&file, original.replace(old, new))?;
         let failure = book.apply().await.err().map(|error| format!("{error:#}"));
         assert_eq!(failure.is_some(), error.is_some(), "{failure:?}");
@@ -148,6 +147,36 @@ async fn update(book: &Example, writer: &Writer) -> anyhow::Result<()> {
         assert_eq!(lost_entries(book, writer).await?, []);
     }
     assert_eq!(book.exec("db", &["sh", "-c", "echo $PG_VERSION"]).await?, "15.1\n");
+    Ok(())
+}
+
+/// Follows the steps that the refusal of a new major version prints, while the client continues to write.
+async fn convert_database(book: &Example, writer: &Writer) -> anyhow::Result<()> {
+    let file = book.file("compose.yaml");
+    let old = std::fs::read_to_string(&file)?;
+    let new = old.replace("postgres:15.1", "postgres:16");
+    let apply = async |text: &str| {
+        std::fs::write(&file, text)?;
+        book.apply().await
+    };
+    let refusal = format!("{:#}", apply(&new).await.err().context("it is not refused")?);
+    assert!(refusal.contains("PostgreSQL 16 with data of PostgreSQL 15"), "{refusal}");
+    let run_step = async |number: &str| {
+        let step = refusal.lines().find_map(|line| line.trim().strip_prefix(number));
+        let script = format!("cd {} && {}", book.file(""), step.context("a step is missing")?);
+        book.lab.sh("client", &script).await
+    };
+    let without_web = |text: &str| {
+        let rest = text.split_once("\n  db:\n").map(|(_, rest)| rest);
+        rest.map(|rest| format!("services:\n  db:\n{rest}")).context("there is no service db")
+    };
+    let new = new.replace("- db:/", "- db16:/") + "  db16:\n";
+    apply(&without_web(&old)?).await?;
+    run_step("2. ").await?;
+    apply(&without_web(&new)?).await?;
+    run_step("4. ").await?;
+    apply(&new).await?;
+    assert_eq!(lost_entries(book, writer).await?, []);
     Ok(())
 }
 

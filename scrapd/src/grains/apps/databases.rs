@@ -44,7 +44,9 @@ const POSTGRESQL: Server = Server {
     parts: 1,
     marker: "PG_VERSION",
     dump: "pg_dumpall --clean --if-exists -U ${POSTGRES_USER:-postgres}",
-    load: "psql -U ${POSTGRES_USER:-postgres} postgres",
+    // The new server has its own user already. Any other error ends the load.
+    load: "U=${POSTGRES_USER:-postgres}; sed -E \"1,/^-- Databases/{/^(DROP|CREATE) ROLE (IF EXISTS )?.?$U.?;/d;}\" \
+           | psql -q -v ON_ERROR_STOP=1 -U $U postgres",
 };
 const MARIADB: Server = Server {
     name: "MariaDB",
@@ -96,6 +98,9 @@ pub(crate) async fn require_same_major(
     };
     for (name, service) in &new.services {
         let old = grain.spec.app.as_ref().and_then(|app| app.services.get(name));
+        if old.is_some_and(|old| (&old.digest, &old.mounts) == (&service.digest, &service.mounts)) {
+            continue;
+        }
         let converts = service.env.get("MARIADB_AUTO_UPGRADE").is_some_and(|it| !it.is_empty());
         let Some((server, major)) = server_of(service).await? else { continue };
         let found = find(local, grain.id, folders_of(name, service), server.marker).await?;
@@ -123,11 +128,11 @@ fn refusal(grain: &Grain, service: &str, server: &Server, major: &str, written: 
     let exec = format!("scrapctl exec {grain} --service {service} -- sh -c");
     format!(
         "service {service} would run {name} {major} with data of {written}. To convert them:
-1. {exec} '{dump}' >dump.sql
-2. scrapctl maintenance {grain}
+1. remove the other services and all `ports` from the file, and apply it, so that nothing writes; all volumes stay
+2. {exec} '{dump}' >dump.sql
 3. give {service} the new image and a volume with a new name, and apply the file
 4. {exec} '{load}' <dump.sql
-5. scrapctl maintenance {grain} --end"
+5. add the services and ports again, and apply the file"
     )
 }
 
