@@ -107,6 +107,11 @@ fn result(update: &Operation, grain: &Grain) -> Summary {
     let stopped = update.phases.iter().find(|record| record.phase == Phase::Stop);
     let message = match grain.app.present.on_trial {
         true => format!("grain {name} is stopped, and tries the new version at its next start"),
+        false if grain.maintenance.is_some() => {
+            format!(
+                "grain {name} has the new version, which was not checked because of its maintenance"
+            )
+        }
         false => format!("grain {name} has the new version"),
     };
     let downtime_ms = grain.started.zip(stopped).map(|(started, it)| started.since(it.began).ms());

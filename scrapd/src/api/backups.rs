@@ -179,6 +179,8 @@ fn plan_restore(
             None => "replace all its files by those of another, removed grain with the same name"
                 .to_owned(),
         });
+        let version = "give its services the variables and the images of that time";
+        steps.extend(grain.spec.app.as_ref().map(|_| version.to_owned()));
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
         return (
             BackupCommand::Restore { operation, backup, grain: grain.id, definition: None },

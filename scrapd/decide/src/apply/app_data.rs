@@ -12,7 +12,7 @@ use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
 /// Number of earlier periods that are kept for the automatic snapshots. Those of listed snapshots stay in addition.
-const PERIODS_KEPT: usize = 12;
+const PERIODS_KEPT: usize = 24;
 
 /// Gives the data after a mark to another version. The grain does not run.
 pub(super) fn switch(
@@ -21,11 +21,15 @@ pub(super) fn switch(
     version: &Version,
     period: Period,
 ) -> Result<(), Refusal> {
-    let index = change.index;
+    let (index, ended) = (change.index, change.at);
     let grain = change.grain_mut(id)?;
     let Some(former) = Version::of(&grain.spec) else { return Ok(()) };
-    let ended = EarlierPeriod { version: former, period: grain.app.present, until: period.after };
-    grain.app.earlier.push(ended);
+    grain.app.earlier.push(EarlierPeriod {
+        version: former,
+        period: grain.app.present,
+        until: period.after,
+        ended,
+    });
     grain.spec = version.applied_to(grain.spec.clone());
     (grain.app.present, grain.app.has_postgres, grain.health_error) = (period, None, None);
     (grain.generation, grain.modified) = (grain.generation.saturating_add(1), index);
@@ -107,14 +111,14 @@ pub(super) fn follow_restore(
     let Some(replaced) = Version::of(&grain.spec) else { return Ok(()) };
     let writer = match &grain.backups.source {
         Some(source) => {
-            // A backup names only the images. The newest version that had them also has the other settings.
+            // A backup names only its images and its time. The version that had them then has the other settings.
             let has_images = |version: &&Version| {
                 let spec = version.applied_to(grain.spec.clone());
                 source.backup.with_own_images(spec.clone()) == spec
                     && version.services.keys().eq(source.backup.images.keys())
             };
-            let earlier = grain.app.earlier.iter().rev().map(|it| &it.version);
-            let known = [&replaced].into_iter().chain(earlier).find(has_images).cloned();
+            let since = grain.app.earlier.iter().filter(|it| it.ended >= source.backup.time);
+            let known = since.map(|it| &it.version).chain([&replaced]).find(has_images).cloned();
             let pinned = || Version::of(&source.backup.with_own_images(grain.spec.clone()));
             known.or_else(pinned).map(|version| (version, Period::default()))
         }

@@ -165,7 +165,7 @@ fn undo(
     // An operation restores only once. The previous version can be on trial, too.
     let running =
         running.map(|it| (it.id, matches!(it.work, Work::Update { .. }) && !is_undoing(it)));
-    let message = format!("the update of grain {name} is undone: {why}");
+    let message = format!("grain {name} goes back to its previous version and data: {why}");
     let operation = match running {
         Some((operation, true)) => operation,
         Some((_, false)) | None => {

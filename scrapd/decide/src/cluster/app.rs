@@ -78,6 +78,8 @@ pub struct EarlierPeriod {
     pub period: Period,
     /// Its last snapshot.
     pub until: Mark,
+    /// When it ended.
+    pub ended: Timestamp,
 }
 
 /// A version that was given up.

@@ -16,6 +16,15 @@ impl Grain {
         self.spec_at(mark_of(snapshot))
     }
 
+    /// Returns whether it is still recorded which version has written a snapshot.
+    #[must_use]
+    pub fn knows_version_of(&self, snapshot: &SnapshotName) -> bool {
+        let mark = mark_of(snapshot);
+        self.app.earlier.is_empty()
+            || mark > self.app.present.after
+            || self.app.earlier_period(mark).is_some()
+    }
+
     /// Returns the spec with the version that has written an orphan.
     #[must_use]
     pub fn spec_for_orphan(&self, orphan: &Orphan) -> GrainSpec {

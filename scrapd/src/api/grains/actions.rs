@@ -290,11 +290,26 @@ pub(crate) async fn restore(
     let work = |snapshot: &Snapshot| Work::Restore { grain: grain.id, snapshot: snapshot.guid };
     if body.dry_run {
         let snapshot = snapshots::find(&api, &grain, &body.snapshot).await?;
+        require_known_version(&grain, &snapshot)?;
         let preview = |input: &ViewInput<'_>| preview_restore(input, &grain, &snapshot);
         return dry_run(&api, work(&snapshot), preview).await;
     }
     let snapshot = snapshots::reserve(&api, &grain, &body.snapshot).await?;
+    require_known_version(&grain, &snapshot)?;
     start_operation(&api, &closing, &request, work(&snapshot), None).await
+}
+
+/// Refuses to let an application run with data of a version that is not recorded any more.
+fn require_known_version(grain: &Grain, snapshot: &Snapshot) -> ApiResult<()> {
+    if grain.knows_version_of(&snapshot.name) {
+        return Ok(());
+    }
+    let (name, guid) = (&grain.name, snapshot.guid);
+    let detail =
+        format!("snapshot {guid} is from a version of `{name}` that is not recorded any more");
+    Err(ApiError::new(Code::Conflict, detail).hint(format!(
+        "choose a newer one, or copy its files: scrapctl pull {name}@{guid}:/volumes volumes"
+    )))
 }
 
 fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> Preview {
@@ -310,8 +325,9 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     for (service, it) in
         spec.app.iter().filter(|_| spec != grain.spec).flat_map(|app| &app.services)
     {
+        let digest: String = it.digest.iter().flat_map(|it| it.chars().skip(7).take(12)).collect();
         steps.push(format!(
-            "give service {service} the version that wrote these data: {}",
+            "give service {service} the variables and the image of that time: {} ({digest})",
             it.image
         ));
     }

@@ -1,12 +1,16 @@
 //! Tests of updates, and of the architectures of applications. The simulator adds failures at all steps.
 
+use scrap_schema::backup::Backup;
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
+use scrap_schema::image::{Digest, PinnedImage};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::spec::app::{App, Service};
 use scrap_schema::spec::{Ingress, Template};
+use scrap_schema::time::Timestamp;
 
 use super::*;
+use crate::cluster::{BackupSource, EarlierPeriod};
 use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::place::{PlacementPurpose, PlacementRequest, place, stores_only};
 use crate::rules::has_closed_ports;
@@ -128,9 +132,13 @@ fn updates_keep_a_limited_number_of_snapshots_and_versions() {
         answer(&mut world);
     }
     let grain = world.grain_state(WEB);
-    assert_eq!((grain.snapshots.len(), grain.app.earlier.len()), (SNAPSHOTS_KEPT, 12));
+    assert_eq!((grain.snapshots.len(), grain.app.earlier.len()), (SNAPSHOTS_KEPT, 24));
     let kept: Vec<_> = grain.kept_versions().flat_map(Version::digests).collect();
     assert_eq!(kept, ["26", "27", "28"]);
+    assert_eq!(
+        ["1.25", "1.285", "1.295"].map(|it| grain.knows_version_of(&snapshot(it).name)),
+        [false, true, true]
+    );
 }
 
 #[test]
@@ -181,4 +189,40 @@ fn application_is_not_placed_on_a_node_without_its_runtime() {
     let wanted = PlacementRequest::of(world.grain_state(WEB), PlacementPurpose::Run);
     let ranking = place(&world.cluster, &world.observed, wanted);
     assert_eq!(ranking.refusals(&world.cluster), "n2 cannot find `crun`");
+}
+
+#[test]
+fn backup_gets_the_variables_of_its_time() {
+    let mut world = cluster();
+    let mut backup = Backup::new(Guid(1), world.now.wall, String::new());
+    let digest = Digest::of_hash(&[1; 32]);
+    backup.images.insert(
+        "web".to_owned(),
+        PinnedImage { image: "web:1".to_owned(), digest: digest.clone() },
+    );
+    let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+    let service = grain.spec.app.as_mut().unwrap().services.get_mut("web").unwrap();
+    service.digest = Some(digest.to_string());
+    for (color, age) in [("white", -10), ("red", 10), ("blue", 20)] {
+        let mut version = Version::of(&grain.spec).unwrap();
+        version.services.get_mut("web").unwrap().env.insert("COLOR".to_owned(), color.to_owned());
+        let (period, until, ended) =
+            (Period::default(), (Epoch(0), 0), Timestamp(backup.time.0 + age));
+        grain.app.earlier.push(EarlierPeriod { version, period, until, ended });
+    }
+    let operation = world.begin(Work::Restore { grain: WEB, snapshot: backup.id });
+    let source = BackupSource { operation, target: "box".parse().unwrap(), backup };
+    world.cluster.grains.get_mut(&WEB).unwrap().backups.source = Some(source);
+    let before = snapshot("1.9");
+    world.apply_ok(Command::GrainRestored {
+        grain: WEB,
+        epoch: Epoch(1),
+        operation,
+        before,
+        restored: None,
+    });
+    assert_eq!(
+        world.grain_state(WEB).spec.app.as_ref().unwrap().services["web"].env["COLOR"],
+        "red"
+    );
 }
