@@ -76,7 +76,11 @@ pub(super) async fn store_secret(
 ) -> Result<(), CommandFailure> {
     let Some(name) = app_of(manifest).and_then(|app| app.secret.as_ref()) else { return Ok(()) };
     let secrets: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["secrets"])).await?;
-    if !secrets.into_iter().any(|it| String::from(it) == name.as_str()) {
+    // A removed grain can have left the secret, with older files of its bound folders.
+    let is_stored = secrets.into_iter().any(|it| String::from(it) == name.as_str());
+    let is_used =
+        |grain: Manifest| app_of(&grain).is_some_and(|app| app.secret.as_ref() == Some(name));
+    if !is_stored || !present_grain(ctx, &manifest.metadata.name).await?.is_some_and(is_used) {
         let call = ApiCall::new(reqwest::Method::PUT, &["secrets", name.as_str()]);
         let json = serde_json::to_vec(values).unwrap_or_default();
         ctx.client.send(&call.bytes("application/octet-stream", json)).await?;

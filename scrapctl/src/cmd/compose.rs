@@ -8,7 +8,7 @@ use scrap_compose::{Entry, Files, Project, Remark};
 use scrap_schema::api::ApplyView;
 use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
-use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::spec::app::{App, MountKind, PrivateValues};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -153,7 +153,7 @@ fn manifest(
     };
     let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
     let mut services = project.app.clone();
-    services.secret = app::secret_name(&project.name, &project.private);
+    services.secret = app::secret_name(&project.name, &identity(project));
     let before = document.pointer("/spec/app").cloned().unwrap_or_default();
     services.pull_secret = serde_json::from_value(before["pullSecret"].clone()).ok();
     services.other_architectures =
@@ -172,6 +172,21 @@ fn manifest(
     }
     merge(&mut document, &json!({"spec": project.extension}));
     app::parse_manifest("x-scrap", &document)
+}
+
+/// Returns the values that determine the name of the secret. A bound folder is only copied at its first use, so a change
+/// of its files is no new version.
+fn identity(project: &Project) -> PrivateValues {
+    let mounts = || project.app.services.values().flat_map(|service| &service.mounts);
+    let mut values = project.private.clone();
+    values.files.retain(|path, _| {
+        mounts().any(|it| it.kind == MountKind::Project && Path::new(path).starts_with(&it.source))
+    });
+    if values.files.len() < project.private.files.len() {
+        let folders = mounts().filter(|it| it.kind == MountKind::Folder);
+        values.variables.extend(folders.map(|it| (format!("/{}", it.source), String::new())));
+    }
+    values
 }
 
 /// Applies a merge patch: `null` removes a key, and lists are replaced.
