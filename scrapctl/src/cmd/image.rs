@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use scrap_schema::api::{GrainView, ImageView, PrunedView, PullBody, PullEvent};
+use scrap_schema::api::{DryRun, GrainView, ImageView, PrunedView, PullBody, PullEvent};
 use scrap_schema::id::Name;
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Exit;
@@ -99,9 +99,7 @@ async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<(), CommandFailure> {
         ));
     }
     if let Some(UsedImage { grain, .. }) = all.iter().find(|it| it.snapshots.is_empty()) {
-        let hint = format!(
-            "name an earlier image by its digest from `scrapctl image ls`, or run `scrapctl rm {grain} --purge`"
-        );
+        let hint = "if an earlier image has the same tag, name its digest from `scrapctl image ls`";
         return Err(CommandFailure::local_with_hint(
             format!("grain {grain} runs image {name}"),
             hint,
@@ -109,22 +107,23 @@ async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<(), CommandFailure> {
     }
     let snapshots: BTreeSet<_> =
         all.iter().flat_map(|it| it.snapshots.iter().map(|guid| (it.grain, guid))).collect();
+    let call = |grain: &Name, guid: &Guid| {
+        ApiCall::delete(&["grains", grain.as_str(), "snapshots", &guid.to_string()], None)
+    };
+    for (grain, guid) in &snapshots {
+        let plan: DryRun =
+            ctx.client.send_for_json(&call(grain, guid).query("dryRun", true)).await?;
+        ctx.print.note(&format!("{grain}: {}", ctx.clock().localize(&plan.steps.join(", "))));
+    }
     if !args.yes {
-        let listed: Vec<_> =
-            snapshots.iter().map(|(grain, guid)| format!("{guid} of {grain}")).collect();
         grain::confirm(
             ctx,
-            &format!("This deletes the snapshots that need it: {}.", listed.join(", ")),
+            "These snapshots need the image. Their removal cannot be undone.",
             name,
         )?;
     }
     for (grain, guid) in snapshots {
-        ctx.client
-            .send(&ApiCall::delete(
-                &["grains", grain.as_str(), "snapshots", &guid.to_string()],
-                None,
-            ))
-            .await?;
+        ctx.client.send(&call(grain, guid)).await?;
     }
     prune(ctx).await
 }

@@ -66,6 +66,16 @@ async fn image_manifest(
     }
     let values =
         PrivateValues { variables: args.env.drain(..).collect(), ..PrivateValues::default() };
+    if let Some((_, inside)) = args.volume.iter().find_map(|path| path.split_once(':')) {
+        let hint = format!(
+            "name only the path in the service: `--volume {}`",
+            inside.split(':').next().unwrap_or_default()
+        );
+        return Err(CommandFailure::usage_with_hint(
+            "a volume is a part of the grain, not a folder of this machine",
+            hint,
+        ));
+    }
     let volume = |path: &String| ServiceMount {
         kind: MountKind::Volume,
         source: path.trim_matches('/').to_owned(),

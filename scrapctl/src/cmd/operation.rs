@@ -184,6 +184,14 @@ async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogE
         there.contains(&at).then(|| line.to_owned())
     });
     let mut lines: Vec<String> = written_there.collect();
+    // The other services of an application can write much more than those that have failed.
+    let has_failed = |line: &String| {
+        let service = line.split_once(" | ").map(|(service, _)| format!(" {service} is "));
+        service.is_some_and(|service| operation.summary.message.contains(&service))
+    };
+    if lines.iter().any(has_failed) {
+        lines.retain(has_failed);
+    }
     lines.drain(..lines.len().saturating_sub(LOG_LINES));
     let of =
         if operation.kind == "update" { " with the new version" } else { " on the other node" };

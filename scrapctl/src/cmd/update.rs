@@ -221,7 +221,11 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), Comma
         .send_for_json(&ApiCall::post(&["grains", name.as_str(), "clone"]).json(&body))
         .await?;
     let succeed = async |begun| {
-        let ended = operation::watch(ctx, begun, Some(operation::START_LIMIT)).await?;
+        let mut ended = operation::watch(ctx, begun, Some(operation::START_LIMIT)).await?;
+        // The steps for a database concern the original.
+        for message in ended.iter_mut().map(|it| &mut it.summary.message) {
+            *message = message.replace(&format!("exec {twin} "), &format!("exec {name} "));
+        }
         operation::check_ended(ctx, ended.clone(), OperationState::Succeeded).await.map(|()| ended)
     };
     let tried = async {

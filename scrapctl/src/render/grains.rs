@@ -293,10 +293,10 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     if let Some(restart) = &status.last_node_restart {
         field("restarted", &format!("{}, because {}", clock.ago(restart.at), clean(&restart.why)));
     }
-    if let Some(undone) = status.updates.as_ref().and_then(|it| it.undone.as_ref()) {
-        field("update", &format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
-    } else if status.updates.as_ref().is_some_and(|it| it.on_trial) {
+    if status.updates.as_ref().is_some_and(|it| it.on_trial) {
         field("update", "on trial: the ports open when all services are healthy");
+    } else if let Some(undone) = status.updates.as_ref().and_then(|it| it.undone.as_ref()) {
+        field("update", &format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
     }
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));

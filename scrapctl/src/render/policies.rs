@@ -94,6 +94,14 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
         ),
     );
     field("backups", &policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
+    if let Some(window) = &policy.spec.updates {
+        let zone =
+            window.time_zone.as_deref().unwrap_or(if window.at.offset == 0 { "UTC" } else { "" });
+        field(
+            "updates",
+            format!("daily within {} from {} {zone}", window.within, window.at).trim_end(),
+        );
+    }
     text
 }
 
