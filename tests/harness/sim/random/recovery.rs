@@ -1,0 +1,127 @@
+//! Ends all faults of a history, and checks that the cluster recovers.
+
+use anyhow::{Context, Result, ensure};
+use scrap_decide::cluster::EpochRejection;
+use scrap_decide::plan_cluster::Subject;
+use scrap_schema::command::Command;
+use scrap_schema::spec::FailoverMode;
+
+use crate::sim::Sim;
+use crate::sim::network::NetworkConditions;
+
+/// After this time without faults, everything must run again.
+const HEALED_WITHIN_MS: u64 = 150_000;
+/// Longest time without faults until a machine leads.
+const LEADS_WITHIN_MS: u64 = 10_000;
+/// Until this time without faults, machines that a fence agent switches off are switched on again.
+const POWERED_WITHIN_MS: u64 = 30_000;
+/// Longest delay of a disk after the end of all faults.
+const HEALED_DELAY_MS: u64 = 3_000;
+/// Lowest transfer rate after the end of all faults, in bytes per second.
+const HEALED_RATE: u64 = 1 << 20;
+
+/// Ends all faults and waits until everything runs again.
+pub(super) fn end_all_faults(sim: &mut Sim) -> Result<()> {
+    sim.log_line("script", "all faults are ended");
+    sim.heal();
+    sim.resume_all();
+    sim.network_conditions = NetworkConditions::fair();
+    for at in 0..sim.machines.len() {
+        let machine = &mut sim.machines[at];
+        machine.never_ready.clear();
+        (machine.wall_offset_ms, machine.foreign_disk) = (0, 0);
+        machine.apply_delay = machine.apply_delay.min(HEALED_DELAY_MS);
+        sim.start(at);
+    }
+    sim.rate = sim.rate.max(HEALED_RATE);
+    arm_all(sim);
+    let end = sim.now + HEALED_WITHIN_MS;
+    let healed = sim.now;
+    while sim.now < end && sim.judge.violations.is_empty() {
+        sim.step();
+        if sim.now == healed + LEADS_WITHIN_MS {
+            ensure!(sim.leader().is_some(), "there is no leader 10 s after the end of all faults");
+            arm_all(sim);
+            sim.restore_mains_power();
+        }
+        // A fence agent that was started before the end of the faults can still cut the power.
+        if (sim.now - healed).is_multiple_of(5_000) && sim.now < healed + POWERED_WITHIN_MS {
+            (0..sim.machines.len()).for_each(|at| sim.start(at));
+        }
+    }
+    if let Some(violation) = sim.judge.violations.first() {
+        anyhow::bail!("{violation}");
+    }
+    check_recovered(sim)
+}
+
+/// Arms the cluster and all nodes.
+fn arm_all(sim: &mut Sim) {
+    let disarmed = sim.committed.nodes.values().filter(|node| node.disarmed.is_some());
+    let nodes: Vec<_> = disarmed.map(|node| Some(node.id)).collect();
+    for node in nodes.into_iter().chain([None]) {
+        if sim.leader().is_some() {
+            sim.request(Command::Arm { node, by: None });
+        }
+    }
+}
+
+/// Checks that every grain that should run is running, and that every unfinished operation has a reason to wait.
+fn check_recovered(sim: &Sim) -> Result<()> {
+    let leader = sim.leader().context("there is no leader")?;
+    let reasons =
+        sim.machines[leader].leader_state.as_ref().context("the leader has not begun to plan")?;
+    let has_reason =
+        |subject: Subject| reasons.waiting.keys().any(|(waiting, _)| *waiting == subject);
+    for grain in sim.committed.grains.values() {
+        let is_forgotten = grain.suspended.is_some() && !has_reason(Subject::Grain(grain.id));
+        ensure!(!is_forgotten, "grain {} is still suspended without a reason", grain.name);
+        if !grain.should_run() {
+            continue;
+        }
+        let Some(owner) = grain.owner else {
+            ensure!(
+                has_reason(Subject::Grain(grain.id)),
+                "grain {} has no owner, and the leader reports no reason",
+                grain.name
+            );
+            continue;
+        };
+        // Its data was on a replaced disk, and no copy may be promoted without an operator.
+        if grain.epoch_rejection == EpochRejection::Confirmed
+            && has_reason(Subject::Grain(grain.id))
+        {
+            continue;
+        }
+        // Its machine was wiped, or is stale after a recovery of the cluster.
+        let Some(at) = sim.machine_of(owner) else {
+            ensure!(
+                has_reason(Subject::Grain(grain.id)),
+                "the owner of grain {} is not a member any more, and the leader reports no reason",
+                grain.name
+            );
+            continue;
+        };
+        let runs = sim.machines[at].instances.get(&grain.id);
+        let auto = sim.committed.policy_of(grain).failover.mode == FailoverMode::Auto;
+        ensure!(
+            runs.is_some_and(|instance| instance.epoch == grain.epoch) && grain.started.is_some(),
+            "grain {} (failover: {}) does not run on node {}: {:?}",
+            grain.name,
+            if auto { "auto" } else { "manual" },
+            sim.committed.node_name(owner),
+            grain.stage
+        );
+    }
+    for operation in sim.committed.operations.values().filter(|it| !it.state.is_final()) {
+        let grain = operation.work.grain().map(Subject::Grain);
+        let output = has_reason(Subject::Operation(operation.id)) || grain.is_some_and(has_reason);
+        ensure!(
+            output,
+            "operation {} {} has not ended, and the leader reports no reason",
+            operation.work.word(),
+            operation.target
+        );
+    }
+    Ok(())
+}
