@@ -108,3 +108,23 @@ fn grains_with_copies_on_schedule_fail_over_with_every_preset_and_built_in_polic
         }
     }
 }
+
+#[test]
+fn power_cut_at_each_step_of_an_update_leaves_one_version_with_its_data() {
+    let cluster = include_str!("scenarios/update-loses-its-owner/world.toml");
+    for (kind, cut) in
+        ["good", "broken"].into_iter().flat_map(|it| [(it, "kill n2"), (it, "kill-all")])
+    {
+        for ms in (5_000..13_000).step_by(200) {
+            let script =
+                format!("at 5 update web {kind}\nat {}.{:03} {cut}\nend 50", ms / 1000, ms % 1000);
+            let mut log = String::new();
+            let played =
+                scrap_tests::sim::random::play_texts(cluster, &script, &mut log, &mut None);
+            assert!(
+                played.is_ok() && log.contains("update web begins"),
+                "{script}\n{played:?}\n{log}"
+            );
+        }
+    }
+}

@@ -114,15 +114,9 @@ impl HistoryKind {
             }
             Self::Dense => dense(),
             Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
-            Self::Updates => {
-                let cases = harder(fault::updates(), 15..50, Just([0; 3]).boxed());
-                // An update takes some seconds, so the faults follow each other sooner.
-                let sooner = |mut case: Case| {
-                    case.faults.iter_mut().step_by(2).for_each(|(pause, _)| *pause %= 8);
-                    case
-                };
-                cases.prop_map(sooner).boxed()
-            }
+            Self::Updates => harder(fault::updates(), 10..30, Just([0; 3]).boxed())
+                .prop_map(interrupt_updates)
+                .boxed(),
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -171,6 +165,23 @@ fn harder(
     let conditions = (conditions, stalls);
     let conditions = conditions.prop_map(|(all, some)| if all == [0; 3] { some } else { all });
     cases(3..6, grains, faults, conditions, Just(100_u64 << 20)).boxed()
+}
+
+/// Cuts the power of the owner during about every second update. An update is too short for the other faults to hit it.
+fn interrupt_updates(mut case: Case) -> Case {
+    for (pause, fault) in std::mem::take(&mut case.faults) {
+        let cut = if let SimFault::Update(grain, _) = fault { Some(grain) } else { None };
+        let cut = cut.filter(|_| pause.is_multiple_of(2));
+        let starts = || (0..case.nodes).map(|node| (0, SimFault::Start(node)));
+        case.faults.extend(cut.iter().flat_map(|_| starts()));
+        case.faults.push((pause, fault));
+        if let Some(grain) = cut {
+            case.faults
+                .extend([(pause / 2 % 12, SimFault::KillOwner(grain)), (35, SimFault::Heal)]);
+            case.faults.extend(starts());
+        }
+    }
+    case
 }
 
 /// Generates cases with 20 grains on five nodes that fail one after another, in all ways of `fault::loss`.

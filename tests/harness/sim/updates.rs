@@ -1,7 +1,7 @@
 //! Models the versions of applications: each has a number, and may be broken. A broken version writes, but never becomes
-//! healthy. Checks that no version starts with data that a later one has written.
+//! healthy. Checks that a version starts only with its own data, or with older data with which it has a trial.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use scrap_decide::plan_node::HostAction;
@@ -47,6 +47,8 @@ pub(super) struct Versions {
     updates: u32,
     /// For each grain: the numbers of the writes from which on another version has written.
     writers: BTreeMap<GrainId, BTreeMap<u32, u32>>,
+    /// The grain, the version and the last write at the start of each trial.
+    trials: BTreeSet<(GrainId, u32, u32)>,
 }
 
 impl Versions {
@@ -59,8 +61,13 @@ impl Versions {
 }
 
 impl Sim {
-    /// Runs `update GRAIN good|broken`. Returns `false` for all other commands.
+    /// Runs `update GRAIN good|broken` and `kill-owner GRAIN`. Returns `false` for all other commands.
     pub(super) fn run_update_command(&mut self, parts: &[&str]) -> Result<bool> {
+        if let ["kill-owner", grain] = parts {
+            let owner = self.committed.grains[&self.grain(grain)?].owner;
+            owner.and_then(|owner| self.machine_of(owner)).into_iter().for_each(|at| self.kill(at));
+            return Ok(true);
+        }
         let ["update", grain, kind @ ("good" | "broken")] = parts else { return Ok(false) };
         let state = &self.committed.grains[&self.grain(grain)?];
         ensure!(
@@ -94,11 +101,22 @@ impl Sim {
     }
 
     pub(super) fn judge_version(&mut self, at: usize, grain: GrainId, version: SimVersion) {
-        let last = self.machines[at].datasets.get(&grain).and_then(|it| it.head.bounds());
-        let writers = self.versions.writers.get(&grain).zip(last);
-        let writer = writers.and_then(|(all, (_, last))| all.range(..=last).next_back());
-        if let Some((_, writer)) = writer.filter(|(_, writer)| **writer > version.number) {
-            let (name, number) = (self.name(grain), version.number);
+        let machine = &self.machines[at];
+        let Some((_, last)) = machine.datasets.get(&grain).and_then(|it| it.head.bounds()) else {
+            return;
+        };
+        let writers = self.versions.writers.get(&grain);
+        let Some((_, &writer)) = writers.and_then(|all| all.range(..=last).next_back()) else {
+            return;
+        };
+        let number = version.number;
+        if machine.cluster.grains.get(&grain).is_some_and(|it| it.app.present.on_trial) {
+            self.versions.trials.insert((grain, number, last));
+        }
+        if writer > number
+            || writer < number && !self.versions.trials.contains(&(grain, number, last))
+        {
+            let name = self.name(grain);
             self.report_violation(format!(
                 "version {number} of grain {name} starts with data of version {writer}"
             ));

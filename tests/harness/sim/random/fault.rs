@@ -117,6 +117,8 @@ pub enum SimFault {
     StopOrder(usize, i32),
     /// An application gets a new version, which may be broken.
     Update(usize, bool),
+    /// The owner of a grain loses its power.
+    KillOwner(usize),
 }
 
 /// Returns the faults of one way to lose a node, and the faults that end it.
@@ -374,6 +376,7 @@ impl Case {
             SimFault::Ups(a, event) => self.ups_command(*a, *event),
             SimFault::StopOrder(..)
             | SimFault::Update(..)
+            | SimFault::KillOwner(_)
             | SimFault::Stop(_)
             | SimFault::Run(_)
             | SimFault::Restart(_)
@@ -413,6 +416,7 @@ impl Case {
             SimFault::Update(a, is_broken) => {
                 format!("update {} {}", g(a), if *is_broken { "broken" } else { "good" })
             }
+            SimFault::KillOwner(a) => format!("kill-owner {}", g(a)),
             SimFault::Run(a) => format!("run {}", g(a)),
             SimFault::Restart(a) => format!("restart {}", g(a)),
             SimFault::Failover(a) => format!("failover {} accept-loss=1h", g(a)),
