@@ -36,7 +36,7 @@ need mounts - 'root with the right to mount' has_mounts
 need priority - 'the right to raise their priority' has_priority
 need xattrs - 'extended attributes in the temporary directory' has_xattrs
 need bsdtar - 'bsdtar' test -x /usr/bin/bsdtar
-optional docker-compose - 'docker-compose 2 or later in PATH, for example from conda-forge' has_compose
+optional docker-compose - 'docker-compose 2 or later in PATH, or micromamba, which installs it' has_compose
 
 need zfs host 'ZFS pools' has_lab
 need lxc host 'LXC' has_lab
