@@ -33,6 +33,7 @@ mod maintenance;
 mod power;
 mod quorum;
 mod snapshots;
+mod sync;
 mod systems;
 mod tokens;
 mod trash;
@@ -68,6 +69,7 @@ pub use quorum::{MemberView, QuorumView};
 
 pub use snapshots::{FileKind, FileView, FolderView, SnapshotPurpose, SnapshotView, SnapshotsView};
 
+pub use sync::{SyncStatus, SyncView};
 pub use systems::{
     AddressView, ChangeKind, ConsoleBody, MissingFiles, NetworkStatus, NetworkView, OrphanChange,
     OrphanCopyBody, OrphanDiff, OrphanMount, TemplateStatus, TemplateView, Window, terminal,

@@ -27,6 +27,7 @@ mod causes;
 mod items;
 mod needs;
 mod proposal;
+mod sync;
 mod text;
 mod updates;
 
@@ -34,6 +35,7 @@ pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord}
 pub use causes::{AssignCause, Crash, RestartTarget};
 pub use items::{ApplyItem, GrainDefinition};
 pub use proposal::{IdempotencyKey, Proposal};
+pub use sync::SyncStep;
 pub use updates::UpdateStep;
 
 /// A machine that becomes a node of the cluster.
@@ -424,6 +426,9 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         datasets: Option<ChildDatasets>,
     },
+    /// Changes the synchronous copy of a grain. `after` is the log index of the change before it. The command is
+    /// rejected if there was another one.
+    AdvanceSync { grain: GrainId, epoch: Epoch, after: u64, step: SyncStep },
     // --- applications
     /// Advances the update of an application.
     AdvanceUpdate { grain: GrainId, epoch: Epoch, step: UpdateStep },

@@ -21,12 +21,14 @@ mod migration_facts;
 mod pool;
 mod power;
 mod restart;
+mod sync;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
+pub use sync::SyncReport;
 
 /// Role of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -313,6 +315,9 @@ pub struct GrainReport {
     /// For a running grain with a network: the packets that its `egress` has dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress_drops: Option<EgressDrops>,
+    /// For the owner and the synchronous copy of a grain with synchronous replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync: Option<SyncReport>,
 }
 
 /// A dataset, as its node reports it.

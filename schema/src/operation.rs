@@ -316,9 +316,16 @@ pub struct Loss {
     /// Absent without such a report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_known_bytes: Option<Bytes>,
+    /// Whether it is proven that no acknowledged write is lost. The window then contains only writes that no client
+    /// had an answer for, or that the grain had not made durable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_acknowledged: bool,
 }
 
 impl Loss {
+    /// Describes a failover with [`Self::keeps_acknowledged`].
+    pub const NONE_ACKNOWLEDGED: &str = "no acknowledged write was lost";
+
     /// Returns the data loss for the case that the owner failed when it became unresponsive, as a part of a sentence.
     /// Returns `None` if this is not less than the upper limit.
     ///

@@ -27,6 +27,8 @@ pub struct Guid(pub u64);
 pub enum Purpose {
     /// Replication. The replication loop creates and prunes these snapshots.
     Replication,
+    /// Synchronous replication. Only the synchronous copy needs these snapshots, and only the newest one.
+    Round,
     /// The last state of a stopped grain before a change of owner or a restore, or the source of a clone. Names the
     /// operation.
     Final(OperationId),
@@ -38,8 +40,8 @@ pub enum Purpose {
     Template,
 }
 
-/// Name of a snapshot: `scrap.<epoch>.<seq>[.final.<operation>|.user.<name>|.orphan|.template]`, with numbers as 16 hex
-/// digits. `(epoch, seq)` orders the snapshots of one dataset; the guid identifies them.
+/// Name of a snapshot: `scrap.<epoch>.<seq>[.final.<operation>|.user.<name>|.orphan|.template|.round]`, with numbers as
+/// 16 hex digits. `(epoch, seq)` orders the snapshots of one dataset; the guid identifies them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotName {
     /// The epoch in which the snapshot was taken.
@@ -61,6 +63,14 @@ pub struct Snapshot {
     /// When the snapshot was taken, on the clock of the node that took it. It contains everything that was written
     /// before.
     pub created: Timestamp,
+}
+
+impl Snapshot {
+    /// Returns whether the snapshot exists only for synchronous replication.
+    #[must_use]
+    pub fn is_round(&self) -> bool {
+        self.name.purpose == Purpose::Round
+    }
 }
 
 impl fmt::Display for Guid {
@@ -96,6 +106,7 @@ impl fmt::Display for SnapshotName {
             Purpose::Replication => Ok(()),
             Purpose::Final(operation) => write!(f, ".final.{operation}"),
             Purpose::User(name) => write!(f, ".user.{name}"),
+            Purpose::Round => f.write_str(".round"),
             Purpose::Orphan => f.write_str(".orphan"),
             Purpose::Template => f.write_str(".template"),
         }
@@ -122,6 +133,7 @@ impl FromStr for SnapshotName {
         let seq = number(parts.next())?;
         let purpose = match (parts.next(), parts.next()) {
             (None, _) => Purpose::Replication,
+            (Some("round"), None) => Purpose::Round,
             (Some("orphan"), None) => Purpose::Orphan,
             (Some("template"), None) => Purpose::Template,
             (Some("final"), Some(id)) => {

@@ -21,6 +21,7 @@ mod env;
 mod health;
 pub mod needs;
 mod network;
+mod sync;
 mod target;
 mod template;
 mod updates;
@@ -33,6 +34,7 @@ pub use network::{
     Cidr, Egress, GrainNetwork, Ingress, InvalidAddress, NetworkSpec, Peers, Ports, Protocol,
     Range, number,
 };
+pub use sync::{ReplicationMode, WithoutCopy};
 pub use target::{
     RemovableDisk, RemovableTarget, Repository, ResticTarget, SshLogin, TargetCredentials,
     TargetSpec, ZfsTarget,
@@ -326,6 +328,15 @@ impl Default for Policy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Replicate {
+    /// With `sync`, the grain answers only when another node has what it has written.
+    #[serde(skip_serializing_if = "ReplicationMode::is_async")]
+    pub mode: ReplicationMode,
+    /// With `mode: sync`: what the grain does while no copy can be reached. The default is `continue`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub without_copy: Option<WithoutCopy>,
+    /// With `mode: sync`: how long a copy may make no progress before `withoutCopy` applies. The default is 5s.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<Span>,
     /// Longest time between a write and the snapshot that carries it to the copies.
     pub every: Span,
     /// Number of copies on other nodes.
@@ -405,6 +416,9 @@ impl Policy {
     pub fn standard() -> Self {
         Self {
             replicate: Replicate {
+                mode: ReplicationMode::Async,
+                without_copy: None,
+                timeout: None,
                 every: Span::from_secs(15),
                 copies: 2,
                 spread: Some("zone".to_owned()),
@@ -428,8 +442,8 @@ impl Policy {
             replicate: Replicate {
                 every: Span::from_secs(300),
                 copies: 1,
-                spread: Some("zone".to_owned()),
                 alert_after: Span::from_secs(1800),
+                ..Self::standard().replicate
             },
             failover: Failover {
                 mode: FailoverMode::Auto,

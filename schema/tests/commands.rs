@@ -101,6 +101,7 @@ kinds! {
     GrainRestored "grain-restored"
     AdvanceUpdate "advance-update"
     VolumesChecked "volumes-checked"
+    AdvanceSync "advance-sync"
     OrphanCreated "orphan-kept"
     OperationStuck "operation-stuck"
     GrainHealth "grain-health"

@@ -22,6 +22,7 @@ pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod snapshots;
 pub(crate) mod status;
+mod sync;
 pub(crate) mod targets;
 pub(crate) mod templates;
 pub(crate) mod text;

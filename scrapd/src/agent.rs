@@ -20,6 +20,7 @@ mod clean_shutdown;
 mod copy_preparation;
 pub mod execute;
 mod first_answer;
+mod gates;
 mod guard;
 mod health;
 mod measure;
@@ -106,6 +107,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     let mut sent_deadline = guard::GuardDeadline::default();
     tasks.spawn(guard::supervise_guard(local.clone(), shutdown.clone()));
     tasks.spawn(grain_network::maintain_network(local.clone(), shutdown.clone()));
+    tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));

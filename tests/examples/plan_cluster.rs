@@ -204,6 +204,7 @@ fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
         stage: Stage::Stable,
         standbys: standbys.iter().copied().map(NodeId).collect(),
         pinned_copy_bases: Default::default(),
+        sync: <_>::default(),
         child_datasets: Default::default(),
         has_dataset: true,
         armed: true,
@@ -295,6 +296,7 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        sync: None,
         migration,
     }
 }

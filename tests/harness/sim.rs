@@ -14,6 +14,7 @@ pub mod fault_commands;
 pub mod faults;
 pub mod fence_agents;
 pub mod forged_entries;
+mod gates;
 pub mod guard;
 pub mod initial_cluster;
 pub mod invariants;
@@ -294,6 +295,8 @@ impl Sim {
         host.note_times(machine.id, &machine.cluster, machine.clock.read(self.now));
         (machine.missing, machine.leased_since) = (host.missing.clone(), host.leased_since);
         machine.node_starts.clone_from(&host.node_starts);
+        self.update_gates(at, &mut host);
+        let machine = &self.machines[at];
         let actions = plan_node(machine.id, &machine.cluster, &host, machine.now(self.now));
         self.judge_actions(at, &host, &actions);
         if self.probes {

@@ -53,7 +53,8 @@ struct SimulateArgs {
     #[arg(long)]
     minutes: Option<u64>,
     /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
-    /// `battery`, `updates`. By default, the first six take turns, and every 23rd history has updates.
+    /// `battery`, `updates`, `sync`. By default, the first six take turns, every 23rd history has updates, and every 19th
+    /// synchronous replication.
     #[arg(long)]
     kind: Option<HistoryKind>,
     /// Plant one bug after another, and print the history that finds it. `--seeds` limits the histories for each bug.
@@ -106,7 +107,11 @@ struct WorkerResults {
 /// Returns the kind of history that belongs to a seed.
 fn kind_of(seed: u64, only: Option<HistoryKind>) -> HistoryKind {
     let turn = usize::try_from(seed).unwrap_or(0) % HistoryKind::ALL.len();
-    only.unwrap_or(if seed % 23 == 22 { HistoryKind::Updates } else { HistoryKind::ALL[turn] })
+    only.unwrap_or(match (seed % 23, seed % 19) {
+        (22, _) => HistoryKind::Updates,
+        (_, 16) => HistoryKind::Sync,
+        _ => HistoryKind::ALL[turn],
+    })
 }
 
 /// Generates the history of a seed, in a form that can be shrunk.
@@ -335,7 +340,8 @@ fn main() -> Result<ExitCode> {
 
 /// Prints the counters of all histories, and shrinks and saves the first one with a violation.
 fn print_summary(options: &SimulateArgs, done: &WorkerResults, took: Duration) -> Result<ExitCode> {
-    let Tally { ms, entries, failovers, migrations, orphans, fences, faults } = &done.tally;
+    let Tally { ms, entries, failovers, lossless_failovers, migrations, orphans, fences, faults } =
+        &done.tally;
     let mut all = blake3::Hasher::new();
     for (seed, hash) in &done.hash {
         all.update(format!("{seed} {hash}\n").as_bytes());
@@ -348,7 +354,7 @@ fn print_summary(options: &SimulateArgs, done: &WorkerResults, took: Duration) -
         *ms as f64 / 3_600_000.0
     );
     println!(
-        "  {failovers} failovers, {migrations} migrations, {fences} fences, {orphans} orphans"
+        "  {failovers} failovers ({lossless_failovers} synchronous), {migrations} migrations, {fences} fences, {orphans} orphans"
     );
     let faults: Vec<String> =
         faults.iter().map(|(word, count)| format!("{word} {count}")).collect();

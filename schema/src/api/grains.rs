@@ -101,6 +101,9 @@ pub struct GrainStatus {
     pub copies: Vec<CopyView>,
     /// Data loss if the owner failed now. `null` if there is no copy whose age is known.
     pub lag_ms: Option<u64>,
+    /// With `replicate.mode: sync`: the state of the synchronous replication.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub sync: Option<super::SyncView>,
     /// Resource usage.
     pub usage: Option<GrainUsage>,
     /// Packets that its `egress` has dropped. Absent unless it runs with a network on a node that counts them.

@@ -76,6 +76,9 @@ code_list! {
         }
         Replication {
             CopiesChanged: "Other nodes keep the copies of a grain.",
+            SyncActive: "Every acknowledged write of a grain is on its synchronous copy.",
+            SyncSuspended: "A grain answers without a synchronous copy." => "scrapctl info {}",
+            SyncSilent: "A grain does not answer, because it waits for a synchronous copy." => "scrapctl info {}",
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
             AllDataCopied: "It has no such dataset on a node any more.",
         }

@@ -36,6 +36,7 @@ impl Needs for Command {
             Self::PutObject { name, if_index, object } => object.needs(),
             Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
+            Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,

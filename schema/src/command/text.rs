@@ -144,6 +144,9 @@ impl fmt::Display for Command {
             Self::AdvanceUpdate { grain, step, .. } => {
                 write!(f, "update of grain {grain}: {}", step.word())
             }
+            Self::AdvanceSync { grain, step, .. } => {
+                write!(f, "synchronous copy of grain {grain}: {}", step.word())
+            }
             Self::VolumesChecked { grain, .. } => {
                 write!(f, "the volumes of grain {grain} are checked")
             }

@@ -17,6 +17,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 mod backup;
 mod health;
 mod network;
+mod sync;
 
 const LABELS_MAX: usize = 64;
 const LABEL_LENGTH_MAX: usize = 63;
@@ -285,6 +286,7 @@ impl Validate for Replicate {
             let detail = format!("{} copies exceed the limit of {COPIES_MAX}", self.copies);
             faults.push(FieldError::new("/copies", detail));
         }
+        faults.extend(sync::faults(self));
         if let Some(reason) = self.spread.as_deref().and_then(bad_key) {
             let detail = format!("this is not the key of a node's label: {reason}");
             faults.push(FieldError::new("/spread", detail).with_hint("for example `zone`"));

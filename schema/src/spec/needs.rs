@@ -94,7 +94,8 @@ needs! {
 
     Policy {} uses(replicate, failover, snapshots, backup, updates);
     UpdateWindow { at, within, time_zone } => { Apps if true };
-    Replicate { every, copies, spread, alert_after };
+    Replicate { mode, without_copy, timeout, every, copies, spread, alert_after }
+        => { Synchronous if !mode.is_async() || without_copy.is_some() || timeout.is_some() };
     Failover { mode, after, max_data_loss };
     SnapshotRetention { keep_last, keep_hourly, keep_daily };
     BackupPolicy {

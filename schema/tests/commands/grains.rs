@@ -252,5 +252,18 @@ pub(crate) fn of_applications() -> Vec<Command> {
     let steps = steps.map(|step| Command::AdvanceUpdate { grain: GRAIN, epoch: EPOCH, step });
     let checked =
         Command::VolumesChecked { grain: GRAIN, epoch: EPOCH, has_postgres: true, seen: 17 };
-    steps.into_iter().chain([checked]).collect()
+    steps.into_iter().chain([checked]).chain(sync_steps()).collect()
+}
+
+fn sync_steps() -> [Command; 5] {
+    use scrap_schema::command::SyncStep;
+    let node = scrap_schema::id::NodeId(2);
+    [
+        SyncStep::Choose { node: Some(node) },
+        SyncStep::Confirm { node },
+        SyncStep::Interrupt { why: "node ben is not online".to_owned(), keeps_copy: true },
+        SyncStep::Replace,
+        SyncStep::End,
+    ]
+    .map(|step| Command::AdvanceSync { grain: GRAIN, epoch: EPOCH, after: 17, step })
 }

@@ -71,6 +71,7 @@ pub(crate) fn loss() -> Loss {
         window_ms: 9_000,
         last_contact: Some(AT),
         last_known_bytes: Some(Bytes(4096)),
+        keeps_acknowledged: false,
     }
 }
 

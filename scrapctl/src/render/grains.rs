@@ -7,12 +7,12 @@ use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 
-use super::backups;
 use super::grid::{Cell, Column, Grid};
 use super::operations::loss;
 use super::text::{
     LocalClock, Theme, Tone, clean, labels, short_size, short_span, span, used_and_total, waiting,
 };
+use super::{backups, sync};
 
 static COLUMNS: [Column; 15] = columns(Column::new("ADDRESS", "address").wide());
 /// The same columns, with the address in the normal table if any grain has one.
@@ -177,7 +177,10 @@ fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
         status.conditions.iter().any(|condition| condition.reason == ConditionReason::NotCopied);
     let has_problem = |copy: &CopyView| !copy.reachable || copy.problem.is_some() || lacks_data;
     let text = copies.iter().map(|copy| {
-        let lag = copy.lag_ms.map_or(theme.dash().to_owned(), short_span);
+        let lag = match sync::is_copy(status, copy) {
+            true => "sync".to_owned(),
+            false => copy.lag_ms.map_or(theme.dash().to_owned(), short_span),
+        };
         let mark = if has_problem(copy) { "!" } else { "" };
         let stored = if copy.stores_only.is_some() { " (stored)" } else { "" };
         format!("{} {lag}{mark}{stored}", copy.node)
@@ -298,6 +301,9 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     } else if let Some(undone) = status.updates.as_ref().and_then(|it| it.undone.as_ref()) {
         field("update", &format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
     }
+    if let Some(view) = &status.sync {
+        field("sync", &sync::state(view, clock));
+    }
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));
         field(
@@ -388,6 +394,7 @@ fn add_copies(text: &mut String, grain: &GrainView, clock: &LocalClock, theme: T
     for copy in &grain.status.copies {
         let node = format!("{:<12}", copy.node);
         let age = match copy.lag_ms {
+            _ if sync::is_copy(&grain.status, copy) => "synchronous".to_owned(),
             Some(ms) => format!("{} behind", span(ms)),
             // Only the owner reports which snapshot a copy has. Without usage there is no report.
             None if copy.reachable && copy.snapshot.is_none() && grain.status.usage.is_some() => {
@@ -430,9 +437,11 @@ fn add_snapshots(text: &mut String, snapshots: &[Snapshot], clock: &LocalClock, 
 pub(crate) fn snapshot_word(snapshot: &Snapshot) -> String {
     match &snapshot.name.purpose {
         Purpose::User(name) => name.to_string(),
-        Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template => {
-            snapshot.guid.to_string()
-        }
+        Purpose::Replication
+        | Purpose::Round
+        | Purpose::Final(_)
+        | Purpose::Orphan
+        | Purpose::Template => snapshot.guid.to_string(),
     }
 }
 
@@ -440,7 +449,7 @@ pub(crate) fn snapshot_word(snapshot: &Snapshot) -> String {
 fn snapshot_name(snapshot: &Snapshot) -> String {
     match &snapshot.name.purpose {
         Purpose::User(name) => name.to_string(),
-        Purpose::Replication => "(replication)".to_owned(),
+        Purpose::Replication | Purpose::Round => "(replication)".to_owned(),
         Purpose::Final(_) => "(state before a move or a restore)".to_owned(),
         Purpose::Orphan => "(orphan)".to_owned(),
         Purpose::Template => "(template)".to_owned(),

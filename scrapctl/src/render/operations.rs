@@ -242,6 +242,9 @@ pub(crate) fn end(operation: &OperationView, clock: &LocalClock, theme: Theme) -
 
 /// Returns the upper bound of the data loss.
 pub(crate) fn loss(loss: &Loss, clock: &LocalClock) -> String {
+    if loss.keeps_acknowledged {
+        return Loss::NONE_ACKNOWLEDGED.to_owned();
+    }
     let (from, until) = (clock.format_time(loss.from), clock.format_time(loss.until));
     // Omit the date of the second time if it is the same.
     let until = match (from.split_once(' '), until.split_once(' ')) {

@@ -38,7 +38,10 @@ fn text_with_loss_of(loser: &str, plan: &DryRun, clock: &LocalClock, theme: Them
         text.push_str(&format!("expected downtime {} {}\n", theme.about(), span(downtime)));
     }
     if let Some(lost) = &plan.loss {
-        let lost = loss(lost, clock).replacen("lost", &format!("{loser}would lose"), 1);
+        let lost = match lost.keeps_acknowledged {
+            true => "no acknowledged write would be lost".to_owned(),
+            false => loss(lost, clock).replacen("lost", &format!("{loser}would lose"), 1),
+        };
         text.push_str(&format!("{}\n", theme.paint(Tone::Warn, &lost)));
     }
     if text.is_empty() {

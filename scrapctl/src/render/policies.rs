@@ -40,7 +40,11 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
         let keep = &policy.spec.snapshots;
         vec![
             Cell::new(policy.metadata.name.as_str()).tone(Tone::Strong),
-            span_cell(replicate.every),
+            if replicate.is_sync() {
+                Cell::raw("sync".to_owned(), replicate.every.ms().to_string())
+            } else {
+                span_cell(replicate.every)
+            },
             Cell::new(replicate.copies.to_string()),
             Cell::optional(replicate.spread.as_ref(), theme),
             span_cell(replicate.alert_after),
@@ -74,10 +78,17 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
             replicate.alert_after.rounded()
         ),
     );
+    if replicate.is_sync() {
+        field("sync", &super::sync::policy(replicate));
+    }
     let loss = failover.max_data_loss.rounded();
     field(
         "failover",
         &match failover.mode {
+            FailoverMode::Auto if replicate.is_sync() => format!(
+                "automatic if the node is unresponsive for {} and no acknowledged write would be lost",
+                failover.after.rounded()
+            ),
             FailoverMode::Auto => format!(
                 "automatic if the node is unresponsive for {} and at most {loss} of writes would be lost",
                 failover.after.rounded()

@@ -111,6 +111,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         last_node_restart: None,
         limits_error: None,
         egress_drops: None,
+        sync: None,
         maintenance: None,
         updates: None,
         started: Some(ago(7_260)),
@@ -182,6 +183,7 @@ pub(crate) fn loss() -> Loss {
         window_ms: 12_000,
         last_contact: None,
         last_known_bytes: Some(Bytes(180 << 10)),
+        keeps_acknowledged: false,
     }
 }
 

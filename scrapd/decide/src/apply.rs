@@ -35,6 +35,7 @@ mod power;
 mod recover;
 mod secrets;
 mod snapshots;
+mod sync;
 mod templates;
 mod tokens;
 mod updates;
@@ -78,7 +79,7 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
         return repeat(answer, key);
     }
     let before = proposal.by.as_ref().and_then(|_| audit::wanted(cluster, &proposal.command));
-    let may_end_mixed_operation = versions::may_end_mixed_operation(cluster, &proposal.command);
+    let awaited = versions::awaited(cluster, &proposal.command);
     let mut change = StateChange {
         cluster,
         index,
@@ -88,8 +89,8 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
         events: Vec::new(),
     };
     let outcome = dispatch(&mut change, &proposal.command);
-    if may_end_mixed_operation && outcome.is_ok() {
-        versions::end_mixed_operation(&mut change);
+    if outcome.is_ok() {
+        versions::complete(&mut change, &awaited);
     }
     for grain in change.changed_grains() {
         // This fails only for a grain that was removed.
@@ -254,6 +255,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         }
         Command::AdvanceUpdate { grain, epoch, step } => {
             updates::advance(change, *grain, *epoch, step)
+        }
+        Command::AdvanceSync { grain, epoch, after, step } => {
+            sync::advance(change, *grain, (*epoch, *after), step)
         }
         Command::VolumesChecked { grain, epoch, has_postgres, seen } => {
             updates::record_volumes(change, *grain, *epoch, *has_postgres, *seen)

@@ -39,6 +39,7 @@ mod objects;
 mod orphan;
 mod outcome;
 mod stage;
+mod sync;
 
 pub use addresses::{AddressPair, GrainAddresses};
 pub use app::{AppState, EarlierPeriod, PendingUpdate, Period, Undone};
@@ -60,6 +61,7 @@ pub use orphan::{Orphan, OrphanKey};
 pub use outcome::{IdempotentResponse, Outcome};
 pub(crate) use scrap_schema::version::DaemonVersion;
 pub use stage::Stage;
+pub use sync::{SyncInterruption, SyncState};
 
 /// Minimum number of voters for grains to run under a lease. With fewer voters the rest has no majority when a node
 /// fails.

@@ -22,6 +22,7 @@ use crate::place::Loads;
 mod choose;
 mod copies;
 mod preconditions;
+mod sync;
 
 pub(crate) use choose::{choose, within_any_limit};
 pub(crate) use copies::{has_copy, lag};

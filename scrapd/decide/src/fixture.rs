@@ -335,6 +335,7 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        sync: None,
         migration: Default::default(),
     }
 }

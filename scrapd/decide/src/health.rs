@@ -22,6 +22,7 @@ mod limits;
 mod maintenance;
 mod node;
 mod quorum;
+mod sync;
 mod text;
 
 pub use apply_notes::apply_notes;
@@ -36,6 +37,7 @@ pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};
+pub use sync::sync_view;
 
 #[cfg(test)]
 mod tests;

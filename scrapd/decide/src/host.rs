@@ -8,10 +8,12 @@
 mod actions;
 mod copies;
 mod facts;
+mod gate;
 mod lease;
 
 pub use actions::{ActionLock, HostAction, StopReason};
 pub use copies::CopyFacts;
 pub use facts::{ActionFailure, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts, RunFacts};
+pub use gate::GateFacts;
 pub use lease::{Lease, LeaseHolder};
 pub use scrap_schema::node::DatasetRole;

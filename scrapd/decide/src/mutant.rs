@@ -124,11 +124,23 @@ pub enum Mutant {
     ActsUnregistered,
     /// An application keeps its version when a copy with older data takes over.
     KeepsNewVersion,
+    /// An owner releases answers as soon as it has a snapshot, before the copy has it.
+    ReleasesUncopied,
+    /// An owner releases answers after the timeout, before the log contains that no copy can be reached.
+    ReleasesBeforeLog,
+    /// A copy becomes the synchronous one before it has caught up.
+    ConfirmsEarly,
+    /// A failover uses a report that the synchronous copy has made while the grain still ran.
+    TrustsOldReport,
+    /// A failover to any copy counts as one without loss of acknowledged writes.
+    TrustsAnyCopy,
+    /// A new epoch keeps the synchronous copy of the one before.
+    KeepsSyncCopy,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 63] = [
         Self::LeaseFromAnswer,
         Self::AnswersUnconfirmed,
         Self::AnswersSuspect,
@@ -186,6 +198,12 @@ impl Mutant {
         Self::IgnoresGeneration,
         Self::ActsUnregistered,
         Self::KeepsNewVersion,
+        Self::ReleasesUncopied,
+        Self::ReleasesBeforeLog,
+        Self::ConfirmsEarly,
+        Self::TrustsOldReport,
+        Self::TrustsAnyCopy,
+        Self::KeepsSyncCopy,
     ];
 }
 

@@ -291,7 +291,13 @@ fn restored_state(grain: &Grain, guid: Guid) -> String {
     let known = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
     match known.map(|snapshot| &snapshot.name.purpose) {
         Some(Purpose::User(name)) => format!("snapshot {name}"),
-        Some(Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template)
+        Some(
+            Purpose::Replication
+            | Purpose::Round
+            | Purpose::Final(_)
+            | Purpose::Orphan
+            | Purpose::Template,
+        )
         | None => format!("snapshot {guid}"),
     }
 }

@@ -110,6 +110,7 @@ fn plan_stable_grain(
         plan.wait(Subject::Grain(grain.id), operations::starting(view, grain, name()));
     }
     replicate::choose_standbys(view, grain, loads, plan);
+    replicate::keep_sync_copy(grain, plan);
     replicate::report_stalled_copies(view, grain, plan);
 }
 

@@ -21,8 +21,10 @@ mod leave;
 mod orphans;
 mod prefetch;
 mod reports;
+mod rounds;
 mod run;
 mod streams;
+mod sync;
 mod templates;
 
 use std::collections::BTreeSet;
@@ -35,16 +37,17 @@ use self::context::GrainContext;
 use crate::cluster::Cluster;
 
 pub use crate::host::{
-    ActionFailure, ActionLock, CleanSince, CopyFacts, DataFacts, DatasetRole, Dirty, HostAction,
-    HostFacts, OrphanFacts, RunFacts, StopReason,
+    ActionFailure, ActionLock, CleanSince, CopyFacts, DataFacts, DatasetRole, Dirty, GateFacts,
+    HostAction, HostFacts, OrphanFacts, RunFacts, StopReason,
 };
 pub use crate::replicate::OrphanAction;
-pub use crate::rules::stop_duration;
+pub use crate::rules::{stop_duration, sync_copy_after_stop};
 pub use at_rest::{accepts_files_at_rest, has_present_data};
 pub use failed_start::has_failed_after_move;
 pub use holds::hold_tag;
 pub use leave::{last_states, only_here, unsaved};
 pub use streams::copy_of;
+pub use sync::{gated_grains, release_limit};
 pub use templates::needs_template;
 
 /// Returns what this node should do now.

@@ -302,10 +302,14 @@ fn preview_grain_failover(
             let (head, window) = (&copy.head, Span::from_ms(copy.loss.window_ms).rounded_up());
             let less = copy.loss.describe_loss_at_last_renewal();
             let less = less.map(|less| format!(", {less}")).unwrap_or_default();
+            let lost = match copy.loss.keeps_acknowledged {
+                true => "no acknowledged write is lost".to_owned(),
+                false => format!("at most {window} of writes are lost{less}"),
+            };
             let left = data_left_behind(view.cluster, grain);
             let left = left.map(|left| format!("; not copied: {left}")).unwrap_or_default();
             let step = format!(
-                "start grain {name} on node {to}, epoch {epoch}, from snapshot {} of {}: at most {window} of writes are lost{less}{left}",
+                "start grain {name} on node {to}, epoch {epoch}, from snapshot {} of {}: {lost}{left}",
                 head.guid, head.created
             );
             *loss = Some(match loss.take() {
@@ -331,6 +335,7 @@ fn common_limit(one: &Loss, other: &Loss) -> Loss {
         last_contact: one.last_contact.max(other.last_contact),
         // This is a minimum, and there is none for both.
         last_known_bytes: None,
+        keeps_acknowledged: one.keeps_acknowledged && other.keeps_acknowledged,
     }
 }
 

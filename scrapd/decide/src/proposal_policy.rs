@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{BackupCommand, Command, Proposal, UpdateStep};
+use scrap_schema::command::{BackupCommand, Command, Proposal, SyncStep, UpdateStep};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
@@ -143,6 +143,9 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::GrainHealth { grain, .. }
         | Command::VolumesChecked { grain, .. }
         | Command::EpochRejected { grain, .. } => owns_grain(cluster, node, grain),
+        Command::AdvanceSync { grain, step, .. } => {
+            *step != SyncStep::Replace && owns_grain(cluster, node, grain)
+        }
         Command::AdvanceUpdate { grain, step, .. } => match step {
             UpdateStep::Prepared { node: of, .. } => *of == node,
             UpdateStep::Abort { .. } | UpdateStep::Stopped { .. } | UpdateStep::Undo { .. } => {

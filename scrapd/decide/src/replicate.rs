@@ -21,14 +21,17 @@ mod divergence;
 mod retention;
 mod routing;
 mod standbys;
+mod sync_copy;
 
-pub use admission::{Admitted, NotAdmitted, Offer, admit, still_wanted};
+pub use admission::{Admitted, NotAdmitted, Offer, admit, expects_rounds, still_wanted};
 pub(crate) use copy_bases::pin_copy_bases;
 pub use divergence::OrphanAction;
 pub(crate) use divergence::orphan_snapshot_name;
 pub use retention::prunable;
+pub(crate) use retention::unneeded_rounds;
 pub use routing::{SendPlan, StreamPriority, route, stream_priority};
 pub(crate) use standbys::{choose_standbys, report_stalled_copies};
+pub(crate) use sync_copy::keep_sync_copy;
 
 #[cfg(test)]
 mod tests;

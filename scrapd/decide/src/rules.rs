@@ -30,10 +30,10 @@ pub(crate) use backups::{backup_nodes, policy_for, restore_node};
 pub use battery::stop_duration;
 pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
-pub use failover::too_many_nodes_silent;
 pub(crate) use failover::{
     UNKNOWN_LOSS, failover_of, has_changed_owner, is_owner_confirmed_stopped, may_run,
 };
+pub use failover::{sync_copy_after_stop, too_many_nodes_silent};
 pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint};
 pub use operations::cancellable;
 pub(crate) use operations::stopped_since;

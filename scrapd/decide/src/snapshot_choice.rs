@@ -82,7 +82,11 @@ pub fn is_usable(snapshot: &Snapshot) -> bool {
 pub fn user_name(snapshot: &Snapshot) -> Option<&Name> {
     match &snapshot.name.purpose {
         Purpose::User(name) => Some(name),
-        Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template => None,
+        Purpose::Replication
+        | Purpose::Round
+        | Purpose::Final(_)
+        | Purpose::Orphan
+        | Purpose::Template => None,
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) fn plan(
             state.forget_old_failures(cluster);
             state.forget_gone(local.me, cluster);
             state.facts.note_times(local.me, cluster, now.boot);
+            super::gates::update(local, cluster, state, now);
             let mut actions = plan_node(local.me, cluster, &state.facts, now);
             actions.retain(&is_selected);
             for action_lock in actions.iter().map(HostAction::lock) {

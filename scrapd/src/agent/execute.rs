@@ -67,7 +67,9 @@ pub async fn snapshots(
     let probed = clock::boot_time();
     let names: Vec<_> =
         requests.iter().map(|request| (request.grain, request.name.clone())).collect();
-    let taken = host.datasets.snapshot_all(&names, clock::wall()).await;
+    let tickets = begin_snapshots(local, &requests).await;
+    let now = clock::wall();
+    let taken = host.datasets.snapshot_all(&names, now).await;
     // The duration of several snapshots does not show how long each of them took.
     if let [(grain, _)] = names.as_slice() {
         let took = clock::boot_time().since(probed);
@@ -75,10 +77,31 @@ pub async fn snapshots(
     }
     let mut results = Vec::with_capacity(requests.len());
     for (request, (grain, taken)) in requests.into_iter().zip(taken) {
-        let result = taken.map(|taken| snapshot_updates(grain, taken, probed));
+        let result = taken.map(|taken| {
+            // A snapshot that an earlier attempt has left is older than the ticket.
+            let ticket = tickets.get(&grain).filter(|_| taken.snapshot.created == now);
+            let ticket = ticket.map(|ticket| Update::Ticket(grain, taken.snapshot.guid, *ticket));
+            snapshot_updates(grain, taken, probed).into_iter().chain(ticket).collect()
+        });
         results.push((request, result.map_err(Into::into)));
     }
     results
+}
+
+/// Returns the tickets of the snapshots of grains with a gate.
+async fn begin_snapshots(
+    local: &LocalNode,
+    requests: &[SnapshotRequest],
+) -> BTreeMap<GrainId, u64> {
+    let gates = local.agent.gates();
+    let grains = requests.iter().map(|request| request.grain);
+    let grains: Vec<GrainId> = grains.filter(|grain| gates.watch(*grain).is_some()).collect();
+    if grains.is_empty() {
+        return BTreeMap::new();
+    }
+    let begin =
+        move || grains.into_iter().map(|grain| (grain, gates.begin_snapshot(grain))).collect();
+    tokio::task::spawn_blocking(begin).await.unwrap_or_default()
 }
 
 /// Carries out one action. Returns the facts that it changed.

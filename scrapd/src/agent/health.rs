@@ -56,6 +56,7 @@ pub(super) fn start_watchers(
         new
     });
     for (grain, epoch, start) in new {
+        local.agent.gates_changed.notify_one();
         tasks.spawn(watch_grain(local.clone(), grain, epoch, start, shutdown.clone()));
     }
 }
@@ -69,8 +70,8 @@ struct CheckTarget {
     addresses: Vec<IpAddr>,
     is_in_maintenance: bool,
     is_app: bool,
-    /// Whether it is the copy of a restore test, which has only its loopback address.
-    is_isolated: bool,
+    /// Whether checks cannot use its interface: a restore test has none, and a synchronous copy would delay them.
+    from_inside: bool,
 }
 
 impl CheckTarget {
@@ -92,7 +93,7 @@ impl CheckTarget {
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
                 is_app: grain.spec.app.is_some(),
-                is_isolated: grain.backups.is_test,
+                from_inside: grain.backups.is_test || cluster.sync_status(grain).is_some(),
             })
         })
     }
@@ -169,7 +170,7 @@ impl Watcher {
             self.service_restarted = restarted;
             self.prober.forget_addresses();
         }
-        self.prober.from_inside = target.is_isolated;
+        self.prober.from_inside = target.from_inside;
         let has_answered = run.ready.is_some();
         let result = match &target.health {
             Some(health) => {

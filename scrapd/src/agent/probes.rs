@@ -47,7 +47,7 @@ enum Miss {
 /// Runs the checks of one run of a grain.
 pub(super) struct Prober {
     grain: GrainId,
-    /// Whether connections are opened inside the network of the grain, because it has no interface.
+    /// Whether connections are opened inside the network of the grain, and not through its interface.
     pub(super) from_inside: bool,
     /// Whether the last check has found a service of an application that has failed for good.
     pub(super) has_failed_service: bool,

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{
     ActionFailure, ActionLock, DataFacts, DatasetRole, HostFacts, copy_of, has_failed_after_move,
-    hold_tag,
+    hold_tag, sync_copy_after_stop,
 };
 use scrap_host::os::clock;
 use scrap_schema::id::{GrainId, NodeId};
-use scrap_schema::node::{CopyReport, DataReport, GrainReport, MigrationFacts, RunReport};
+use scrap_schema::node::{
+    CopyReport, DataReport, GrainReport, MigrationFacts, RunReport, SyncReport,
+};
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
@@ -70,7 +72,13 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         restored: state.restored.get(&id).copied(),
         start_fails: owned_grain.is_some() && start_fails(&state.facts, id),
         egress_drops: state.egress_drops.get(&id).cloned(),
+        sync: state.gates.report(id).or_else(|| sync_copy_report(me, cluster, id)),
     }
+}
+
+fn sync_copy_report(me: NodeId, cluster: &Cluster, grain: GrainId) -> Option<SyncReport> {
+    let after_stop = Some(sync_copy_after_stop(cluster, cluster.grains.get(&grain)?, me)?);
+    Some(SyncReport { after_stop, ..SyncReport::default() })
 }
 
 /// Returns whether the start of a grain has failed several times, or for a reason that does not pass by itself.

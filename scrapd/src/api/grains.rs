@@ -10,6 +10,7 @@ pub(super) mod left_out;
 pub(super) mod logs;
 pub(super) mod maintenance;
 pub(super) mod services;
+mod sync;
 pub(super) mod terminal;
 
 use std::time::Duration;

@@ -5,6 +5,7 @@ mod backups;
 mod cluster;
 mod exposition;
 mod node;
+mod sync;
 
 use axum::extract::State;
 use axum::http::{HeaderValue, header};

@@ -101,7 +101,10 @@ async fn of_owner(api: &Api, grain: &Grain) -> ApiResult<Vec<SnapshotReport>> {
     }
     let reports = reports_of(api, owner, grain.id).await;
     let mut reports = reports.map_err(|error| no_answer(api, owner, &error))?;
-    reports.retain(|report| !grain.removed_snapshots.contains(&report.snapshot.guid));
+    // A round is pruned within seconds.
+    let stays = |it: &Snapshot| !it.is_round() || grain.is_base(it.guid);
+    reports
+        .retain(|it| !grain.removed_snapshots.contains(&it.snapshot.guid) && stays(&it.snapshot));
     Ok(reports)
 }
 
@@ -152,7 +155,7 @@ fn view(cluster: &Cluster, present: Vec<SnapshotReport>, nodes: &[NodeSnapshots]
 
 fn purpose(snapshot: &Snapshot) -> SnapshotPurpose {
     match &snapshot.name.purpose {
-        Purpose::Replication | Purpose::Template => SnapshotPurpose::Automatic,
+        Purpose::Replication | Purpose::Round | Purpose::Template => SnapshotPurpose::Automatic,
         Purpose::User(_) => SnapshotPurpose::User,
         Purpose::Final(_) => SnapshotPurpose::Operation,
         Purpose::Orphan => SnapshotPurpose::Orphan,

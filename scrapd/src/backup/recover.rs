@@ -146,7 +146,7 @@ impl<'a> Recovery<'a> {
         }
         match present {
             Some(present) if present == policy => Ok(()),
-            Some(present) if !Policy::built_in().contains(&(name.clone(), present.clone())) => {
+            Some(present) if !is_built_in(&(name.clone(), present.clone())) => {
                 self.view
                     .missing
                     .push(format!("policy {name}: this cluster keeps its own, which differs"));
@@ -161,4 +161,9 @@ impl<'a> Recovery<'a> {
             }
         }
     }
+}
+
+/// Returns whether a policy is as a new cluster has it.
+fn is_built_in(policy: &(Name, Policy)) -> bool {
+    Policy::built_in().contains(policy) || Policy::lossless() == *policy
 }

@@ -31,6 +31,7 @@ use self::durations::{Durations, SMALL_STREAM};
 use self::failures::SpecVersion;
 use self::prepared_copies::PreparedCopies;
 use self::update::{NodeUsageSample, PROPERTY_GENERATION, PROPERTY_RESTORED, Update};
+use super::gates::Gates;
 use super::restarts::Restarts;
 use runs::LogStart;
 
@@ -60,6 +61,10 @@ pub struct AgentState {
     pub streams: BTreeMap<(GrainId, NodeId), CopyStreams>,
     /// For each grain whose backup is being restored: how much of it has arrived.
     pub restored: BTreeMap<GrainId, Bytes>,
+    /// The gates of the grains with synchronous replication. Their lock comes after that of this state.
+    pub(crate) gates: Arc<Gates>,
+    /// Why this node cannot hold packets.
+    pub(crate) gate_problem: Option<String>,
     /// Problems with the network of this node's grains.
     pub(crate) network: Vec<String>,
     /// The packets that the `egress` of each grain has dropped.
@@ -178,6 +183,7 @@ impl AgentState {
             Update::Incomplete(grains) => self.facts.incomplete = grains,
             Update::Forgotten(grain) => self.forget_run(grain),
             Update::Dirty(grain, dirty) => self.record_dirty(grain, dirty),
+            Update::Ticket(grain, guid, ticket) => self.record_ticket(grain, guid, ticket),
             Update::Instances(listing, as_of) => self.record_listing(&listing, as_of),
             Update::Started(grain, epoch, armed) => self.record_start(grain, epoch, armed),
             Update::Armed(grain) => {
@@ -254,6 +260,17 @@ impl AgentState {
                 self.facts.discarded.insert(key);
             }
         }
+    }
+
+    /// Records the ticket of a snapshot, and forgets those of pruned ones.
+    fn record_ticket(&mut self, grain: GrainId, guid: Guid, ticket: u64) {
+        let (Some(gate), Some(data)) =
+            (self.facts.gates.get_mut(&grain), self.facts.data.get(&grain))
+        else {
+            return;
+        };
+        gate.tickets.retain(|guid, _| data.snapshots.iter().rev().any(|it| it.guid == *guid));
+        gate.tickets.insert(guid, ticket);
     }
 
     fn record_dirty(&mut self, grain: GrainId, dirty: Dirty) {
@@ -339,6 +356,9 @@ impl AgentState {
     ) {
         let copy = self.facts.copies.entry((grain, node)).or_default();
         copy.record_stream(guid, clock::boot_time());
+        if let Some(data) = self.facts.data.get(&grain) {
+            copy.forget_pruned(data);
+        }
         let stream = self.streams.entry((grain, node)).or_default();
         stream.sending = None;
         stream.rounds = stream.rounds.saturating_add(1);

@@ -5,14 +5,16 @@
 //!
 //! **Never:** decide which step is due. `scrap-decide` does that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::cluster::Grain;
 use scrap_decide::grain_network::{
     GrainInterface, grain_interface, grain_interfaces, reserved_addresses,
 };
+use scrap_decide::plan_node::{gated_grains, release_limit};
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
     NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
@@ -51,14 +53,15 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
     }
     let mut changes = local.consensus.applied_index();
     let notifications = local.host.net.changes();
-    let mut applied = None;
+    let (mut applied, mut applied_held) = (None, <_>::default());
     let (mut check_at, mut rested_at) = (Instant::now(), Instant::now());
     let mut is_notified = false;
     let mut lasting_problems = Vec::new();
     while !shutdown.is_cancelled() {
         changes.mark_unchanged();
-        let attachments = required_attachments(&local, None);
-        let (is_new, began) = (applied.as_ref() != Some(&attachments), Instant::now());
+        let (attachments, held) = (required_attachments(&local, None), set_held(&local));
+        let is_new = applied.as_ref() != Some(&attachments) || held != applied_held;
+        let began = Instant::now();
         if is_new || began >= check_at {
             // A new configuration is not applied yet, so a check would only report it as missing.
             if !is_new {
@@ -67,6 +70,9 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             let result = apply_network(&local).await;
             let problems = lasting_problems.iter().chain(result.as_ref().err()).cloned().collect();
             applied = result.ok();
+            if std::mem::replace(&mut applied_held, held.clone()) != held {
+                local.agent.wake();
+            }
             let grains: Vec<GrainId> = attachments.into_keys().collect();
             let drops = local.host.net.egress_drops(&grains).await;
             local.agent.with(|state| state.apply_update(Update::Network(problems, drops)));
@@ -135,6 +141,25 @@ async fn apply_network(local: &LocalNode) -> Result<BTreeMap<GrainId, Attachment
         let why = chain(&error);
         warn!(error = why, "cannot configure the network of grains");
         why
+    })
+}
+
+/// Sets the grains whose packets are held from the next change of the network on. Returns them, and whether the
+/// replicated state is newer than everything that an earlier daemon has acted on.
+fn set_held(local: &LocalNode) -> (BTreeSet<GrainId>, bool) {
+    local.consensus.read(|cluster| {
+        local.agent.with(|state| {
+            // A node without a queue would drop the packets that may leave.
+            let passes = |grain: &Grain| {
+                state.gate_problem.is_some()
+                    && release_limit(cluster, &state.facts, grain.id, clock::now()) == u64::MAX
+            };
+            let held = gated_grains(local.me, cluster).filter(|grain| !passes(grain));
+            let held = held.map(|grain| grain.id).collect();
+            let is_current = state.registered.is_some_and(|index| cluster.index >= index);
+            local.host.net.set_held(&held, is_current);
+            (held, is_current)
+        })
     })
 }
 
@@ -212,6 +237,7 @@ pub(crate) async fn before_start(
     if is_new && !is_known_free(local, grain, &attachment) {
         is_free(local, &attachment).await?;
     }
+    set_held(local);
     let attachments = required_attachments(local, Some(grain));
     if !local.host.net.was_just_applied(&attachments).await {
         local.host.net.apply_for(grain, &attachments).await?;

@@ -166,6 +166,7 @@ mod tests {
             window_ms: u64::try_from(until - from).expect("forward"),
             last_contact: None,
             last_known_bytes: None,
+            keeps_acknowledged: false,
         });
         let failover = FailoverView {
             at: Timestamp(1000),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use scrap_decide::plan_node::{ActionFailure, DatasetRole, Dirty, HostAction, hold_tag};
 use scrap_decide::proposal_policy::may_propose;
+use scrap_decide::replicate::expects_rounds;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
 use scrap_schema::time::Now;
@@ -62,6 +63,7 @@ impl Sim {
                     .get(grain)
                     .map_or(0, SimDataset::writes_since_snapshot);
             }
+            HostAction::Snapshot { grain, .. } => self.machines[at].gates.begin_snapshot(*grain),
             HostAction::Stop { grain, .. } => {
                 if let Some(run) = self.machines[at].runs.get_mut(grain) {
                     run.stopping.get_or_insert(now.wall);
@@ -122,7 +124,11 @@ impl Sim {
                     return Err("the stream cannot be opened".to_owned());
                 }
                 // A receiver that is behind decides when it has caught up; see `receive_stream`.
-                let wait = self.catch_up_wait_ms(at, peer);
+                let epoch =
+                    self.machines[at].datasets.get(grain).map(|it| it.epoch).unwrap_or_default();
+                let is_round =
+                    expects_rounds(*node, self.machines[peer].cluster.grains.get(grain), epoch);
+                let wait = if is_round { 0 } else { self.catch_up_wait_ms(at, peer) };
                 if wait == 0 {
                     self.admit(at, *grain, peer, *from)?;
                 }
@@ -172,6 +178,13 @@ impl Sim {
             match self.apply_action(at, running) {
                 Ok(()) => drop(self.machines[at].failed.remove(&lock)),
                 Err(error) => self.record_failed_action(at, &action, error),
+            }
+            if let HostAction::Restore { grain, .. }
+            | HostAction::LoadBackup { grain, .. }
+            | HostAction::Start { grain, .. } = action
+                && let Some(head) = self.machines[at].datasets.get(&grain).map(|it| it.head.clone())
+            {
+                self.continue_with(grain, &head);
             }
             if data_removed_from.is_some() {
                 self.judge_data(data_removed_from);
@@ -392,6 +405,9 @@ impl Sim {
             let metadata = Snapshot { name, guid, created };
             dataset.snapshots.push(SimSnapshot { metadata, content });
             dataset.head_restored = false;
+            let machine = &mut self.machines[at];
+            let exists = |guid| machine.datasets[&grain].snapshot(guid).is_some();
+            machine.gates.end_snapshot(grain, guid, exists);
         }
         self.machines[at].dirty.remove(&grain);
         Ok(())

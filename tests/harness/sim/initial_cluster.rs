@@ -232,6 +232,7 @@ pub fn machine(name: &Name, setting: &NodeSetting, apply: Span) -> SimMachine {
         previous_run_end: None,
         discarded: BTreeSet::new(),
         copies: BTreeMap::new(),
+        gates: <_>::default(),
         running_actions: Vec::new(),
         failed: BTreeMap::new(),
         leader_state: None,

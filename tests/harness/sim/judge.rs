@@ -11,7 +11,7 @@ use scrap_schema::command::{AssignCause, Command, Proposal};
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::operation::Loss;
 use scrap_schema::snapshot::Snapshot;
-use scrap_schema::time::Timestamp;
+use scrap_schema::time::{Now, Timestamp};
 use scrap_schema::unit::Span;
 
 use super::disk::{Content, SimDataset};
@@ -37,8 +37,10 @@ pub struct Judge {
     pub last_renewal: BTreeMap<NodeId, u64>,
     /// Highest epoch of each grain.
     epochs: BTreeMap<GrainId, Epoch>,
-    /// When each write of a grain was acknowledged.
+    /// When each write of a grain was made.
     pub ledger: BTreeMap<GrainId, Vec<Timestamp>>,
+    /// The writes of each grain whose answer has left its node.
+    pub(super) acknowledged: BTreeMap<GrainId, Content>,
     /// Content from which each grain continued in its present epoch.
     base: BTreeMap<GrainId, Content>,
     /// Summary of the log.
@@ -122,9 +124,9 @@ impl Sim {
     /// Writes once to every running grain.
     pub(super) fn write(&mut self) {
         let now = self.now;
-        let mut violations = Vec::new();
-        for machine in self.machines.iter_mut().filter(|machine| machine.up) {
-            let at = machine.now(now).wall;
+        let (mut violations, mut answered) = (Vec::new(), Vec::new());
+        for (index, machine) in self.machines.iter_mut().enumerate().filter(|(_, it)| it.up) {
+            let Now { wall: at, boot } = machine.now(now);
             for (grain, instance) in &machine.instances {
                 let is_quiet = self.log_start > 0 && self.quiet.contains(grain);
                 if machine.never_ready.contains(grain) || is_quiet {
@@ -150,8 +152,13 @@ impl Sim {
                 dataset.head.write(write);
                 self.versions.record_write(*grain, write, instance.version);
                 ledger.push(at);
+                match machine.gates.admit(*grain, write, boot) {
+                    true => answered.push((index, *grain, write)),
+                    false => machine.changed = true,
+                }
             }
         }
+        answered.into_iter().for_each(|(at, grain, write)| self.acknowledge(at, grain, write));
         violations.into_iter().for_each(|violation| self.report_violation(violation));
     }
 
@@ -413,6 +420,7 @@ impl Sim {
             |data| data.head.clone(),
         );
         let lost = owner_content.without(&content);
+        self.judge_acknowledged(before, grain, &content, cause);
         self.judge.base.insert(grain, content);
         match cause {
             // The previous data becomes an orphan. `judge_data` checks every write at that time.

@@ -10,12 +10,12 @@ use scrap_decide::observed::Observed;
 use scrap_decide::plan_cluster::Subject;
 use scrap_decide::plan_node::{
     ActionFailure, ActionLock, CleanSince, CopyFacts, DatasetRole, Dirty, HostAction, HostFacts,
-    OrphanFacts, RunFacts, hold_tag,
+    OrphanFacts, RunFacts, hold_tag, sync_copy_after_stop,
 };
 use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, TemplateId};
 use scrap_schema::node::{
     CopyReport, DataReport, GrainReport, MigrationFacts, NodeFacts, NodeRole, NodeUsage, PoolFacts,
-    PoolState, Renewal, RunReport,
+    PoolState, Renewal, RunReport, SyncReport,
 };
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::Labels;
@@ -24,6 +24,7 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 
 use super::disk::{SimDataset, SimOrphan};
 use super::fence_agents::FenceAgent;
+use super::gates::SimGates;
 use super::guard::{Pauses, SimSharedState};
 
 /// Wall clock at the beginning of every simulation: 2026-01-01T00:00:00Z.
@@ -190,6 +191,8 @@ pub struct SimMachine {
     pub previous_run_end: Option<Timestamp>,
     /// Facts of the daemon about copies on other nodes.
     pub copies: BTreeMap<(GrainId, NodeId), KnownCopy>,
+    /// The gates of its grains.
+    pub(super) gates: SimGates,
     /// Actions in progress.
     pub running_actions: Vec<RunningAction>,
     /// Locks whose last action failed.
@@ -269,6 +272,7 @@ impl SimMachine {
         self.previous_run_end = None;
         self.discarded.clear();
         self.copies.clear();
+        self.gates.end_daemon();
         self.running_actions.clear();
         self.failed.clear();
         self.leader_state = None;
@@ -313,6 +317,7 @@ impl SimMachine {
             discarded: self.discarded.clone(),
             runs: self.runs.clone(),
             copies: to_map(copies),
+            gates: self.gates.facts(),
             used_snapshots: BTreeMap::new(),
             templates: self.templates.clone(),
             pool: Some(self.pool_facts(sizes)),
@@ -400,6 +405,9 @@ impl SimMachine {
             let dataset = self.datasets.get(&grain)?;
             Some((*node, copy_report(dataset, (*node, known), (dirty, clean_since), write, base)))
         });
+        let known = self.cluster.grains.get(&grain);
+        let after_stop = known.and_then(|it| sync_copy_after_stop(&self.cluster, it, self.id));
+        let sync = after_stop.map(|_| SyncReport { after_stop, ..SyncReport::default() });
         let (copies, migration) = (to_map(copies), MigrationFacts::default());
         GrainReport {
             restored: None,
@@ -410,6 +418,7 @@ impl SimMachine {
             killed: false,
             start_fails: false,
             egress_drops: None,
+            sync,
             migration,
         }
     }

@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use anyhow::{Context, Result};
 use proptest::prelude::*;
+use proptest::strategy::Union;
 use scrap_schema::timing::Preset;
 
 use super::initial_cluster::InitialCluster;
@@ -36,6 +37,8 @@ pub struct Case {
     pub rate: u64,
     /// Whether the lease timeouts are those of the preset `swift`.
     pub swift: bool,
+    /// Whether the policies with copies are synchronous.
+    pub sync: bool,
     /// Seed of all other random decisions.
     pub seed: u64,
 }
@@ -72,6 +75,8 @@ pub enum HistoryKind {
     Battery,
     /// Updates of applications while nodes fail. Not part of [`HistoryKind::ALL`].
     Updates,
+    /// The faults of the other kinds, with synchronous replication. Not part of [`HistoryKind::ALL`].
+    Sync,
 }
 
 impl HistoryKind {
@@ -92,6 +97,7 @@ impl HistoryKind {
             Self::Dense => "dense",
             Self::Battery => "battery",
             Self::Updates => "updates",
+            Self::Sync => "sync",
         }
     }
 
@@ -117,6 +123,10 @@ impl HistoryKind {
             Self::Updates => harder(fault::updates(), 10..30, Just([0; 3]).boxed())
                 .prop_map(interrupt_updates)
                 .boxed(),
+            Self::Sync => {
+                let kinds = Self::ALL.into_iter().chain([Self::Updates]).map(Self::cases);
+                Union::new(kinds).prop_map(|case| Case { sync: true, ..case }).boxed()
+            }
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -126,7 +136,8 @@ impl std::str::FromStr for HistoryKind {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let all = Self::ALL.into_iter().chain([Self::Dense, Self::Battery, Self::Updates]);
+        let all =
+            Self::ALL.into_iter().chain([Self::Dense, Self::Battery, Self::Updates, Self::Sync]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))
     }
@@ -236,6 +247,7 @@ fn cases(
             apply_ms,
             rate,
             swift,
+            sync: false,
             seed,
         },
     )
@@ -268,12 +280,18 @@ impl Case {
             ("single", "auto", 0, "0s", "1h"),
         ];
         for (name, mode, copies, after, loss) in policies {
+            let sync = match name {
+                _ if !self.sync || copies == 0 => "",
+                "patient" => ", mode = \"sync\", withoutCopy = \"wait\"",
+                _ => ", mode = \"sync\"",
+            };
             let _ = writeln!(
                 text,
-                "{name} = {{ replicate = {{ every = \"5s\", copies = {copies} }}, failover = {{ mode = \"{mode}\", after = \"{after}\", maxDataLoss = \"{loss}\" }}, snapshots = {{ keep-last = 2, keep-hourly = 1, keep-daily = 1 }} }}"
+                "{name} = {{ replicate = {{ every = \"5s\", copies = {copies}{sync} }}, failover = {{ mode = \"{mode}\", after = \"{after}\", maxDataLoss = \"{loss}\" }}, snapshots = {{ keep-last = 2, keep-hourly = 1, keep-daily = 1 }} }}"
             );
         }
-        let has_apps = self.faults.iter().any(|(_, fault)| matches!(fault, SimFault::Update(..)));
+        let has_apps =
+            self.sync || self.faults.iter().any(|(_, fault)| matches!(fault, SimFault::Update(..)));
         let (runtimes, template) =
             if has_apps { ("runtimes = [\"lxc\"]\n", "\ntemplate = \"OCI\"") } else { ("", "") };
         for (at, plug) in self.fence_agents.iter().take(self.nodes).enumerate() {

@@ -105,7 +105,8 @@ impl Sim {
                 ..
             } => {
                 let Some(before) = before else { return };
-                let window = loss.as_ref().map_or(Span::ZERO, |loss| Span::from_ms(loss.window_ms));
+                let loss = loss.as_ref().filter(|loss| !loss.keeps_acknowledged);
+                let window = loss.map_or(Span::ZERO, |loss| Span::from_ms(loss.window_ms));
                 if let Some(error) = self.early_failover_error(before, *grain, proposal, window) {
                     let name = self.name(*grain);
                     self.report_violation(format!("grain {name} fails over, but {error}"));
@@ -218,7 +219,8 @@ impl Sim {
     /// policies, and to others with the limit that `docs/policies.md` recommends.
     pub(super) fn judge_waiting(&mut self, at: usize, waiting: &[Blocked]) {
         for Blocked { subject, reason } in waiting {
-            let (Subject::Grain(id), BlockedReason::LossTooLarge { node, .. }) = (subject, reason)
+            let (Subject::Grain(id), BlockedReason::LossTooLarge { node, is_at_risk: false, .. }) =
+                (subject, reason)
             else {
                 continue;
             };

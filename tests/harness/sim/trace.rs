@@ -25,6 +25,8 @@ pub struct Tally {
     pub entries: u64,
     /// Grains that were assigned to a copy because their owner was gone.
     pub failovers: u64,
+    /// Those among them that reported no loss of an acknowledged write.
+    pub lossless_failovers: u64,
     /// Migrations that were assigned to their target.
     pub migrations: u64,
     /// Orphans that were reported.
@@ -41,6 +43,7 @@ impl Tally {
         self.ms += other.ms;
         self.entries += other.entries;
         self.failovers += other.failovers;
+        self.lossless_failovers += other.lossless_failovers;
         self.migrations += other.migrations;
         self.orphans += other.orphans;
         self.fences += other.fences;

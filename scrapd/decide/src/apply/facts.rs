@@ -333,9 +333,11 @@ fn snapshot_taken(
     record_user_snapshot(change, id, snapshot)?;
     let name = match &snapshot.name.purpose {
         Purpose::User(name) => name.to_string(),
-        Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template => {
-            snapshot.guid.to_string()
-        }
+        Purpose::Replication
+        | Purpose::Round
+        | Purpose::Final(_)
+        | Purpose::Orphan
+        | Purpose::Template => snapshot.guid.to_string(),
     };
     let message = format!("snapshot {name} is taken");
     finish_with(change, operation, OperationState::Succeeded, message)

@@ -8,7 +8,7 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::grains::{known_policy, not_trashed};
 use super::policies::shortens_limit_of_copies;
-use super::{app_data, secrets, updates};
+use super::{app_data, secrets, sync, updates};
 use crate::cluster::Outcome;
 use crate::refusal::Refusal;
 use crate::rules::changes_needing_restart;
@@ -38,6 +38,7 @@ pub(super) fn update(
     secrets::require_secrets(change, &wanted.secrets)?;
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
+    sync::check_supported(change.cluster, &grain.name, spec, &new)?;
     let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
     let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
     let grain = change.grain_mut(id)?;

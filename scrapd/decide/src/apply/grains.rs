@@ -14,9 +14,10 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
-use super::{app_data, secrets};
+use super::{app_data, secrets, sync};
 use crate::cluster::{
     AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
+    SyncState,
 };
 use crate::refusal::Refusal;
 use crate::rules::{has_changed_owner, may_run};
@@ -37,6 +38,8 @@ pub(super) fn insert(
     known_policy(change, &definition.spec)?;
     secrets::require_secrets(change, &definition.spec.secrets)?;
     let allocation = Allocation::of(change.cluster, id, None, &definition.spec)?;
+    let policy = change.cluster.policy_of_spec(&definition.spec);
+    sync::check_supported(change.cluster, &definition.name, &definition.spec, &policy)?;
     let Allocation { template, first, second, mac, ids } = allocation;
     let grain = Grain {
         id,
@@ -53,6 +56,7 @@ pub(super) fn insert(
         stage,
         standbys: BTreeSet::new(),
         pinned_copy_bases: BTreeMap::new(),
+        sync: SyncState::default(),
         child_datasets: BTreeMap::new(),
         has_dataset: false,
         armed: false,

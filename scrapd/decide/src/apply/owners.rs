@@ -12,7 +12,7 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish_with};
-use super::{app_data, moves, orphans};
+use super::{app_data, moves, orphans, sync};
 use crate::cluster::{
     Cluster, DaemonVersion, EPOCH_HISTORY_MAX, EpochRejection, FailoverRecord, Grain, Outcome,
     OwnerEpoch, Stage,
@@ -67,6 +67,7 @@ pub(super) fn assign(
     };
     let interrupted = grain.stage.operation().or(grain.operation);
     change_owner(change, id, to, base, stage)?;
+    sync::begin_epoch(change, id, from.filter(|_| matches!(cause, AssignCause::Migrate { .. })))?;
     if let AssignCause::Migrate { operation } | AssignCause::Promote { operation } = cause
         && moves::is_move(change.cluster, *operation)
     {
@@ -304,6 +305,7 @@ fn emit_assignment_event(
 fn loss_text(loss: Option<&Loss>) -> String {
     match loss {
         None => "nothing is lost".to_owned(),
+        Some(loss) if loss.keeps_acknowledged => Loss::NONE_ACKNOWLEDGED.to_owned(),
         Some(loss) => {
             let window = scrap_schema::unit::Span::from_ms(loss.window_ms).rounded_up();
             let less = loss.describe_loss_at_last_renewal();

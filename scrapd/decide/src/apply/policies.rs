@@ -25,6 +25,9 @@ pub(super) fn put(
     if let Some(target) = targets.find(|target| !change.cluster.targets.contains_key(*target)) {
         return Err(Refusal::not_found("target", target));
     }
+    for grain in change.cluster.grains.values().filter(|grain| grain.spec.policy == *name) {
+        super::sync::check_supported(change.cluster, &grain.name, &grain.spec, policy)?;
+    }
     let shortens = before
         .is_some_and(|before| shortens_limit_of_copies(change.cluster, &before.policy, policy));
     let others = before.is_some();

@@ -10,7 +10,9 @@ use scrap_schema::operation::OperationState;
 use super::change::{EventSubject, StateChange};
 use super::operation_record::finish_with;
 use super::{grains, templates};
-use crate::cluster::{EPOCH_HISTORY_MAX, EpochRejection, Liveness, Outcome, OwnerEpoch, Stage};
+use crate::cluster::{
+    EPOCH_HISTORY_MAX, EpochRejection, Liveness, Outcome, OwnerEpoch, Stage, SyncState,
+};
 use crate::refusal::Refusal;
 
 /// Number of epochs that each generation has. No grain uses that many.
@@ -105,6 +107,7 @@ fn advance_epochs(
     let grain = change.grain_mut(id)?;
     grain.standbys.retain(|standby| !left.contains(standby));
     grain.pinned_copy_bases.clear();
+    grain.sync = SyncState::default();
     // This includes grains without an owner, because two nodes could both recover the cluster and assign them.
     grain.epoch = first_of(generation, grain.epoch);
     let Some(owner) = grain.owner else { return Ok(()) };

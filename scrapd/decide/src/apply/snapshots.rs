@@ -56,7 +56,13 @@ pub(super) fn not_removed(grain: &Grain, guid: Guid) -> Result<(), Refusal> {
 fn describe(guid: Guid, recorded: Option<&Snapshot>) -> String {
     match recorded.map(|snapshot| &snapshot.name.purpose) {
         Some(Purpose::User(name)) => format!("snapshot {name}"),
-        Some(Purpose::Replication | Purpose::Final(_) | Purpose::Orphan | Purpose::Template)
+        Some(
+            Purpose::Replication
+            | Purpose::Round
+            | Purpose::Final(_)
+            | Purpose::Orphan
+            | Purpose::Template,
+        )
         | None => format!("snapshot {guid}"),
     }
 }

@@ -6,21 +6,32 @@ use scrap_schema::id::GrainId;
 use super::change::StateChange;
 use crate::cluster::{Cluster, DaemonVersion};
 
-/// Returns whether a command can end the operation with members of older versions.
-pub(super) fn may_end_mixed_operation(cluster: &Cluster, command: &Command) -> bool {
+/// Returns the versions that complete the state, that not all members run, and that this command can let all run.
+pub(super) fn awaited(cluster: &Cluster, command: &Command) -> Vec<DaemonVersion> {
     let changes_members = matches!(
         command,
         Command::RegisterNode { .. } | Command::RemoveNode { .. } | Command::RecoverCluster { .. }
     );
-    changes_members && !cluster.all_run(DaemonVersion::V0_1_1)
+    let versions = [DaemonVersion::V0_1_1, DaemonVersion::V0_1_6].into_iter();
+    versions.filter(|version| changes_members && !cluster.all_run(*version)).collect()
 }
 
-/// Marks all copies as behind if no member has an older version any more. Leaders of version 0.1.0 do not record every
-/// copy that is behind, but later versions rely on that. The leader removes the mark from copies that are in step.
-pub(super) fn end_mixed_operation(change: &mut StateChange<'_>) {
-    if !change.cluster.all_run(DaemonVersion::V0_1_1) {
-        return;
+/// Completes the state for those of the `awaited` versions that all members run now.
+pub(super) fn complete(change: &mut StateChange<'_>, awaited: &[DaemonVersion]) {
+    let cluster = &*change.cluster;
+    let [marks_copies, has_sync] = [DaemonVersion::V0_1_1, DaemonVersion::V0_1_6]
+        .map(|version| awaited.contains(&version) && cluster.all_run(version));
+    if marks_copies {
+        mark_all_copies(change);
     }
+    if has_sync {
+        super::sync::add_lossless_policy(change);
+    }
+}
+
+/// Marks all copies as behind. Leaders of version 0.1.0 do not record every copy that is behind, but later versions
+/// rely on that. The leader removes the mark from copies that are in step.
+fn mark_all_copies(change: &mut StateChange<'_>) {
     let grains: Vec<GrainId> = change.cluster.grains.keys().copied().collect();
     for id in grains {
         if let Ok(grain) = change.grain_mut(id) {

@@ -17,6 +17,7 @@ use super::app::AppState;
 use super::backups::GrainBackups;
 use super::node::Liveness;
 use super::stage::Stage;
+use super::sync::SyncState;
 use crate::mutant::{self, Mutant};
 
 /// Records that a grain is unhealthy.
@@ -97,6 +98,9 @@ pub struct Grain {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "away")]
     pub pinned_copy_bases: BTreeMap<NodeId, Option<Guid>>,
+    /// The copy for which its answers wait.
+    #[serde(default, skip_serializing_if = "SyncState::is_default")]
+    pub sync: SyncState,
     /// Datasets that administrators have created on each node below those of the grain. They are not copied.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub child_datasets: BTreeMap<NodeId, ChildDatasets>,
@@ -472,7 +476,8 @@ impl Grain {
     }
 
     /// Returns whether an epoch started from exactly this snapshot.
-    pub(crate) fn is_base(&self, guid: Guid) -> bool {
+    #[must_use]
+    pub fn is_base(&self, guid: Guid) -> bool {
         self.epoch_history.iter().any(|owner_epoch| owner_epoch.starts_from(guid))
     }
 

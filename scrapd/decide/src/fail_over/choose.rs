@@ -9,6 +9,7 @@ use scrap_schema::unit::Span;
 
 use super::copies::{LastWrite, PromotableCopy, copies, possible_copy_nodes};
 use super::preconditions::{failover_preconditions, requested_failover};
+use super::sync::{Acknowledged, acknowledged};
 use crate::cluster::{EpochLineage, Grain, Liveness};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::mutant::{self, Mutant};
@@ -33,7 +34,7 @@ pub(crate) fn choose(
     let request = requested_failover(view, grain);
     let is_too_early = request.is_some() && !all_copies_reported(view, grain);
     let awaits_first_copy = || request.is_some_and(|(_, to, _)| awaits_node(view, grain, to));
-    let best = match freshest_copy(view, grain, owner, written, loads) {
+    let mut best = match freshest_copy(view, grain, owner, written, loads) {
         Ok(best) => best,
         Err(_) if is_too_early || awaits_first_copy() => {
             return Err(BlockedReason::CopyReportsPending);
@@ -46,12 +47,21 @@ pub(crate) fn choose(
     let accepted = request.and_then(|(_, _, accepted)| accepted);
     let limit = accepted.unwrap_or(view.cluster.policy_of(grain).failover.max_data_loss);
     let loss = Span::from_ms(best.loss.window_ms);
-    if loss > limit && !mutant::is(Mutant::AnyLoss) {
+    let acknowledged = acknowledged(view, grain, &best.head);
+    let is_at_risk = acknowledged == Acknowledged::AtRisk && accepted.is_none();
+    let is_too_large = match acknowledged {
+        Acknowledged::Unreported => return Err(BlockedReason::CopyReportsPending),
+        Acknowledged::Kept => false,
+        Acknowledged::NotPromised | Acknowledged::AtRisk => loss > limit || is_at_risk,
+    };
+    best.loss.keeps_acknowledged = acknowledged == Acknowledged::Kept;
+    if is_too_large && !mutant::is(Mutant::AnyLoss) {
         if is_too_early {
             return Err(BlockedReason::CopyReportsPending);
         }
         let node = view.cluster.node_name(best.node);
-        return Err(BlockedReason::LossTooLarge { loss, limit, node });
+        let limit = if is_at_risk { Span::ZERO } else { limit };
+        return Err(BlockedReason::LossTooLarge { loss, limit, node, is_at_risk });
     }
     if !all_copies_reported(view, grain) {
         return Err(BlockedReason::CopyReportsPending);
@@ -181,7 +191,7 @@ pub(super) fn settled_until(grain: &Grain, head: &Snapshot) -> Option<(Epoch, u6
     grain.history_covers(until.0).then_some(until)
 }
 
-fn order(snapshot: &Snapshot) -> (Epoch, u64) {
+pub(super) fn order(snapshot: &Snapshot) -> (Epoch, u64) {
     (snapshot.name.epoch, snapshot.name.seq)
 }
 

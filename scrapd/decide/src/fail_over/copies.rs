@@ -123,6 +123,7 @@ pub(super) fn copies(
             window_ms: most.map_or(window, |most| window.min(most)).ms(),
             last_contact: written.last_contact,
             last_known_bytes: seen.map(|copy| copy.pending),
+            keeps_acknowledged: false,
         };
         copies.push(PromotableCopy { node, head, loss });
     }
@@ -161,7 +162,7 @@ fn in_step(view: PlannerInput<'_>, grain: &Grain, node: NodeId, head: &Snapshot)
 
 /// Returns whether a snapshot belongs to the present epoch, or is the one from which it started. An epoch without a
 /// base continues all data of its owner, as after a recovery of the cluster.
-fn has_begun(grain: &Grain, head: &Snapshot) -> bool {
+pub(super) fn has_begun(grain: &Grain, head: &Snapshot) -> bool {
     let is_base = grain.epoch_history.last().is_some_and(|owner_epoch| {
         owner_epoch.base.as_ref().is_none_or(|base| base.guid == head.guid)
     });

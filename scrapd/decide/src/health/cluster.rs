@@ -15,7 +15,7 @@ use super::limits::memory_warning;
 use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
 use super::text::{about_grain, count, names, subjects};
-use super::{arm, backups, conditions};
+use super::{arm, backups, conditions, sync};
 use crate::cluster::{Grain, Stage};
 use crate::rules::stopped_since;
 
@@ -113,7 +113,7 @@ fn is_responding(grain: &Grain, state: GrainState) -> bool {
 
 fn worst_lag(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<(Span, Name)> {
     let lags = grains.iter().filter_map(|(grain, _)| {
-        let lag = input.best_lag(grain)?;
+        let lag = input.best_lag(grain).filter(|_| !input.has_sync_copy(grain))?;
         Some((lag, grain.name.clone()))
     });
     lags.max_by_key(|(lag, _)| *lag)
@@ -150,6 +150,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         reasons.push(unavailable_owner(input, owner, &lost));
     }
     reasons.extend(grains.iter().filter_map(|(grain, state)| not_running(input, grain, *state)));
+    reasons.extend(grains.iter().filter_map(|(grain, state)| sync::reason(input, grain, *state)));
     for node in input.cluster.nodes.values() {
         let empty = !grains
             .iter()

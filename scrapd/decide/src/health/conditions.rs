@@ -398,7 +398,8 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
     let policy = input.cluster.policy_of(grain);
     let failover = &policy.failover;
     let Some(lag) = input.best_lag(grain) else { return no_copy(input, grain) };
-    if lag > failover.max_data_loss {
+    let is_sync = input.has_sync_copy(grain);
+    if lag > failover.max_data_loss && !is_sync {
         let message = format!(
             "the last {} of writes would be lost, the policy allows {}",
             lag.rounded_up(),
@@ -412,7 +413,16 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
     if let Some(data) = data_left_behind(input.cluster, grain) {
         return (Some(false), Reason::NotCopied, format!("{data} would be lost with the node"));
     }
-    let message = format!("at most the last {} of writes would be lost", lag.rounded_up());
+    let message = match is_sync {
+        true => "no acknowledged write would be lost".to_owned(),
+        false => format!("at most the last {} of writes would be lost", lag.rounded_up()),
+    };
+    if grain.sync.copy.is_some() && !is_sync {
+        let message = format!(
+            "{message}; a failover needs an operator, because its synchronous copy cannot take it over"
+        );
+        return (Some(true), Reason::NeedsAPerson, message);
+    }
     if let Some(missing) = missing_label(input.cluster, grain) {
         let message = format!("{message}; it cannot fail over, because {missing}");
         return (Some(true), Reason::NeedsAPerson, message);
@@ -426,16 +436,18 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
             Reason::NeedsAPerson,
             format!("{message}; with fewer than three members an operator must start the failover"),
         ),
-        FailoverMode::Auto => match needed_loss_limit(input.cluster, &policy) {
-            None => (Some(true), Reason::FailsOver, message),
-            Some(needed) => (
-                Some(true),
-                Reason::NeedsAPerson,
-                format!(
-                    "{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
+        FailoverMode::Auto => {
+            match needed_loss_limit(input.cluster, &policy).filter(|_| !is_sync) {
+                None => (Some(true), Reason::FailsOver, message),
+                Some(needed) => (
+                    Some(true),
+                    Reason::NeedsAPerson,
+                    format!(
+                        "{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
+                    ),
                 ),
-            ),
-        },
+            }
+        }
         FailoverMode::Manual => (
             Some(true),
             Reason::NeedsAPerson,

@@ -162,6 +162,14 @@ impl<'a> ViewInput<'a> {
         self.node_label(node).parse().ok()
     }
 
+    /// Returns whether a node that can take the grain over has all its acknowledged writes.
+    #[must_use]
+    pub fn has_sync_copy(&self, grain: &Grain) -> bool {
+        let can_take_over =
+            |copy| self.is_online(copy) && crate::place::can_run(self.cluster, grain, copy);
+        grain.sync.copy.is_some_and(can_take_over)
+    }
+
     /// Returns whether a node is a member whose lease is renewed.
     #[must_use]
     pub fn is_online(&self, node: NodeId) -> bool {

@@ -136,6 +136,7 @@ fn report_lock(command: &Command) -> ActionLock {
         | Command::OrphanRemoved { grain, .. }
         | Command::GrainHealth { grain, .. }
         | Command::AdvanceUpdate { grain, .. }
+        | Command::AdvanceSync { grain, .. }
         | Command::EpochRejected { grain, .. }
         | Command::OperationStuck { grain, .. } => ActionLock::Report(*grain),
         Command::TemplateReplicaAdded { template, .. }

@@ -5,6 +5,7 @@ use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
 
+use super::facts::DataFacts;
 use crate::cluster::Cluster;
 
 /// Two identical answers count as consecutive only within this interval. A copy that gets no streams is queried less
@@ -83,6 +84,17 @@ impl CopyFacts {
     #[must_use]
     pub fn last_known(&self) -> Option<&[Guid]> {
         self.snapshots.as_deref().or(self.before.as_deref())
+    }
+
+    /// Forgets snapshots that the owner has pruned, so that the list does not grow with every round.
+    pub fn forget_pruned(&mut self, data: &DataFacts) {
+        let own = || data.snapshots.iter().chain(&data.bookmarks);
+        if let Some(known) =
+            self.snapshots.as_mut().filter(|it| it.len() > own().count().saturating_mul(2))
+        {
+            let newest = known.last().copied();
+            known.retain(|guid| Some(*guid) == newest || own().any(|it| it.guid == *guid));
+        }
     }
 
     /// Records that the copy received a stream.

@@ -11,6 +11,7 @@ use scrap_schema::unit::{Bytes, Span};
 
 use super::actions::ActionLock;
 use super::copies::CopyFacts;
+use super::gate::GateFacts;
 use super::lease::Lease;
 use crate::cluster::{Cluster, Grain};
 
@@ -40,6 +41,8 @@ pub struct HostFacts {
     pub runs: BTreeMap<GrainId, RunFacts>,
     /// State of the copies on other nodes.
     pub copies: BTreeMap<(GrainId, NodeId), CopyFacts>,
+    /// The gates of the grains with synchronous replication that this node owns.
+    pub gates: BTreeMap<GrainId, GateFacts>,
     /// Snapshots that users have chosen or whose files they read, with the number of uses. They are not pruned.
     pub used_snapshots: BTreeMap<(GrainId, Guid), u32>,
     /// Templates on this host, with their snapshots.

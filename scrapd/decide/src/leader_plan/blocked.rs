@@ -89,8 +89,9 @@ pub enum BlockedReason {
     /// A former owner, or a node that has to create an orphan first, has newer data and has not converted it to a copy
     /// yet.
     CopyUnsettled { node: String },
-    /// The freshest copy would lose more than the policy permits.
-    LossTooLarge { loss: Span, limit: Span, node: String },
+    /// The freshest copy would lose more than the policy permits. With `is_at_risk`, it may lack acknowledged writes of
+    /// a grain with synchronous replication.
+    LossTooLarge { loss: Span, limit: Span, node: String, is_at_risk: bool },
     /// The data is copied while the grain runs.
     PreCopy { to: String, pending: Bytes, predicted: Span },
     /// The target has the data, and creates the files from which the grain will start.

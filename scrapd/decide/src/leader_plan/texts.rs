@@ -30,7 +30,12 @@ impl fmt::Display for BlockedReason {
             Self::NoCopy { owner } => {
                 write!(f, "no online node has a usable copy of it; its owner is {owner}")
             }
-            Self::LossTooLarge { loss, limit, node } => loss_too_large(f, *loss, *limit, node),
+            Self::LossTooLarge { loss, node, is_at_risk: true, .. } => write!(
+                f,
+                "no synchronous copy can take it over, and the copy on {node} may lack acknowledged writes of {}",
+                loss.rounded_up()
+            ),
+            Self::LossTooLarge { loss, limit, node, .. } => loss_too_large(f, *loss, *limit, node),
             Self::PreCopy { to, pending, predicted } => write!(
                 f,
                 "copying its data to {to}: {} left, about {}",

@@ -82,6 +82,7 @@ fn orphan_write_window_ends_when_grain_has_certainly_stopped() {
             window_ms,
             last_contact: None,
             last_known_bytes: None,
+            keeps_acknowledged: false,
         });
         let (base, cause) = (Some(snapshot("1.6")), AssignCause::Failover { loss });
         let (grain, epoch, to) = (WEB, Epoch(1), NodeId(2));

@@ -7,6 +7,7 @@ use scrap_schema::snapshot::{Guid, Purpose, RESUME_HOLD, Snapshot};
 use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
+use super::rounds;
 use crate::cluster::{EpochRejection, Stage};
 use crate::host::{ActionLock, CopyFacts, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
@@ -44,8 +45,11 @@ pub(super) fn hold(
     common: Guid,
     actions: &mut Vec<HostAction>,
 ) {
-    // The template itself keeps its snapshot.
-    let own = |snapshot: &&Snapshot| snapshot.name.purpose != Purpose::Template;
+    // The template itself keeps its snapshot. A hold for each round would delay the next one.
+    let has_rounds = context.grain.sync.requires(node) || context.grain.sync.requires(context.me);
+    let own = |snapshot: &&Snapshot| {
+        snapshot.name.purpose != Purpose::Template && !(has_rounds && snapshot.is_round())
+    };
     let is_here = data.snapshots.iter().filter(own).any(|snapshot| snapshot.guid == common);
     let is_held = || data.held.iter().any(|(tag, held)| *held == common && is_hold_for(tag, node));
     if is_here && !is_handed_over(context) && !is_held() {
@@ -126,12 +130,15 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     // The owner has lost its data. A copy will be promoted next, and its node then queries the other copies.
     let has_no_head = context.grain.epoch_rejection != EpochRejection::No;
     let waits = becomes_head || has_no_head || is_asking || is_handed_over(context);
-    if streaming || is_changing || waits || copy_state_pending(context) {
+    if is_changing || waits || copy_state_pending(context) {
         return;
     }
     let policy = context.cluster.policy_of(context.grain);
     let keep = &policy.snapshots;
-    let mut snapshots = prunable(context.cluster, context.grain, data, keep);
+    let mut snapshots = rounds::prunable(context, data);
+    if !streaming {
+        snapshots.extend(prunable(context.cluster, context.grain, data, keep));
+    }
     snapshots.retain(|guid| !context.host.used_snapshots.contains_key(&(grain, *guid)));
     if snapshots.is_empty() {
         return;
@@ -193,7 +200,10 @@ fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
                 let missed = copy.and_then(|copy| copy.missed);
                 let until =
                     silent_since.map(|last_contact| last_contact + MAX_CLOCK_SKEW).or(missed);
-                let before = data.snapshots.iter().filter(|it| Some(it.created) <= until);
+                // A minute can have hundreds of rounds.
+                let skew = |it: &Snapshot| if it.is_round() { MAX_CLOCK_SKEW } else { Span::ZERO };
+                let before =
+                    data.snapshots.iter().filter(|it| Some(it.created + skew(it)) <= until);
                 bases.extend(before.map(|snapshot| snapshot.guid));
             }
         }

@@ -9,7 +9,7 @@ use scrap_schema::unit::Span;
 
 use super::context::{GrainContext, last_state};
 use super::data::is_data_lost;
-use super::{apps, failed_start, health};
+use super::{apps, failed_start, health, sync};
 use crate::cluster::{DaemonVersion, Grain, Stage};
 use crate::host::{ActionFailure, ActionLock, DataFacts, HostAction, RunFacts};
 use crate::mutant::{self, Mutant};
@@ -36,6 +36,7 @@ fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
     }
     run_change(context)
         .or_else(|| release_report(context))
+        .or_else(|| sync::report(context))
         .or_else(|| completed_work(context))
         .or_else(|| apps::report(context))
         .or_else(|| repeated_failure(context))

@@ -9,9 +9,10 @@ use super::context::GrainContext;
 use super::holds::{
     MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, maintain_holds, prune, release,
 };
+use super::rounds;
 use crate::cluster::{Cluster, Stage};
 use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
-use crate::replicate::{self, SendPlan, StreamPriority, route};
+use crate::replicate::{SendPlan, route};
 use crate::rules::template_source;
 
 /// Interval at which the owner checks for writes after the target of a migration has a copy.
@@ -55,11 +56,19 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         for node in receivers.iter().filter(|node| may_send_to(context, **node)) {
             send(context, data, *node, actions);
         }
+        // A grain that writes all the time always needs a round, so the pruning of rounds comes first.
+        let has_rounds = context.grain.sync.required().next().is_some();
+        if has_rounds {
+            maintain_holds(context, data, actions);
+            rounds::begin(context, data, actions);
+        }
         match receivers.is_empty() {
             true => snapshot_for_users(context, data, actions),
             false => check_for_writes(context, data, &receivers, actions),
         }
-        maintain_holds(context, data, actions);
+        if !has_rounds {
+            maintain_holds(context, data, actions);
+        }
     } else if data.role != DatasetRole::Owner && !context.owns() {
         maintain_copy(context, data, actions);
     }
@@ -93,6 +102,9 @@ fn maintain_copy(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<
 /// because a delay would gain nothing.
 fn may_send_to(context: GrainContext<'_>, node: NodeId) -> bool {
     let has_failed = |lock| context.host.failed.contains_key(&lock);
+    if context.grain.sync.requires(node) && context.is_alive() {
+        return true;
+    }
     if let Some(to) = context.grain.stage.final_increment_to() {
         return to == node || has_failed(ActionLock::Copy(context.grain.id, to));
     }
@@ -112,12 +124,17 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
         actions.push(HostAction::QueryCopy { grain, node });
         return;
     };
+    if context.grain.sync.requires(node) && !rounds::continues(data, known) {
+        // A failover would take an incomplete copy for the synchronous one. The log has to remove its role first.
+        return;
+    }
     let known: &[Guid] = match template(context, data, node, known) {
         Basis::Known => known,
         Basis::Template(guid) => &[guid],
         Basis::OnItsWay => return,
     };
-    match route(&data.snapshots, &data.bookmarks, known, |state| may_skip(context, node, state)) {
+    let line = rounds::line_for(context, data, node, known);
+    match route(line, &data.bookmarks, known, |state| may_skip(context, data, node, state)) {
         SendPlan::Full { to } => actions.push(HostAction::Send { grain, node, from: None, to }),
         SendPlan::Incremental { from, to } => increment(context, data, node, (from, to), actions),
         SendPlan::Diverged { common, to } => {
@@ -137,7 +154,7 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
             }
         }
         SendPlan::UpToDate => {
-            if let Some(newest) = data.snapshots.last() {
+            if let Some(newest) = line.last() {
                 hold(context, data, node, newest.guid, actions);
             }
             query_idle_copy(context, node, actions);
@@ -174,19 +191,18 @@ fn is_knowledge_old(context: GrainContext<'_>, node: NodeId) -> bool {
 /// Other copies may end at this snapshot. If a new owner lacked it, they would need a much older base or a full stream.
 /// So all copies get all snapshots, one after the other. Only a stream for which a stopped grain waits may skip a
 /// snapshot, and only one that no other copy has or is receiving.
-fn may_skip(context: GrainContext<'_>, node: NodeId, state: Guid) -> bool {
+fn may_skip(context: GrainContext<'_>, data: &DataFacts, node: NodeId, state: Guid) -> bool {
     let grain = context.grain;
+    let snapshot = data.snapshots.iter().find(|it| it.guid == state);
+    if snapshot.is_some_and(Snapshot::is_round) {
+        return rounds::may_skip(context, data, node, state);
+    }
     // The end of an earlier orphan inside the data: the nodes of the copies would mistake their copies for orphans.
-    let snapshot = context.data.and_then(|data| data.snapshots.iter().find(|it| it.guid == state));
     if snapshot.is_some_and(|it| it.name.purpose == Purpose::Orphan && !grain.lineage_contains(it))
     {
         return true;
     }
-    let hurries = match replicate::stream_priority(Some(grain), node, Some(state)) {
-        StreamPriority::FinalIncrement => true,
-        StreamPriority::Full | StreamPriority::Increment => false,
-    };
-    hurries
+    grain.stage.final_increment_to() == Some(node)
         && grain.each_receiver().filter(|other| *other != node).all(|other| {
             let known = context.host.copies.get(&(grain.id, other));
             let known = known.and_then(|copy| copy.snapshots.as_ref());
@@ -257,7 +273,8 @@ fn template(context: GrainContext<'_>, data: &DataFacts, node: NodeId, known: &[
 fn missing_snapshots(context: GrainContext<'_>, data: &DataFacts, node: NodeId) -> Option<usize> {
     let known = context.host.copies.get(&(context.grain.id, node))?.snapshots.as_ref()?;
     let newer = data.snapshots.iter().rev();
-    Some(newer.take_while(|snapshot| !known.contains(&snapshot.guid)).count())
+    let missing = newer.take_while(|snapshot| !known.contains(&snapshot.guid));
+    Some(missing.filter(|snapshot| !snapshot.is_round()).count())
 }
 
 /// Returns the target of a migration after its first stream is complete. From then on this copy determines the
@@ -265,7 +282,8 @@ fn missing_snapshots(context: GrainContext<'_>, data: &DataFacts, node: NodeId) 
 /// requires.
 fn migration_target(context: GrainContext<'_>, data: &DataFacts) -> Option<NodeId> {
     let Stage::PreCopy { to, .. } = context.grain.stage else { return None };
-    let has_begun = |lacks: usize| lacks < data.snapshots.len();
+    let regular = data.snapshots.iter().filter(|snapshot| !snapshot.is_round()).count();
+    let has_begun = |lacks: usize| lacks < regular;
     let fails = context.host.failed.contains_key(&ActionLock::Copy(context.grain.id, to));
     Some(to).filter(|to| !fails && missing_snapshots(context, data, *to).is_some_and(has_begun))
 }
@@ -305,6 +323,10 @@ fn check_for_writes(
         actions.push(HostAction::Snapshot { grain, name: name() });
         return;
     };
+    // The other copies lack the writes of the rounds.
+    if newest.is_round() && rounds::is_regular_due(context, data) {
+        return actions.push(HostAction::Snapshot { grain, name: name() });
+    }
     let next_home = migration_target(context, data);
     let every = match next_home {
         Some(_) => EVERY_WHILE_MOVING,

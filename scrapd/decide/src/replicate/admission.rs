@@ -6,7 +6,6 @@ use scrap_schema::snapshot::Guid;
 use thiserror::Error;
 
 use super::divergence::OrphanAction;
-use super::routing::{StreamPriority, stream_priority};
 use crate::cluster::Grain;
 use crate::host::{DatasetRole, HostFacts};
 use crate::mutant::{self, Mutant};
@@ -97,6 +96,13 @@ pub fn still_wanted<'a>(
     Ok(grain)
 }
 
+/// Returns whether node `me` is the synchronous copy of a grain in the epoch of a stream. It then does not wait until it
+/// has applied the same log entries as the sender, because answers would wait for every entry of the cluster.
+#[must_use]
+pub fn expects_rounds(me: NodeId, grain: Option<&Grain>, epoch: Epoch) -> bool {
+    grain.is_some_and(|grain| grain.epoch == epoch && grain.sync.requires(me))
+}
+
 /// Formats the owner of a grain as the end of a sentence.
 fn owner_details(owner: Option<NodeId>) -> String {
     owner.map_or_else(String::new, |owner| format!("; the owner is node {owner}"))
@@ -114,18 +120,15 @@ fn pool_details(what: Option<&str>) -> String {
 
 /// Checks whether the storage of this node accepts a stream. The last state of a stopped grain is accepted as long as
 /// the storage is writable.
-fn has_room(me: NodeId, grain: &Grain, offer: &Offer, host: &HostFacts) -> Result<(), NotAdmitted> {
+fn has_room(me: NodeId, grain: &Grain, host: &HostFacts) -> Result<(), NotAdmitted> {
     let Some(pool) = &host.pool else { return Ok(()) };
     if !pool.state.takes_writes() {
         return Err(NotAdmitted::CannotWrite { state: pool.state, what: pool.what.clone() });
     }
-    match (stream_priority(Some(grain), me, offer.from), pool.percent()) {
-        (StreamPriority::Full | StreamPriority::Increment, Some(percent)) if pool.is_full() => {
-            Err(NotAdmitted::Full { percent })
-        }
-        (StreamPriority::Full | StreamPriority::Increment | StreamPriority::FinalIncrement, _) => {
-            Ok(())
-        }
+    let is_last_state = grain.stage.final_increment_to() == Some(me);
+    match pool.percent().filter(|_| pool.is_full() && !is_last_state) {
+        Some(percent) => Err(NotAdmitted::Full { percent }),
+        None => Ok(()),
     }
 }
 
@@ -143,7 +146,7 @@ pub fn admit(
     if host.runs.get(&grain.id).is_some_and(|run| run.alive) {
         return Err(NotAdmitted::WritableHere);
     }
-    has_room(me, grain, offer, host)?;
+    has_room(me, grain, host)?;
     let Some(data) = host.data.get(&grain.id) else {
         let template = grain.template.and_then(|template| host.templates.get(&template)).copied();
         return match offer.from {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::id::Epoch;
+use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::spec::SnapshotRetention;
 
@@ -34,14 +34,14 @@ pub fn prunable(
     if data.snapshots.len() <= last && !crowded && !has_removed {
         return Vec::new();
     }
-    let is_needed = needed_snapshots(cluster, grain, data);
+    let is_needed = needed_snapshots(cluster, grain, data, true);
     let others = data.snapshots.iter().rev().filter(|snapshot| !is_removed(snapshot));
     let newest_first = others.filter(|snapshot| match snapshot.name.purpose {
         Purpose::Replication => true,
         // After its migration nothing refers to this snapshot, so it counts like the others.
         Purpose::Final(_) => !grain.snapshots.iter().any(|known| known.guid == snapshot.guid),
         // The grain started from the snapshot of the template, and shares its blocks with other grains.
-        Purpose::User(_) | Purpose::Orphan | Purpose::Template => false,
+        Purpose::User(_) | Purpose::Orphan | Purpose::Template | Purpose::Round => false,
     });
     let unneeded = newest_first.clone().skip(last).filter(|snapshot| !is_needed(snapshot));
     let mut pruned: Vec<Guid> = unneeded.map(|snapshot| snapshot.guid).collect();
@@ -64,12 +64,26 @@ pub fn prunable(
     pruned
 }
 
+/// Returns the snapshots of rounds that nothing needs. No other copy follows the rounds of the synchronous one.
+pub(crate) fn unneeded_rounds(
+    me: NodeId,
+    cluster: &Cluster,
+    grain: &Grain,
+    data: &DataFacts,
+) -> Vec<Guid> {
+    let is_needed = needed_snapshots(cluster, grain, data, grain.sync.copy != Some(me));
+    let of_operations = needed_by_operations(cluster, grain, data);
+    let rounds = data.snapshots.iter().filter(|it| it.is_round() && !is_needed(it));
+    rounds.map(|round| round.guid).filter(|guid| !of_operations.contains(guid)).collect()
+}
+
 /// Returns a test for the snapshots that stay under every policy: the newest one, held ones, those from which an epoch
 /// started, and those at which a copy can end.
 fn needed_snapshots(
     cluster: &Cluster,
     grain: &Grain,
     data: &DataFacts,
+    keeps_ends: bool,
 ) -> impl Fn(&Snapshot) -> bool {
     let newest = data.snapshots.last().map(|newest| newest.guid);
     let fork = fork_of_offline_copy(grain, data);
@@ -89,7 +103,7 @@ fn needed_snapshots(
         newest == Some(snapshot.guid)
             || data.held.values().any(is_this)
             || grain.is_base(snapshot.guid)
-            || ends.iter().any(|end| end.guid == snapshot.guid)
+            || keeps_ends && ends.iter().any(|end| end.guid == snapshot.guid)
             || !mutant::is(Mutant::ForgetsSilent) && is_pinned()
     }
 }

@@ -77,14 +77,14 @@ pub fn route(
 fn must_replicate(snapshot: &Snapshot) -> bool {
     match snapshot.name.purpose {
         Purpose::User(_) | Purpose::Final(_) => true,
-        Purpose::Replication | Purpose::Orphan | Purpose::Template => false,
+        Purpose::Replication | Purpose::Round | Purpose::Orphan | Purpose::Template => false,
     }
 }
 
 /// The priority of a stream if many are in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StreamPriority {
-    /// The grain is stopped until this stream is complete, so the stream does not wait for others.
+    /// The grain is stopped until this stream is complete, or its answers wait. So the stream does not wait for others.
     FinalIncrement,
     /// The stream contains a whole dataset.
     Full,
@@ -111,7 +111,9 @@ pub fn stream_priority(
     receiver: NodeId,
     from: Option<Guid>,
 ) -> StreamPriority {
-    let awaited = grain.is_some_and(|grain| grain.stage.final_increment_to() == Some(receiver));
+    let awaited = grain.is_some_and(|grain| {
+        grain.stage.final_increment_to() == Some(receiver) || grain.sync.requires(receiver)
+    });
     match (awaited, from) {
         (true, _) => StreamPriority::FinalIncrement,
         (false, None) => StreamPriority::Full,

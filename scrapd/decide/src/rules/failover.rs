@@ -1,10 +1,11 @@
 //! Conditions of a failover that the leader checks before it decides, and `apply` before it changes the owner.
 
+use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Operation, Phase, Work};
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, DaemonVersion, Grain, Liveness};
+use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Liveness};
 use crate::mutant::{self, Mutant};
 
 /// The loss of a copy whose age is unknown, because the clocks of the nodes disagree. It is far above the limits of
@@ -64,4 +65,18 @@ pub(crate) fn may_run(cluster: &Cluster, grain: &Grain) -> bool {
     let owner = cluster.owner_of(grain);
     let surely_stopped = owner.is_none_or(|owner| owner.liveness.is_surely_stopped());
     grain.started.is_some() && !surely_stopped
+}
+
+/// Returns the mark for the report of the synchronous copy on `node`, if the owner has verifiably stopped the grain. A
+/// report with this mark names a snapshot with every acknowledged write.
+#[must_use]
+pub fn sync_copy_after_stop(
+    cluster: &Cluster,
+    grain: &Grain,
+    node: NodeId,
+) -> Option<(Epoch, u64)> {
+    let owner = cluster.owner_of(grain).filter(|_| grain.sync.copy == Some(node))?;
+    let is_stopped = grain.epoch_rejection == EpochRejection::Confirmed
+        || owner.liveness.is_surely_stopped() && is_owner_confirmed_stopped(cluster, grain);
+    is_stopped.then_some((grain.epoch, owner.registered))
 }

@@ -179,6 +179,7 @@ mod tests {
             window_ms: until.since(from).ms(),
             last_contact: None,
             last_known_bytes: None,
+            keeps_acknowledged: false,
         }
     }
 

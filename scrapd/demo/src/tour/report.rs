@@ -167,6 +167,7 @@ mod tests {
             window_ms: 3_500,
             last_contact: None,
             last_known_bytes: Some(Bytes(2048)),
+            keeps_acknowledged: false,
         };
         let head = Snapshot {
             name: "scrap.0000000000000002.0000000000000007.orphan".parse().unwrap(),

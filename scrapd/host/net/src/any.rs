@@ -1,6 +1,6 @@
 //! The interface through which the daemon uses the network backend of its platform.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use scrap_schema::egress::EgressDrops;
@@ -154,6 +154,38 @@ impl AnyNet {
             #[cfg(target_os = "linux")]
             (Self::Host(net), grains) => net.egress_drops(grains).await,
             _ => BTreeMap::new(),
+        }
+    }
+
+    /// Sets the grains whose packets wait in the [`crate::PacketQueue`], from the next [`Self::apply`] on. Unless the
+    /// list `is_current`, those that an earlier daemon has held stay held. Only Linux holds packets.
+    pub fn set_held(&self, grains: &BTreeSet<GrainId>, is_current: bool) {
+        match (self, grains, is_current) {
+            #[cfg(target_os = "linux")]
+            (Self::Host(net), ..) => net.set_held(grains, is_current),
+            _ => (),
+        }
+    }
+
+    /// Returns whether no packet of a grain can leave without the verdict of the daemon.
+    #[must_use]
+    pub fn holds(&self, grain: GrainId) -> bool {
+        match (self, grain) {
+            #[cfg(target_os = "linux")]
+            (Self::Host(net), _) => net.holds(grain),
+            _ => matches!(self, Self::Off),
+        }
+    }
+
+    /// Adds the missing rules that lead held packets into the queue.
+    ///
+    /// # Errors
+    /// If iptables is missing or fails.
+    pub async fn add_queue_rules(&self) -> Result<(), NetError> {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::Host(net) => net.set_queue_rules(true).await,
+            _ => Ok(()),
         }
     }
 

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 
 use self::arp_ndp::NeighbourProbe;
 use self::drops::DropCounters;
+use self::held::HeldInterfaces;
 use self::kernel::Kernel;
 use self::netlink::NetlinkMonitor;
 pub(super) use self::netlink::NetlinkWatcher;
@@ -30,6 +31,7 @@ use super::{
 mod arp_ndp;
 mod drops;
 mod filter;
+mod held;
 mod kernel;
 mod links;
 mod netlink;
@@ -56,6 +58,7 @@ pub struct HostNet {
     settings: NetSettings,
     kernel: Kernel,
     state: Box<Mutex<HostNetState>>,
+    held: Box<std::sync::Mutex<HeldInterfaces>>,
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +84,7 @@ impl HostNet {
     pub fn open(settings: NetSettings) -> Result<Self, NetError> {
         check::check_settings(&settings)?;
         let kernel = Kernel::new(&settings.memory);
-        Ok(Self { settings, kernel, state: Box::default() })
+        Ok(Self { settings, kernel, state: Box::default(), held: Box::default() })
     }
 
     /// Sets the addresses of the cluster's nodes and the address pools of its grains. They take effect at the next
@@ -224,6 +227,7 @@ impl HostNet {
             run_ip_commands(&[family(v4)], &upgrade).await?;
         }
         apply_blocks(&BTreeSet::new()).await?;
+        self.set_queue_rules(false).await?;
         let table = &self.settings.table;
         let text: String = ["inet", "arp"]
             .map(|family| format!("table {family} {table}\ndelete table {family} {table}\n"))
@@ -234,6 +238,7 @@ impl HostNet {
     /// Applies the required state. Returns all errors: first one for each grain with an invalid configuration.
     async fn apply_all(&self, attachments: &BTreeMap<GrainId, Attachment>) -> Vec<NetError> {
         let mut state = self.state.lock().await;
+        self.inherit_held().await;
         let mut attempt = 1;
         loop {
             let (plan, mut errors) = match self.plan(attachments, &state.cluster_addresses) {
@@ -304,7 +309,8 @@ impl HostNet {
         attachments: &BTreeMap<GrainId, Attachment>,
         cluster_addresses: &ClusterAddresses,
     ) -> Result<(NetworkPlan, Vec<NetError>), NetError> {
-        NetworkPlan::compute(&self.settings, &self.kernel, attachments, cluster_addresses)
+        let held = HeldInterfaces::lock(&self.held).required();
+        NetworkPlan::compute(&self.settings, &self.kernel, attachments, cluster_addresses, held)
     }
 
     /// Loads the tables, unless they were loaded before and the kernel still has them unchanged.
@@ -323,7 +329,9 @@ impl HostNet {
             return Ok(());
         }
         *loaded = None;
+        HeldInterfaces::lock(&self.held).loaded.retain(|name| plan.held.contains(name));
         NFT.run(&["-f", "-"], &plan.table).await?;
+        HeldInterfaces::lock(&self.held).loaded.clone_from(&plan.held);
         drops.restart(|interface| plan.sources.contains_key(interface));
         *loaded = Some((plan.table.clone(), self.list_tables(drops).await?));
         Ok(())

@@ -43,10 +43,13 @@ mod check;
 mod error;
 mod filter;
 mod frames;
+#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+mod hold;
 mod interfaces;
 mod jail;
 mod lxc;
 mod name_servers;
+mod packet_queue;
 pub mod pf;
 mod policy;
 mod prefix;
@@ -69,6 +72,7 @@ pub use freebsd::{Bpf, FreeBsd, PlatformNet};
 pub use host::{HostNet, HostNet as PlatformNet};
 pub use jail::{jail_connect_commands, jail_disconnect_commands};
 pub use lxc::lxc_keys;
+pub use packet_queue::{PacketQueue, QueuedPacket};
 pub use prefix::Prefix;
 
 /// Prefix of the interface names of all grains on the host. The rules match this prefix.
@@ -239,7 +243,8 @@ pub fn interface(attachment: &Attachment) -> Interface {
 }
 
 /// Returns the interface name on the host. The kernel allows 15 bytes, so it uses the end of the id, which is random.
-fn host_name(grain: GrainId) -> String {
+#[must_use]
+pub fn host_name(grain: GrainId) -> String {
     let id = grain.to_string();
     let end: String = id.chars().skip(id.len().saturating_sub(12)).collect();
     format!("{INTERFACE_PREFIX}{end}")

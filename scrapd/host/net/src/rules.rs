@@ -36,7 +36,7 @@ fn second_networks(network: &HostNetwork, v4: bool) -> impl Iterator<Item = (&Pr
 }
 
 /// Formats names as an anonymous set: `{ "a", "b" }`.
-fn quoted_set(names: impl Iterator<Item = impl Display>) -> String {
+pub(crate) fn quoted_set(names: impl Iterator<Item = impl Display>) -> String {
     let names: Vec<String> = names.map(|name| format!("\"{name}\"")).collect();
     format!("{{ {} }}", names.join(", "))
 }

@@ -55,6 +55,8 @@ mod destroy;
 mod diff;
 mod dying_jails;
 mod encryption;
+#[cfg(target_os = "linux")]
+mod file_watch;
 mod flow;
 mod fuzz_entry;
 mod health;
@@ -85,6 +87,7 @@ mod tests;
 mod unfinished;
 mod view;
 mod walk;
+mod write_watch;
 mod written;
 
 use command::ZfsCommand;
@@ -98,6 +101,7 @@ use origin_cache::OriginCache;
 use probe::Capabilities;
 pub use store::{Destination, Encryption, Sent, ZfsStore};
 pub use temporary::TemporaryDataset;
+pub use write_watch::WriteWatch;
 
 /// Result inside this backend. The caller adds the dataset to the error.
 type Result<T> = std::result::Result<T, Cause>;

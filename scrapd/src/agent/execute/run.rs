@@ -122,6 +122,7 @@ pub(super) async fn start(
         grace: desired.spec.stop.timeout,
         system,
     };
+    local.agent.gates().reset(grain, true);
     host.runtime.start(order).await?;
     record_start(local, &desired);
     after_start(local, grain).await?;
@@ -225,6 +226,7 @@ pub(crate) async fn stop_and_verify(
     grace: Span,
 ) -> Result<StopOutcome, RuntimeError> {
     let outcome = local.host.runtime.stop(grain, grace).await?;
+    local.agent.gates().reset(grain, false);
     if outcome == StopOutcome::Killed {
         let grain = local.grain_name(grain);
         tracing::warn!(grain, %grace, "the grain did not stop in time and was killed");

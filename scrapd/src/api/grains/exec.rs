@@ -11,6 +11,7 @@ use scrap_schema::spec::validate_program;
 use scrap_schema::strict::strict_json;
 
 use super::exec_stream::{end_frame, first_line, frames_response, running};
+use super::sync::hold_exit;
 use super::terminal;
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult, from_runtime};
@@ -65,12 +66,13 @@ pub(crate) async fn exec(
     }
     let started = api.daemon.host.runtime.exec(order).await;
     if is_session {
-        return terminal::attach(&name, started, (rest, input), closing);
+        let response = terminal::attach(&name, started, (rest, input), closing)?;
+        return Ok(hold_exit(api, grain, response));
     }
     let body = match started {
         Ok(started) => {
             tracing::info!(grain = name, "exec started");
-            return Ok(running(started.child, rest, input, closing));
+            return Ok(hold_exit(api, grain, running(started.child, rest, input, closing)));
         }
         // Return the exit status that a shell would return, so that clients need no special case.
         Err(RuntimeError { cause: RuntimeCause::Program { program, source }, .. }) => {

@@ -59,6 +59,11 @@ pub(crate) fn end_frame(status: Option<i32>, error: Option<String>) -> Bytes {
     frame_of(END, &serde_json::to_vec(&ExecEnd { status, error }).unwrap_or_default())
 }
 
+/// Returns whether a frame is the last one.
+pub(crate) fn is_end_frame(frame: &[u8]) -> bool {
+    frame.first() == Some(&END)
+}
+
 fn frame_of(kind: u8, payload: &[u8]) -> Bytes {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let mut frame = Vec::with_capacity(payload.len().saturating_add(5));

@@ -109,6 +109,7 @@ pub(crate) async fn upload(
     if let Some(data) = at_rest {
         data.check_present()?;
     }
+    super::sync::wait_for_copy(&api, grain, true).await?;
     Ok(match copy {
         FileCopy::UnpackMissing { .. } => api.json(result),
         FileCopy::Read { .. } | FileCopy::Write(..) | FileCopy::Unpack(..) => {

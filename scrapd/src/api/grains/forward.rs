@@ -19,6 +19,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::sync::wait_for_copy;
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
@@ -59,7 +60,7 @@ pub(crate) async fn forward(
     let program = connect(&api, grain, &name, port).await?;
     let input = request.into_body().into_data_stream();
     let (output, queue) = mpsc::channel(QUEUE);
-    tokio::spawn(relay(program, input, output, wait_for_end(api, grain, closing)));
+    tokio::spawn(relay((api, grain), program, input, output, closing));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((kind, Body::from_stream(ReceiverStream::new(queue))).into_response())
 }
@@ -126,29 +127,39 @@ fn possible_addresses(api: &Api, grain: GrainId) -> Vec<IpAddr> {
     addresses
 }
 
-/// Carries the bytes in both directions until the program or the client closes the connection, or until `ended` returns
-/// why it ends.
+/// Carries the bytes in both directions until the program or the client closes the connection, or until the client
+/// loses access or the grain has stopped.
 async fn relay(
+    (api, grain): (Api, GrainId),
     program: TcpStream,
     input: BodyDataStream,
     output: mpsc::Sender<io::Result<Bytes>>,
-    ended: impl Future<Output = String>,
+    closing: StreamGuard,
 ) {
     let (from_program, to_program) = program.into_split();
     let why = tokio::select! {
-        () = read_output(from_program, &output) => return,
+        () = read_output((&api, grain), from_program, &output) => return,
         () = write_input(to_program, input) => return,
         () = output.closed() => return,
-        why = ended => why,
+        why = wait_for_end(api.clone(), grain, closing) => why,
     };
     // After an error the connection breaks, so that no client mistakes a part for the whole.
     let _ = output.send(Err(io::Error::other(why))).await;
 }
 
-async fn read_output(mut program: OwnedReadHalf, output: &mpsc::Sender<io::Result<Bytes>>) {
+async fn read_output(
+    (api, grain): (&Api, GrainId),
+    mut program: OwnedReadHalf,
+    output: &mpsc::Sender<io::Result<Bytes>>,
+) {
     let mut piece = vec![0; PIECE];
     loop {
-        let read = match program.read(&mut piece).await {
+        let read = program.read(&mut piece).await;
+        let copied = wait_for_copy(api, grain, false).await;
+        let read = match copied
+            .map_err(|error| io::Error::other(error.problem.detail.clone()))
+            .and(read)
+        {
             Ok(0) => return,
             Ok(read) => Ok(Bytes::copy_from_slice(piece.get(..read).unwrap_or_default())),
             Err(error) => Err(error),

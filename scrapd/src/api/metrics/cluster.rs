@@ -45,6 +45,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     add_states(metrics, &grains);
     add_copies(metrics, input, &grains);
     add_failovers(metrics, &grains);
+    super::sync::add(metrics, &grains);
     add_blocked_failovers(metrics, input);
     super::backups::add(metrics, input, &grains);
 }

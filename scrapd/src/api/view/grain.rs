@@ -1,7 +1,9 @@
 //! The view of a grain. Pure.
 
 use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
-use scrap_decide::health::{ViewInput, conditions, grain_backups, grain_state, limits_error};
+use scrap_decide::health::{
+    ViewInput, conditions, grain_backups, grain_state, limits_error, sync_view,
+};
 use scrap_decide::place::stores_only;
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
@@ -70,6 +72,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         conditions: conditions(input, grain, state),
         copies: copies(input, grain),
         lag_ms: input.best_lag(grain).map(Span::ms),
+        sync: sync_view(input, grain),
         usage: usage(input, grain),
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, RwLock};
 
 use super::AgentState;
 use super::update::Update;
+use crate::local::gates::Gates;
 use crate::local::stream_limiter::StreamLimiter;
 
 /// Whether a user has mounted an orphan. Readers share the lock. Only its exclusive holder may remove the views.
@@ -25,6 +26,8 @@ pub struct Handle {
     pub(crate) reports_updated: Arc<Notify>,
     /// Wakes the task that stores the restarts of grains.
     pub(crate) restarted: Arc<Notify>,
+    /// Wakes the task that opens the gates of grains.
+    pub(crate) gates_changed: Arc<Notify>,
     /// Limits the number of streams in both directions.
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.
@@ -45,6 +48,11 @@ impl Handle {
     #[must_use]
     pub fn facts(&self) -> HostFacts {
         self.with(|state| state.facts.clone())
+    }
+
+    /// Returns the gates of the grains with synchronous replication.
+    pub(crate) fn gates(&self) -> Arc<Gates> {
+        self.with(|state| state.gates.clone())
     }
 
     /// Takes a lock for work that does not come from the agent's loop, such as a stream from another node. Returns

@@ -39,6 +39,8 @@ pub enum Update {
     Forgotten(GrainId),
     /// The amount of data written since the newest snapshot.
     Dirty(GrainId, Dirty),
+    /// The ticket of a new snapshot of a grain with a gate.
+    Ticket(GrainId, Guid, u64),
     /// A listing of everything that runs, with the number of starts and stops that had ended when it began.
     Instances(Listing, u64),
     /// A grain was started.

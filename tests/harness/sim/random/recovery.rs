@@ -1,8 +1,9 @@
 //! Ends all faults of a history, and checks that the cluster recovers.
 
 use anyhow::{Context, Result, ensure};
-use scrap_decide::cluster::EpochRejection;
+use scrap_decide::cluster::{EpochRejection, Grain};
 use scrap_decide::plan_cluster::Subject;
+use scrap_schema::api::SyncStatus;
 use scrap_schema::command::Command;
 use scrap_schema::spec::FailoverMode;
 
@@ -11,6 +12,8 @@ use crate::sim::network::NetworkConditions;
 
 /// After this time without faults, everything must run again.
 const HEALED_WITHIN_MS: u64 = 150_000;
+/// Most snapshots of rounds that a dataset keeps while its copies work.
+const ROUNDS_MAX: usize = 48;
 /// Longest time without faults until a machine leads.
 const LEADS_WITHIN_MS: u64 = 10_000;
 /// Until this time without faults, machines that a fence agent switches off are switched on again.
@@ -112,6 +115,7 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             sim.committed.node_name(owner),
             grain.stage
         );
+        check_sync(sim, grain)?;
     }
     for operation in sim.committed.operations.values().filter(|it| !it.state.is_final()) {
         let grain = operation.work.grain().map(Subject::Grain);
@@ -121,6 +125,31 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             "operation {} {} has not ended, and the leader reports no reason",
             operation.work.word(),
             operation.target
+        );
+    }
+    Ok(())
+}
+
+/// Checks that a grain with a copy in step has a synchronous one, and that the snapshots of its rounds are pruned.
+fn check_sync(sim: &Sim, grain: &Grain) -> Result<()> {
+    let Some(status) = sim.committed.sync_status(grain) else { return Ok(()) };
+    let has_copy = grain.standbys.iter().any(|node| !grain.pinned_copy_bases.contains_key(node));
+    ensure!(
+        status == SyncStatus::Active || !has_copy,
+        "the synchronous replication of grain {} is {status}: {:?}",
+        grain.name,
+        grain.sync
+    );
+    for machine in
+        sim.machines.iter().filter(|it| grain.owner == Some(it.id) || grain.sync.requires(it.id))
+    {
+        let snapshots = machine.datasets.get(&grain.id).into_iter().flat_map(|it| &it.snapshots);
+        let rounds = snapshots.filter(|it| it.metadata.is_round()).count();
+        ensure!(
+            rounds <= ROUNDS_MAX,
+            "node {} keeps {rounds} rounds of grain {}",
+            machine.name,
+            grain.name
         );
     }
     Ok(())

@@ -44,6 +44,10 @@ pub(in crate::apply) fn form(
         change.touch(Key::Policy(name.clone()));
         change.cluster.policies.insert(name, PolicyState { policy, modified: change.index });
     }
+    // No older daemon can join a cluster that has this field.
+    if first_id.is_some() {
+        crate::apply::sync::add_lossless_policy(change);
+    }
     let message = format!("cluster {name} formed");
     change.emit_info(EventCode::ClusterFormed, EventSubject::default(), message);
     add(change, first)

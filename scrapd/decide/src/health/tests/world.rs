@@ -78,6 +78,7 @@ pub(super) fn running() -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        sync: None,
         migration: Default::default(),
     }
 }

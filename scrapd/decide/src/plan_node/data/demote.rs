@@ -56,6 +56,7 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
 fn awaits_start(context: GrainContext<'_>) -> bool {
     let stopped = context.run.and_then(|run| run.stopped);
     matches!(context.grain.stage, Stage::Starting { from, .. } if from == context.me)
+        && !context.grain.sync.requires(context.me)
         && stopped.is_some_and(|stopped| context.now.boot.since(stopped) < START_AWAITED_FOR)
 }
 

@@ -13,8 +13,8 @@ use crate::policy::{NodeNetwork, Policy};
 use crate::routing::RoutingRequirements;
 use crate::second_networks::interface_to;
 use crate::{
-    Attachment, ClusterAddresses, NetSettings, filter, interface, is_grain_interface, name_servers,
-    rules, source_addresses,
+    Attachment, ClusterAddresses, NetSettings, filter, hold, interface, is_grain_interface,
+    name_servers, rules, source_addresses,
 };
 
 /// The required state, and the interfaces that it was computed from.
@@ -23,6 +23,8 @@ pub(super) struct NetworkPlan {
     pub(super) interfaces: Interfaces,
     /// Text of the nftables tables.
     pub(super) table: String,
+    /// The interfaces whose packets the table holds.
+    pub(super) held: BTreeSet<String>,
     /// The policies that block packets without the mark of the table.
     pub(super) blocks: BTreeSet<Block>,
     /// Source addresses of each grain with a valid configuration, by its interface.
@@ -44,6 +46,7 @@ impl NetworkPlan {
         kernel: &Kernel,
         attachments: &BTreeMap<GrainId, Attachment>,
         cluster_addresses: &ClusterAddresses,
+        held: BTreeSet<String>,
     ) -> Result<(Self, Vec<NetError>), NetError> {
         let has_v6 = kernel.has_v6();
         let interfaces = Interfaces::read()?;
@@ -80,7 +83,9 @@ impl NetworkPlan {
             grain_interfaces.iter().map(|name| (name.clone(), settings_of(name))).collect();
         let uplinks: Vec<&str> = network.uplinks().collect();
         let plan = Self {
-            table: rules::transaction(&settings.table, &network, &valid),
+            table: rules::transaction(&settings.table, &network, &valid)
+                + &hold::chains(&settings.table, &held),
+            held,
             blocks,
             sources,
             routing,

@@ -274,7 +274,9 @@ impl ZfsBackend {
         };
         let full = format!("{name}@{}", header.snapshot.name);
         let created = [(CREATED.to_owned(), header.snapshot.created.0.to_string())];
-        let (guid, set) = tokio::join!(self.guid_of(&full), self.set(&full, &created));
+        // Answers wait for a round, and the property costs a transaction. The time of the pool is exact enough.
+        let created = if header.snapshot.is_round() { &[] } else { &created[..] };
+        let (guid, set) = tokio::join!(self.guid_of(&full), self.set(&full, created));
         let guid = guid?;
         if guid != header.snapshot.guid {
             return Err(invalid_stream(format!(

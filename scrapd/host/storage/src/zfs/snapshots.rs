@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_schema::id::GrainId;
-use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
+use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;
 
 use super::dataset::{PoolSnapshot, ZfsDataset};
@@ -47,10 +47,16 @@ impl ZfsBackend {
         name: &SnapshotName,
         now: Timestamp,
     ) -> Result<Snapshot> {
-        self.flush(found).await?;
+        self.flush_for(found, name).await?;
         let full = format!("{}@{name}", found.name);
         self.make_snapshots(vec![full.clone()], (CREATED, now.0.to_string())).await?;
         Ok(Snapshot { name: name.clone(), guid: self.guid_of(&full).await?, created: now })
+    }
+
+    /// Writes the mapped files to the pool, except for a round. A round needs only what the grain has made durable, and
+    /// the flush would count as a new write.
+    async fn flush_for(&self, found: &ZfsDataset, name: &SnapshotName) -> Result<()> {
+        if name.purpose == Purpose::Round { Ok(()) } else { self.flush(found).await }
     }
 
     pub(super) async fn guid_of(&self, full: &str) -> Result<Guid> {
@@ -130,7 +136,7 @@ impl ZfsBackend {
             let Some(held) = locks.get_mut(grain) else { continue };
             let Some(found) = held.find(self).await? else { continue };
             if found.role()? == DatasetRole::Owner && find_by_name(&found, name).is_none() {
-                self.flush(&found).await?;
+                self.flush_for(&found, name).await?;
                 full.push(format!("{}@{name}", found.name));
             }
         }

@@ -1,0 +1,36 @@
+//! The synchronous replication of grains, for `status` and `info`.
+
+use scrap_schema::api::{GrainState, SyncStatus, SyncView};
+use scrap_schema::codes::{Finding, FindingCode};
+
+use super::input::ViewInput;
+use super::text::subjects;
+use crate::cluster::Grain;
+
+/// Returns the view of the synchronous replication of a grain, if it has one.
+#[must_use]
+pub fn sync_view(input: &ViewInput<'_>, grain: &Grain) -> Option<SyncView> {
+    let report = input.owner_report(grain).and_then(|report| report.sync.as_ref());
+    let interruption = grain.sync.interruption.as_ref();
+    Some(SyncView {
+        state: input.cluster.sync_status(grain)?,
+        copy: grain.sync.copy.and_then(|copy| input.node_name(copy)),
+        since: interruption.map(|it| it.since),
+        why: interruption.map(|it| it.why.clone()),
+        rounds_per_minute: report.map_or(0, |report| report.rounds_per_minute),
+        delay_ms: report.map_or(0, |report| report.delay_ms),
+    })
+}
+
+/// Reports a grain that runs and cannot reach a synchronous copy.
+pub(super) fn reason(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
+    let runs = grain.should_run() && state != GrainState::Lost;
+    let since = grain.sync.interruption.as_ref().filter(|_| runs)?.since;
+    let code = match input.cluster.sync_status(grain)? {
+        SyncStatus::Suspended => FindingCode::SyncSuspended,
+        SyncStatus::Silent => FindingCode::SyncSilent,
+        SyncStatus::Starting | SyncStatus::Active => return None,
+    };
+    let message = input.cluster.describe_sync(grain);
+    Some(Finding::new(code, subjects("grains", [&grain.name]), message).since(since))
+}

@@ -1,0 +1,100 @@
+//! Determines cheaply whether a grain may have made anything durable, for synchronous replication.
+//!
+//! OpenZFS counts the commits of its intent log, which `fsync`, `O_SYNC` and `msync` cause: for each dataset since
+//! version 2.2, and before that for all datasets together. Without such a counter, `file_watch` reports every change.
+//!
+//! **Invariant:** in doubt, the grain has written.
+
+use std::path::{Path, PathBuf};
+
+use scrap_host_os::ids::IdRange;
+use scrap_schema::id::GrainId;
+
+#[cfg(target_os = "linux")]
+use super::file_watch::FileWatch;
+use super::{Result, ZfsDatasets};
+use crate::datasets::{self, DatasetError, DatasetId};
+
+/// The folder with the statistics of OpenZFS.
+const STATISTICS: &str = "/proc/spl/kstat/zfs";
+
+/// Watches the head of a grain. It is valid until the head is unmounted.
+#[derive(Debug, Default)]
+pub struct WriteWatch(Source);
+
+#[derive(Debug, Default)]
+enum Source {
+    #[default]
+    None,
+    Commits {
+        file: PathBuf,
+        seen: Option<u64>,
+    },
+    #[cfg(target_os = "linux")]
+    Files(FileWatch),
+}
+
+impl WriteWatch {
+    /// Returns whether the grain may have made anything durable since the last call, or ever at the first call. The
+    /// default watch always returns `true`. This can block for a moment.
+    pub fn has_written(&mut self) -> bool {
+        match &mut self.0 {
+            Source::None => true,
+            Source::Commits { file, seen } => {
+                let count = commits(file);
+                std::mem::replace(seen, count) != count || count.is_none()
+            }
+            #[cfg(target_os = "linux")]
+            Source::Files(files) => files.has_changed().unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot watch the files of a grain: each answer waits for a round");
+                self.0 = Source::None;
+                true
+            }),
+        }
+    }
+}
+
+impl ZfsDatasets {
+    /// Begins to watch the head of a running grain, whose processes have these user ids.
+    ///
+    /// # Errors
+    /// If the dataset cannot be read, or its files cannot be watched.
+    pub async fn watch_writes(&self, grain: GrainId, ids: IdRange) -> datasets::Result<WriteWatch> {
+        let id = DatasetId::Grain(grain);
+        self.source(id, ids).await.map(WriteWatch).map_err(DatasetError::of("watch", id))
+    }
+
+    async fn source(&self, id: DatasetId, ids: IdRange) -> Result<Source> {
+        let found = self.inner.get_existing(id).await?;
+        let number = found.value("objsetid").and_then(|number| number.parse::<u64>().ok());
+        // With `sync=disabled`, OpenZFS commits nothing.
+        let number = number.filter(|_| found.value("sync") != Some("disabled"));
+        let pool = self.inner.names.pool();
+        let mut files = number.into_iter().flat_map(|number| {
+            [format!("{pool}/objset-{number:#x}"), "zil".to_owned()]
+                .map(|it| Path::new(STATISTICS).join(it))
+        });
+        match files.find(|file| commits(file).is_some()) {
+            Some(file) => Ok(Source::Commits { file, seen: None }),
+            None => watch_files(self.inner.names.mountpoint(id), ids).await,
+        }
+    }
+}
+
+#[cfg(target_os = "linux")]
+async fn watch_files(root: PathBuf, ids: IdRange) -> Result<Source> {
+    let open = move || FileWatch::open(&root, ids).map_err(super::path_error("watch", &root));
+    super::blocking(open).await.map(Source::Files)
+}
+
+#[cfg(not(target_os = "linux"))]
+async fn watch_files(_: PathBuf, _: IdRange) -> Result<Source> {
+    Ok(Source::None)
+}
+
+/// Reads the number of commits from a table with the columns name, type and value.
+fn commits(file: &Path) -> Option<u64> {
+    let table = std::fs::read_to_string(file).ok()?;
+    let row = table.lines().find_map(|row| row.strip_prefix("zil_commit_count "))?;
+    row.split_whitespace().last()?.parse().ok()
+}

@@ -1,0 +1,113 @@
+//! Part of `agent`: connects the gates of grains with the replicated state, the network and the storage.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use scrap_decide::cluster::Cluster;
+use scrap_decide::plan_node::{gated_grains, release_limit};
+use scrap_host::net::AnyNet;
+use scrap_host::storage::any::AnyDatasets;
+use scrap_schema::id::GrainId;
+use scrap_schema::time::Now;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::local::LocalNode;
+use crate::local::agent_state::AgentState;
+use crate::local::datasets::id_range;
+use crate::local::gates::GateInput;
+use crate::logging::chain;
+
+/// Interval in which the rules of the queue are checked.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+/// Releases the answers that may leave, and updates the facts about the gates.
+pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentState, now: Now) {
+    let mut grains: BTreeSet<GrainId> = gated_grains(local.me, cluster).map(|it| it.id).collect();
+    // The gate of a grain that needs none any more stays open until the network does not lead there.
+    let is_opening = |grain: &GrainId| {
+        let is_owned = cluster.grains.get(grain).is_some_and(|it| it.owner == Some(local.me));
+        is_owned && !matches!(local.host.net, AnyNet::Off) && local.host.net.holds(*grain)
+    };
+    grains.extend(state.facts.gates.keys().copied().filter(is_opening));
+    state.facts.gates.retain(|grain, _| grains.contains(grain));
+    state.gates.retain(&grains);
+    for grain in grains {
+        let required = cluster.grains.get(&grain).into_iter().flat_map(|it| it.sync.required());
+        let streams =
+            required.filter_map(|node| state.streams.get(&(grain, node))?.sending.as_ref());
+        let input = GateInput {
+            sent: streams.map(|stream| stream.bytes.load(Ordering::Relaxed)).sum(),
+            limit: release_limit(cluster, &state.facts, grain, now),
+            is_enforced: local.host.net.holds(grain),
+        };
+        let facts = state.facts.gates.entry(grain).or_insert_with(|| {
+            local.agent.gates_changed.notify_one();
+            Default::default()
+        });
+        facts.problem.clone_from(&state.gate_problem);
+        state.gates.update(grain, input, facts);
+    }
+}
+
+/// Keeps the queue of packets and the watches of running grains open, while any grain has a gate.
+pub(super) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    while !shutdown.is_cancelled() {
+        let (has_gates, running): (bool, Vec<GrainId>) = local.agent.with(|state| {
+            let runs = |grain: &GrainId| state.facts.runs.get(grain).is_some_and(|run| run.alive);
+            (
+                !state.facts.gates.is_empty(),
+                state.facts.gates.keys().copied().filter(runs).collect(),
+            )
+        });
+        if has_gates {
+            let problem = open_queue(&local).await.err();
+            let problem = problem.map(|why| {
+                let node = local.consensus.read(|cluster| cluster.node_name(local.me));
+                format!("node {node} cannot hold packets: {why}")
+            });
+            if local.agent.with(|state| {
+                std::mem::replace(&mut state.gate_problem, problem.clone()) != problem
+            }) {
+                local.agent.wake();
+            }
+        }
+        for grain in running {
+            open_watch(&local, grain).await;
+        }
+        tokio::select! {
+            () = tokio::time::sleep(CHECK_EVERY), if has_gates => (),
+            () = local.agent.gates_changed.notified() => (),
+            () = shutdown.cancelled() => (),
+        }
+    }
+}
+
+async fn open_queue(local: &LocalNode) -> Result<(), String> {
+    if matches!(local.host.datasets, AnyDatasets::Dir(_)) {
+        return Err("it stores grains in directories, and `mode: sync` needs ZFS".to_owned());
+    }
+    if !matches!(local.host.net, AnyNet::Off) {
+        let opened = local.agent.gates().read_packets(local.agent.news.clone());
+        opened.map_err(|error| format!("its kernel has no free NFQUEUE: {error}"))?;
+    }
+    local.host.net.add_queue_rules().await.map_err(|error| chain(&error))
+}
+
+/// Begins to watch the writes of a running grain. Until then, each of its answers waits for a round.
+async fn open_watch(local: &LocalNode, grain: GrainId) {
+    let ids = local.consensus.read(|cluster| id_range(cluster, grain));
+    let watch = local.agent.gates().watch(grain);
+    let watch = watch.filter(|watch| watch.try_lock().is_ok_and(|watch| watch.is_none()));
+    let (AnyDatasets::Zfs(zfs), Some(ids), Some(watch)) = (&local.host.datasets, ids, watch) else {
+        return;
+    };
+    let opened = zfs.watch_writes(grain, ids).await.unwrap_or_else(|error| {
+        let (grain, error) = (local.grain_name(grain), chain(&error));
+        warn!(grain, error, "each answer of the grain waits for a round");
+        Default::default()
+    });
+    *watch.lock().unwrap_or_else(PoisonError::into_inner) = Some(opened);
+}

@@ -1,0 +1,278 @@
+//! The gates at which the answers of grains wait for their synchronous copy: packets, and the responses of the API.
+//! Each answer gets a ticket (see [`GateFacts`]), and leaves when the limit of its gate has reached it.
+//!
+//! **Invariant:** the ticket of an answer is determined after the answer has arrived. A new gate is closed.
+//!
+//! **Never:** decide the limit. `scrap_decide::plan_node::release_limit` does that.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use scrap_decide::plan_node::GateFacts;
+use scrap_host::net::{PacketQueue, QueuedPacket, host_name};
+use scrap_host::os::clock;
+use scrap_host::storage::zfs::WriteWatch;
+use scrap_schema::id::GrainId;
+use scrap_schema::node::SyncReport;
+use scrap_schema::time::BootTime;
+use scrap_schema::unit::Span;
+use tokio::sync::{Notify, oneshot};
+
+/// A gate drops packets beyond this number. TCP repeats them.
+const HELD_MAX: usize = 2048;
+/// The reports cover this time.
+const REPORTED: Span = Span::from_secs(60);
+
+/// The watch of one run of a grain. `None`: it is not open yet.
+pub(crate) type SharedWatch = Arc<Mutex<Option<WriteWatch>>>;
+
+/// The gates of this node.
+#[derive(Default)]
+pub(crate) struct Gates {
+    state: Mutex<State>,
+    queue: OnceLock<PacketQueue>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Number of snapshots that were begun.
+    begun: u64,
+    gates: BTreeMap<GrainId, Gate>,
+}
+
+#[derive(Default)]
+struct Gate {
+    /// Its lock comes before that of the state, and is kept until `ticket` is up to date.
+    watch: SharedWatch,
+    /// The ticket of an answer that arrives now, unless the grain has written again.
+    ticket: u64,
+    limit: u64,
+    awaited: u64,
+    released: Option<u64>,
+    held: VecDeque<(u64, BootTime, Answer)>,
+    /// The bytes of the streams to its copy, and when they have last changed.
+    progress: (u64, BootTime),
+    /// When answers were released, and the longest wait among them.
+    rounds: VecDeque<(BootTime, Span)>,
+}
+
+enum Answer {
+    Packet(QueuedPacket),
+    Response(oneshot::Sender<()>),
+}
+
+/// What the agent knows about a gate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GateInput {
+    pub(crate) limit: u64,
+    /// Whether the kernel holds the packets of the grain.
+    pub(crate) is_enforced: bool,
+    /// Bytes of the streams for which answers wait.
+    pub(crate) sent: u64,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Gates {
+    /// Becomes the reader of the queue of packets, in a thread that ends with the daemon. `news` is notified when an
+    /// answer needs a round.
+    pub(crate) fn read_packets(self: &Arc<Self>, news: Arc<Notify>) -> io::Result<()> {
+        if self.queue.get().is_some() {
+            return Ok(());
+        }
+        let (queue, gates) = (PacketQueue::open()?, self.clone());
+        std::thread::Builder::new().name("gate".to_owned()).spawn(move || {
+            let Err(error) = gates.serve(gates.queue.wait(), &news);
+            tracing::error!(%error, "cannot read the packets of grains with synchronous replication");
+        })?;
+        self.queue.set(queue).ok();
+        Ok(())
+    }
+
+    fn serve(&self, queue: &PacketQueue, news: &Notify) -> io::Result<std::convert::Infallible> {
+        let mut names = BTreeMap::new();
+        loop {
+            let (mut answers, others): (Vec<_>, Vec<_>) =
+                queue.receive()?.into_iter().partition(|packet| packet.is_answer);
+            queue.answer(&others, true)?;
+            answers.sort_by_key(|packet| packet.interface);
+            for packets in answers.chunk_by(|a, b| a.interface == b.interface) {
+                let grain = packets.first().and_then(|it| self.grain_of(it.interface, &mut names));
+                match grain {
+                    Some(grain)
+                        if self.admit(
+                            grain,
+                            packets.iter().copied().map(Answer::Packet),
+                            false,
+                        ) =>
+                    {
+                        news.notify_one();
+                    }
+                    Some(_) => (),
+                    None => queue.answer(packets, false)?,
+                }
+            }
+        }
+    }
+
+    /// Returns the grain with a gate to which an interface belongs.
+    fn grain_of(&self, interface: u32, known: &mut BTreeMap<u32, GrainId>) -> Option<GrainId> {
+        if !known.contains_key(&interface) {
+            let name = PacketQueue::interface_name(interface)?;
+            let grain =
+                lock(&self.state).gates.keys().copied().find(|it| host_name(*it) == name)?;
+            known.retain(|_, other| *other != grain);
+            known.insert(interface, grain);
+        }
+        known.get(&interface).copied()
+    }
+
+    /// Checks for writes, and then works on the state. Can block for a moment.
+    fn after_check<R>(
+        &self,
+        grain: GrainId,
+        is_written: bool,
+        work: impl FnOnce(&mut State) -> R,
+    ) -> R {
+        let watch = self.watch(grain).unwrap_or_default();
+        let mut watch = lock(&watch);
+        let has_written = watch.as_mut().is_none_or(WriteWatch::has_written) || is_written;
+        let mut state = lock(&self.state);
+        let next = state.begun + 1;
+        if let Some(gate) = state.gates.get_mut(&grain).filter(|_| has_written) {
+            gate.ticket = next;
+        }
+        work(&mut state)
+    }
+
+    /// Gives answers their ticket, and releases or holds them. Returns whether they need another round.
+    fn admit(
+        &self,
+        grain: GrainId,
+        answers: impl Iterator<Item = Answer>,
+        is_written: bool,
+    ) -> bool {
+        self.after_check(grain, is_written, |state| {
+            let Some(gate) = state.gates.get_mut(&grain) else {
+                self.answer(answers, false);
+                return false;
+            };
+            let (ticket, now) = (gate.ticket, clock::boot_time());
+            let is_new = std::mem::replace(&mut gate.awaited, ticket) < ticket;
+            if ticket <= gate.limit && gate.held.is_empty() {
+                gate.released = gate.released.map(|released| released.max(ticket));
+                self.answer(answers, true);
+                return false;
+            }
+            let wakes = is_new || gate.held.is_empty();
+            for answer in answers {
+                match answer {
+                    Answer::Packet(_) if gate.held.len() >= HELD_MAX => {
+                        self.answer([answer], false)
+                    }
+                    Answer::Packet(_) | Answer::Response(_) => {
+                        gate.held.push_back((ticket, now, answer))
+                    }
+                }
+            }
+            wakes
+        })
+    }
+
+    fn answer(&self, answers: impl IntoIterator<Item = Answer>, releases: bool) {
+        let mut packets = Vec::new();
+        for answer in answers {
+            match answer {
+                Answer::Packet(packet) => packets.push(packet),
+                Answer::Response(response) if releases => drop(response.send(())),
+                Answer::Response(_) => (),
+            }
+        }
+        if let Some(Err(error)) = self.queue.get().map(|queue| queue.answer(&packets, releases)) {
+            tracing::warn!(%error, "cannot release packets");
+        }
+    }
+
+    /// Holds a response of the API. The result fails if the gate is removed first. `is_written`: the response also
+    /// covers writes that were not made durable. Can block for a moment.
+    pub(crate) fn hold_response(&self, grain: GrainId, is_written: bool) -> oneshot::Receiver<()> {
+        let (response, released) = oneshot::channel();
+        self.admit(grain, [Answer::Response(response)].into_iter(), is_written);
+        released
+    }
+
+    /// Returns the ticket of a snapshot that begins after this call. Can block for a moment.
+    pub(crate) fn begin_snapshot(&self, grain: GrainId) -> u64 {
+        self.after_check(grain, false, |state| {
+            state.begun += 1;
+            state.begun
+        })
+    }
+
+    /// Returns the watch of the present run of a grain, if the grain has a gate.
+    pub(crate) fn watch(&self, grain: GrainId) -> Option<SharedWatch> {
+        lock(&self.state).gates.get(&grain).map(|gate| gate.watch.clone())
+    }
+
+    /// Ends the watch and drops the packets of a run. The data can be replaced until the next one, which therefore
+    /// begins with a round.
+    pub(crate) fn reset(&self, grain: GrainId, starts: bool) {
+        let mut state = lock(&self.state);
+        let next = state.begun + 1;
+        let Some(gate) = state.gates.get_mut(&grain) else { return };
+        (gate.watch, gate.ticket) = (SharedWatch::default(), next);
+        gate.awaited = if starts { next } else { gate.awaited };
+        self.answer(gate.held.drain(..).map(|(.., answer)| answer), false);
+    }
+
+    /// Removes the gates of all other grains.
+    pub(crate) fn retain(&self, grains: &BTreeSet<GrainId>) {
+        lock(&self.state).gates.retain(|grain, gate| {
+            let stays = grains.contains(grain);
+            if !stays {
+                self.answer(gate.held.drain(..).map(|(.., answer)| answer), false);
+            }
+            stays
+        });
+    }
+
+    /// Sets the limit of a gate, which is created if necessary. Releases what it permits, and updates the facts.
+    pub(crate) fn update(&self, grain: GrainId, input: GateInput, facts: &mut GateFacts) {
+        let (mut state, now) = (lock(&self.state), clock::boot_time());
+        let next = state.begun + 1;
+        let gate =
+            state.gates.entry(grain).or_insert_with(|| Gate { ticket: next, ..Gate::default() });
+        gate.limit = input.limit;
+        gate.released = input.is_enforced.then(|| gate.released.unwrap_or(next));
+        gate.held.retain(|(.., answer)| !matches!(answer, Answer::Response(it) if it.is_closed()));
+        let count = gate.held.partition_point(|(ticket, ..)| *ticket <= input.limit);
+        if let Some((first, last)) = gate.held.front().zip(gate.held.range(..count).next_back()) {
+            gate.released = gate.released.map(|released| released.max(last.0));
+            gate.rounds.push_back((now, now.since(first.1)));
+            gate.progress.1 = now;
+            self.answer(gate.held.drain(..count).map(|(.., answer)| answer), true);
+        }
+        gate.rounds.retain(|(at, _)| now.since(*at) < REPORTED);
+        if input.sent > gate.progress.0 {
+            gate.progress.1 = now;
+        }
+        gate.progress.0 = input.sent;
+        (facts.awaited, facts.released) = (gate.awaited, gate.released);
+        facts.stalled_since = gate.held.front().map(|(_, since, _)| gate.progress.1.max(*since));
+    }
+
+    /// Returns the measurements of a gate, if there is one.
+    pub(crate) fn report(&self, grain: GrainId) -> Option<SyncReport> {
+        let state = lock(&self.state);
+        let mut waits: Vec<Span> = state.gates.get(&grain)?.rounds.iter().map(|it| it.1).collect();
+        waits.sort_unstable();
+        Some(SyncReport {
+            after_stop: None,
+            rounds_per_minute: u32::try_from(waits.len()).unwrap_or(u32::MAX),
+            delay_ms: waits.get(waits.len() / 2).map_or(0, |wait| wait.ms()),
+        })
+    }
+}

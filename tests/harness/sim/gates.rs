@@ -1,0 +1,162 @@
+//! Models the gates at which the answers to writes wait, and records which writes were acknowledged. Checks that none of
+//! them is lost while the log promises this.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use scrap_decide::cluster::Cluster;
+use scrap_decide::plan_node::{GateFacts, HostFacts, gated_grains, release_limit};
+use scrap_schema::command::AssignCause;
+use scrap_schema::id::GrainId;
+use scrap_schema::snapshot::Guid;
+use scrap_schema::time::BootTime;
+
+use super::Sim;
+use super::disk::Content;
+
+/// A stream that a copy has confirmed can be lost with its disk for this long before the owner notices it.
+const DISK_FAILURE_KNOWN_MS: u64 = 10_000;
+
+/// The gates of a machine.
+#[derive(Debug, Default)]
+pub(super) struct SimGates {
+    /// The grains whose packets the kernel holds. A restart of the daemon does not change this.
+    enforced: BTreeSet<GrainId>,
+    /// Number of snapshots that the daemon has begun.
+    begun: u64,
+    gates: BTreeMap<GrainId, SimGate>,
+}
+
+#[derive(Debug, Default)]
+struct SimGate {
+    facts: GateFacts,
+    limit: u64,
+    /// The answers that wait: their ticket, the number of their write, and their time.
+    held: VecDeque<(u64, u32, BootTime)>,
+    /// The ticket of the snapshot that is being taken.
+    pending: Option<u64>,
+}
+
+impl SimGates {
+    pub(super) fn facts(&self) -> BTreeMap<GrainId, GateFacts> {
+        self.gates.iter().map(|(grain, gate)| (*grain, gate.facts.clone())).collect()
+    }
+
+    /// Drops the answers that wait, as the kernel does when the daemon ends.
+    pub(super) fn end_daemon(&mut self) {
+        self.gates.clear();
+    }
+
+    /// Takes the answer to a write. Returns whether it leaves at once.
+    pub(super) fn admit(&mut self, grain: GrainId, write: u32, now: BootTime) -> bool {
+        if !self.enforced.contains(&grain) {
+            return true;
+        }
+        let Some(gate) = self.gates.get_mut(&grain) else { return false };
+        let ticket = self.begun + 1;
+        gate.facts.awaited = ticket;
+        if ticket > gate.limit {
+            gate.held.push_back((ticket, write, now));
+            return false;
+        }
+        gate.facts.released = Some(ticket);
+        true
+    }
+
+    pub(super) fn begin_snapshot(&mut self, grain: GrainId) {
+        if let Some(gate) = self.gates.get_mut(&grain) {
+            self.begun += 1;
+            gate.pending = Some(self.begun);
+        }
+    }
+
+    pub(super) fn end_snapshot(
+        &mut self,
+        grain: GrainId,
+        guid: Guid,
+        exists: impl Fn(Guid) -> bool,
+    ) {
+        if let Some(gate) = self.gates.get_mut(&grain) {
+            gate.facts.tickets.retain(|guid, _| exists(*guid));
+            gate.facts.tickets.extend(gate.pending.take().map(|ticket| (guid, ticket)));
+        }
+    }
+}
+
+impl Sim {
+    /// Releases the answers that may leave a machine, and updates the facts about its gates.
+    pub(super) fn update_gates(&mut self, at: usize, host: &mut HostFacts) {
+        let now = self.machines[at].now(self.now);
+        let machine = &mut self.machines[at];
+        let gates = &mut machine.gates;
+        gates.enforced = gated_grains(machine.id, &machine.cluster).map(|grain| grain.id).collect();
+        gates.gates.retain(|grain, _| gates.enforced.contains(grain));
+        let mut released = Vec::new();
+        for grain in &gates.enforced {
+            let gate = gates.gates.entry(*grain).or_default();
+            let highest = gate.facts.released.get_or_insert(gates.begun + 1);
+            gate.limit = release_limit(&machine.cluster, host, *grain, now);
+            if !machine.instances.contains_key(grain) {
+                gate.held.clear();
+            }
+            while let Some((ticket, write, _)) = gate.held.pop_front_if(|it| it.0 <= gate.limit) {
+                *highest = ticket.max(*highest);
+                released.push((*grain, write));
+            }
+            gate.facts.stalled_since = gate.held.front().map(|(.., since)| *since);
+        }
+        host.gates = gates.facts();
+        released.into_iter().for_each(|(grain, write)| self.acknowledge(at, grain, write));
+    }
+
+    /// Records that a client has the answer to a write. Checks that another machine has the write, if this is promised.
+    pub(super) fn acknowledge(&mut self, at: usize, grain: GrainId, write: u32) {
+        self.judge.acknowledged.entry(grain).or_default().write(write);
+        let is_promised =
+            self.committed.grains.get(&grain).is_some_and(|it| it.sync.copy.is_some());
+        if !is_promised
+            || self.disk_failed_at.is_some_and(|at| self.now < at + DISK_FAILURE_KNOWN_MS)
+        {
+            return;
+        }
+        let mut written = Content::default();
+        written.write(write);
+        let others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
+        let mut copies = others.filter_map(|(_, other)| other.datasets.get(&grain));
+        if !copies.any(|copy| written.without(&copy.head).is_empty()) {
+            let name = self.name(grain);
+            self.report_violation(format!(
+                "grain {name} acknowledges a write that no other node has"
+            ));
+        }
+    }
+
+    /// Forgets the acknowledged writes that the data of a grain lacks for a known reason, such as a restore.
+    pub(super) fn continue_with(&mut self, grain: GrainId, content: &Content) {
+        let acknowledged = self.judge.acknowledged.entry(grain).or_default();
+        *acknowledged = acknowledged.without(&acknowledged.without(content));
+    }
+
+    /// Checks that a new epoch starts with every acknowledged write, unless a loss was announced or accepted.
+    pub(super) fn judge_acknowledged(
+        &mut self,
+        before: &Cluster,
+        grain: GrainId,
+        content: &Content,
+        cause: &AssignCause,
+    ) {
+        let lost = self.judge.acknowledged.get(&grain).map_or(0, |it| it.without(content).len());
+        self.continue_with(grain, content);
+        let (AssignCause::Failover { loss }, Some(old)) = (cause, before.grains.get(&grain)) else {
+            return;
+        };
+        let is_reported = loss.as_ref().is_some_and(|loss| loss.keeps_acknowledged);
+        self.trace.tally.lossless_failovers += u64::from(is_reported);
+        let is_promised = old.sync.copy.is_some() && old.operation.is_none();
+        if lost > 0 && (is_reported || is_promised) {
+            let name = self.name(grain);
+            self.report_violation(format!(
+                "the failover of grain {name} loses {lost} acknowledged writes"
+            ));
+        }
+    }
+}
