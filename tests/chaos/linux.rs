@@ -12,7 +12,7 @@ use scrap_tests::chaos::machines;
 use scrap_tests::chaos::nemesis::FaultKind;
 use scrap_tests::chaos::regressions::{self, Scenario};
 use scrap_tests::chaos::run::{self, print_line};
-use scrap_tests::chaos::watchdog;
+use scrap_tests::chaos::{sync, watchdog};
 
 /// Cause faults in a real cluster in a lab while clients work, and print PASS, FAIL or INVALID.
 #[derive(Debug, Parser)]
@@ -39,6 +39,25 @@ enum ChaosCommand {
     /// Cut the power of the nodes of a cluster of test machines, one after another. `tests/vm/cuts` prepares the
     /// machines.
     Cuts(PowerCutArgs),
+    /// Cause faults of the owner, the synchronous copy and the leader in turn, while clients store mails in Postfix and
+    /// rows in PostgreSQL. PASS if every acknowledged one is kept.
+    Sync {
+        /// Number of faults.
+        #[arg(default_value_t = 100)]
+        rounds: usize,
+        /// Kinds of faults: `power`, `cable` and `daemon`.
+        #[arg(long, value_delimiter = ',', default_value = "power")]
+        faults: Vec<String>,
+        /// Policy of the grain. With `prompt`, which is not synchronous, the result is FAIL.
+        #[arg(long, default_value = "lossless")]
+        policy: String,
+        /// Lease timeouts: `fast`, `default` or a preset such as `swift`.
+        #[arg(long, default_value = "fast")]
+        timing: String,
+        /// Seed of the random numbers. The default is a new one.
+        #[arg(long)]
+        seed: Option<u64>,
+    },
     /// Test the watchdog of test machines. `tests/vm/watchdog` prepares the machines.
     Watchdog {
         /// `i6300esb` or `softdog`.
@@ -215,6 +234,10 @@ async fn run_command_line(line: ChaosArgs) -> anyhow::Result<bool> {
             accept::measure(id, times.unwrap_or(id.times()), cluster.seed(), kind).await
         }
         Some(ChaosCommand::Cuts(options)) => run_power_cuts(options).await,
+        Some(ChaosCommand::Sync { rounds, faults, policy, timing, seed }) => {
+            let seed = seed.unwrap_or_else(new_seed);
+            sync::play(sync::SyncOptions { rounds, faults, policy, timing, seed }).await
+        }
         Some(ChaosCommand::Watchdog { device }) => {
             watchdog::play(&device, machines("dir", Some(&device))).await
         }

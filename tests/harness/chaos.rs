@@ -15,5 +15,6 @@ pub mod machines;
 pub mod nemesis;
 pub mod regressions;
 pub mod run;
+pub mod sync;
 pub mod trace;
 pub mod watchdog;

@@ -4,6 +4,7 @@
 
 pub mod docker;
 pub mod leftovers;
+pub mod post;
 pub mod single_instance_check;
 pub mod template;
 pub mod watcher;

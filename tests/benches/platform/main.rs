@@ -15,6 +15,8 @@ mod moves;
 mod plain;
 #[cfg(target_os = "linux")]
 mod streams;
+#[cfg(target_os = "linux")]
+mod sync;
 
 use std::process::ExitCode;
 
@@ -25,7 +27,8 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 7] = ["stream", "increment", "migrate", "launch", "many", "backup", "image"];
+const ALL: [&str; 8] =
+    ["stream", "increment", "migrate", "launch", "many", "backup", "image", "sync"];
 
 /// Returns the median.
 #[cfg(target_os = "linux")]
@@ -72,6 +75,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
 
     if name == "image" {
         return image::image().await;
+    }
+    if name == "sync" {
+        return sync::sync().await;
     }
     let kinds: &[WebServer] = match name {
         "many" | "backup" => &[WebServer::Busybox],

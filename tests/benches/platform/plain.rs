@@ -99,6 +99,30 @@ pub(crate) async fn pipe(
     Ok((began.elapsed(), from_first))
 }
 
+/// Writes a block, takes a snapshot and sends the increment to ben, this many times. Returns the milliseconds of each
+/// snapshot with its transfer.
+pub(crate) async fn rounds(lab: &Lab, count: u32) -> anyhow::Result<Vec<f64>> {
+    let (source, target) =
+        (dataset(lab, "rounds", 16 << 20).await?, format!("{}-ben/rounds", lab.name));
+    pipe(lab, &format!("zfs send {source}@a"), &target).await?;
+    lab.sh("ben", &format!("zfs set canmount=off {target}")).await?;
+    let listen = format!(
+        "socat TCP-LISTEN:{PORT},reuseaddr,fork,nodelay 'EXEC:zfs receive -u -F {target},pipes' >/dev/null 2>&1 </dev/null &"
+    );
+    lab.sh("ben", &listen).await?;
+    let script = format!(
+        "before=a; for round in $(seq {count}); do \
+           dd if=/dev/urandom of=/run/rounds/data bs=8k count=1 conv=notrunc,fsync 2>/dev/null; \
+           began=$(date +%s%N); zfs snapshot {source}@$round; \
+           zfs send -i @$before {source}@$round | socat -t 60 - TCP:10.99.0.2:{PORT},nodelay,retry=50,interval=0.1; \
+           echo $(($(date +%s%N) - began)); before=$round; \
+         done"
+    );
+    let times = lab.sh("ada", &script).await?;
+    lab.sh("ben", &format!("zfs list {target}@{count}")).await?;
+    times.lines().map(|line| Ok(line.parse::<f64>()? / 1e6)).collect()
+}
+
 /// Counts the bytes that a node receives from the network.
 pub(crate) struct ReceivedBytes {
     counter: PathBuf,

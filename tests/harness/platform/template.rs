@@ -19,15 +19,26 @@ fn lab_folder() -> PathBuf {
 /// # Errors
 /// The recipe fails.
 pub async fn build(kind: WebServer, packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let overlay = lab_folder().join("overlays").join(kind.template());
-    let mut command = Command::new(lab_folder().join("recipes").join(kind.template()));
-    command.arg("--overlay").arg(overlay).stdin(Stdio::null());
+    build_with(kind.template(), &[kind.template()], packages).await
+}
+
+/// Builds a template with a recipe, overlays and additional packages. Returns its file.
+pub(super) async fn build_with(
+    recipe: &str,
+    overlays: &[&str],
+    packages: &[&str],
+) -> anyhow::Result<PathBuf> {
+    let mut command = Command::new(lab_folder().join("recipes").join(recipe));
+    command.stdin(Stdio::null());
+    for overlay in overlays {
+        command.arg("--overlay").arg(lab_folder().join("overlays").join(overlay));
+    }
     if !packages.is_empty() {
         command.args(["--packages", &packages.join(",")]);
     }
     let output = command.output().await.context("cannot start the recipe")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "the recipe {} failed: {stderr}", kind.template());
+    ensure!(output.status.success(), "the recipe {recipe} failed: {stderr}");
     Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim_end()))
 }
 
