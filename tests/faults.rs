@@ -46,6 +46,11 @@ proptest! {
     }
 
     #[test]
+    fn synchronous_grains_lose_no_acknowledged_write(case in HistoryKind::Sync.cases()) {
+        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
+    }
+
+    #[test]
     fn orphan_operations_lose_no_data(case in orphan_case()) {
         case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
     }

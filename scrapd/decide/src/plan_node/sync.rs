@@ -1,4 +1,4 @@
-//! Decides which answers of a grain may leave its owner, and which copy they wait for (`docs/decisions/NNNN`).
+//! Decides which answers of a grain may leave its owner, and which copy they wait for (`docs/decisions/0047`).
 //!
 //! **Invariant:** an answer leaves only when every copy that the log names has its ticket. Without such a copy, it
 //! leaves only after the log contains the interruption.
