@@ -22,6 +22,8 @@ mod promotion;
 mod stalls;
 mod streams;
 mod trees;
+#[cfg(target_os = "linux")]
+mod write_watch;
 
 /// A pool that uses all features of the installed tools.
 pub(crate) type ZfsBench = Pool<false>;

@@ -3,9 +3,9 @@
 //! inotify queues an event before the call that has caused it returns. It does not report writes to mapped files. So
 //! the modification time of each file that may be open for writing is compared, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::{self, Metadata};
+use std::fs::{self, DirEntry};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
@@ -20,8 +20,11 @@ use scrap_host_os::ids::IdRange;
 
 /// After this many files were opened, the processes are searched again for those that are still open.
 const OPENED_MAX: usize = 64;
-/// The modification time of a file can be this much earlier than its write, in milliseconds.
-const TIME_SLACK_MS: i64 = 1_000;
+/// The clock for modification times can be this many milliseconds behind the wall clock.
+const CLOCK_TICK_MS: i64 = 20;
+
+/// Files by their inode: a path, and the latest time of their last write, in milliseconds of the wall clock.
+type OpenFiles = BTreeMap<u64, (PathBuf, i64)>;
 
 /// A watch on all files below a folder.
 #[derive(Debug)]
@@ -32,8 +35,8 @@ pub(super) struct FileWatch {
     changes: Events,
     /// A queue of its own, because its overflow needs no new walk through all folders.
     opens: Events,
-    /// The files that may be open for writing, by inode: a path, and the modification time.
-    open: BTreeMap<u64, (PathBuf, (i64, i64))>,
+    /// The files that may be open for writing.
+    open: OpenFiles,
     /// Number of files in `open` that were added since the last search.
     opened: usize,
     /// When the last check began, in milliseconds of the wall clock. `None`: there was none.
@@ -73,41 +76,40 @@ impl FileWatch {
         let has_new_folder = changes
             .iter()
             .any(|(flags, _)| flags.intersects(ReadFlags::ISDIR | ReadFlags::QUEUE_OVERFLOW));
-        let since = checked.map_or(i64::MIN, |checked| checked - TIME_SLACK_MS);
-        let is_written = self.check_open_files(since, checked.is_none() || has_new_folder)?;
+        let is_written =
+            self.check_open_files(checked.unwrap_or(0), checked.is_none() || has_new_folder)?;
         Ok(is_written || checked.is_none() || !changes.is_empty())
     }
 
-    /// Returns whether an open file has another modification time than before. One that was not known counts if it was
-    /// modified after `since`.
-    fn check_open_files(&mut self, since: i64, mut searches: bool) -> io::Result<bool> {
-        let known = self.open.iter().map(|(inode, (path, _))| (Some(*inode), path.clone()));
-        let mut candidates: Vec<(Option<u64>, PathBuf)> = known.collect();
-        for (flags, path) in self.opens.read()? {
-            searches |= flags.contains(ReadFlags::QUEUE_OVERFLOW);
-            if flags == ReadFlags::OPEN && candidates.len() <= self.open.len() + OPENED_MAX {
-                candidates.push((None, path));
-            } else {
-                searches |= flags == ReadFlags::OPEN;
-            }
-        }
-        let mut found = BTreeMap::new();
-        for (inode, path) in candidates {
-            match self.file(&path).filter(|file| inode.is_none_or(|inode| inode == file.ino())) {
-                Some(file) => drop(found.entry(file.ino()).or_insert((path, modified(&file)))),
+    /// Returns whether a file that may be open was modified after the last check, which began at `checked`.
+    fn check_open_files(&mut self, checked: i64, mut searches: bool) -> io::Result<bool> {
+        let mut found = OpenFiles::new();
+        for (inode, (path, _)) in &self.open {
+            match self.file(path.clone()).filter(|(present, _)| present == inode) {
+                Some((inode, file)) => drop(found.insert(inode, file)),
                 // It can be open under another name.
                 None => searches = true,
             }
         }
-        self.opened += found.len().saturating_sub(self.open.len());
-        let is_written = |files: &BTreeMap<u64, (PathBuf, (i64, i64))>| {
-            files.iter().any(|(inode, (_, time))| match self.open.get(inode) {
-                Some((_, before)) => before != time,
-                None => time.0.saturating_mul(1000).saturating_add(time.1 / 1_000_000) >= since,
+        let opens = self.opens.read()?;
+        searches |= opens.iter().any(|(flags, _)| flags.contains(ReadFlags::QUEUE_OVERFLOW));
+        let opened = opens.into_iter().filter(|(flags, _)| *flags == ReadFlags::OPEN);
+        for path in opened.map(|(_, path)| path).collect::<BTreeSet<_>>() {
+            let Some((inode, file)) = self.file(path).filter(|_| self.opened < OPENED_MAX) else {
+                searches = true;
+                break;
+            };
+            self.opened += usize::from(!found.contains_key(&inode));
+            found.entry(inode).or_insert(file);
+        }
+        let is_written = |files: &OpenFiles| {
+            files.iter().any(|(inode, (_, modified))| {
+                *modified >= checked
+                    || self.open.get(inode).is_some_and(|(_, before)| before != modified)
             })
         };
         let mut has_writes = is_written(&found);
-        if searches || self.opened > OPENED_MAX {
+        if searches {
             (found, self.opened) = (self.search_processes()?, 0);
             has_writes |= is_written(&found);
         }
@@ -116,23 +118,28 @@ impl FileWatch {
     }
 
     /// Returns the files that the processes of the grain have opened or mapped for writing.
-    fn search_processes(&self) -> io::Result<BTreeMap<u64, (PathBuf, (i64, i64))>> {
-        let has = |entry: &fs::DirEntry, test: &dyn Fn(Metadata) -> bool| {
-            entry.metadata().is_ok_and(test)
-        };
-        let processes = fs::read_dir("/proc")?.flatten();
-        let processes = processes.filter(|entry| has(entry, &|it| self.ids.contains(it.uid())));
+    fn search_processes(&self) -> io::Result<OpenFiles> {
+        let is_of_grain =
+            |entry: &DirEntry| entry.metadata().is_ok_and(|it| self.ids.contains(it.uid()));
+        let processes = fs::read_dir("/proc")?.flatten().filter(is_of_grain);
         let lists =
             processes.flat_map(|process| ["map_files", "fd"].map(|it| process.path().join(it)));
         // The mode of such a link shows how its file was opened.
-        let links = lists.flat_map(fs::read_dir).flatten().flatten();
-        let links = links.filter(|link| has(link, &|it| it.mode() & 0o600 == 0o600));
-        let files = links.filter_map(|link| Some((self.file(&link.path())?, link.path())));
-        Ok(files.map(|(file, path)| (file.ino(), (path, modified(&file)))).collect())
+        let is_writable =
+            |link: &DirEntry| link.metadata().is_ok_and(|it| it.mode() & 0o600 == 0o600);
+        let links = lists.flat_map(fs::read_dir).flatten().flatten().filter(is_writable);
+        Ok(links.filter_map(|link| self.file(link.path())).collect())
     }
 
-    fn file(&self, path: &Path) -> Option<Metadata> {
-        path.metadata().ok().filter(|file| file.dev() == self.device)
+    /// Returns the entry for [`OpenFiles`], if a path leads to a file below the root.
+    fn file(&self, path: PathBuf) -> Option<(u64, (PathBuf, i64))> {
+        let file = path.metadata().ok().filter(|file| file.dev() == self.device)?;
+        // zfs-fuse reports whole seconds.
+        let ms = if file.mtime_nsec() == 0 { 999 } else { file.mtime_nsec() / 1_000_000 };
+        Some((
+            file.ino(),
+            (path, file.mtime().saturating_mul(1000).saturating_add(ms + CLOCK_TICK_MS)),
+        ))
     }
 
     /// Watches a folder and all below it. Each is watched before it is listed, so that no new one is missed.
@@ -153,10 +160,6 @@ impl FileWatch {
         }
         Ok(())
     }
-}
-
-fn modified(file: &Metadata) -> (i64, i64) {
-    (file.mtime(), file.mtime_nsec())
 }
 
 impl Events {

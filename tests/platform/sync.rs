@@ -1,0 +1,186 @@
+//! Synchronous replication: every page that a client has an answer for survives, or the cluster has reported before that
+//! it does not promise this.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use scrap_schema::api::{GrainState, GrainView, SyncStatus};
+use scrap_tests::chaos::sync::{self, SyncOptions};
+use scrap_tests::cluster::wait_for;
+use scrap_tests::platform::post::sync_copy;
+use scrap_tests::platform::web_site::{WebServer, WebSite};
+use scrap_tests::platform::{Lab, LabSpec, SOON};
+
+use crate::{launch, start_prepared_lab};
+
+/// Returns the policy `test`. Its interval is so long that only rounds bring writes to a copy.
+fn policy(keys: &str) -> String {
+    format!(
+        "{{apiVersion: scrap/v1, kind: Policy, metadata: {{name: test}}, spec: {{\
+         replicate: {{every: 1h, alertAfter: 2h, {keys}}}, failover: {{after: 0s, maxDataLoss: 2h}}}}}}"
+    )
+}
+
+/// The grain `web`, and the pages that it has acknowledged.
+struct Book<'a> {
+    lab: &'a Lab,
+    site: WebSite,
+    pages: BTreeSet<u64>,
+    last: u64,
+}
+
+impl<'a> Book<'a> {
+    async fn launch(lab: &'a Lab, keys: &str, copies: usize) -> anyhow::Result<Self> {
+        lab.apply(&policy(&format!("mode: sync, copies: {copies}, {keys}"))).await?;
+        let site = WebSite::new("web", WebServer::Busybox, 81)?.prefer_node("ada");
+        launch(lab, &site, copies).await?;
+        let book = Self { lab, site, pages: BTreeSet::new(), last: 0 };
+        book.wait_for(SyncStatus::Active).await?;
+        Ok(book)
+    }
+
+    async fn try_write(&mut self) -> anyhow::Result<()> {
+        self.last += 1;
+        self.site.write_within(self.last, Duration::from_secs(3)).await?;
+        self.pages.insert(self.last);
+        Ok(())
+    }
+
+    async fn write(&mut self) -> anyhow::Result<()> {
+        wait_for(SOON, "a page is acknowledged", async || self.try_write().await.map(Some)).await
+    }
+
+    async fn wait_for(&self, state: SyncStatus) -> anyhow::Result<GrainView> {
+        let has_state = |grain: &GrainView| {
+            let sync = grain.status.sync.as_ref();
+            grain.status.state == GrainState::Running
+                && sync.is_some_and(|sync| sync.state == state)
+        };
+        self.lab.wait_for_grain("web", &format!("is {state}"), has_state).await
+    }
+
+    /// Cuts the power of the owner right after an answer, and checks the pages after the failover.
+    async fn lose_owner(&mut self) -> anyhow::Result<()> {
+        let before = self.wait_for(SyncStatus::Active).await?;
+        let owner = self.lab.owner("web").await?;
+        self.write().await?;
+        self.lab.run_command(&["kill", &owner]).await?;
+        let moved = |grain: &GrainView| grain.status.epoch > before.status.epoch;
+        let after = self.lab.wait_for_grain("web", "has failed over", moved).await?;
+        let loss =
+            after.status.last_failover.and_then(|it| it.loss).context("no loss is reported")?;
+        assert!(loss.keeps_acknowledged, "{loss:?}");
+        self.lab.run_command(&["start", &owner]).await?;
+        self.check().await?;
+        self.lab.is_online(&owner).await
+    }
+
+    async fn check(&self) -> anyhow::Result<()> {
+        let stored =
+            wait_for(SOON, "the pages can be read", async || self.site.pages().await.map(Some))
+                .await?;
+        assert_eq!(&self.pages - &stored, BTreeSet::new(), "acknowledged pages are missing");
+        Ok(())
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn grain_keeps_acknowledged_writes_through_failovers_moves_and_restores() -> anyhow::Result<()>
+{
+    let lab =
+        start_prepared_lab(LabSpec::default().option("--timing", "fast"), WebServer::Busybox, 2)
+            .await?;
+    let refused = lab
+        .try_ctl(&["launch", "process", "plain", "--policy", "lossless", "--", "sleep", "9"])
+        .await?
+        .combined();
+    assert!(
+        refused.contains("shares the network of its node") && refused.contains("hint:"),
+        "{refused}"
+    );
+    let mut book = Book::launch(&lab, "withoutCopy: wait", 2).await?;
+    book.lose_owner().await?;
+    lab.wait_for_output(&["info", "web"], "no acknowledged write was lost").await?;
+
+    lab.ctl(&["migrate", "web"]).await?;
+    assert!(sync_copy(&lab.api.grain("web").await?).is_some(), "a move leaves a synchronous copy");
+    lab.ctl(&["snapshot", "web", "before"]).await?;
+    book.write().await?;
+    let undone = book.pages.pop_last().context("no page")?;
+    lab.ctl(&["restore", "web", "before", "--yes"]).await?;
+    lab.ctl(&["exec", "web", "--", "sh", "-c", "echo done >/by-exec"]).await?;
+    book.lose_owner().await?;
+    assert!(!book.site.pages().await?.contains(&undone), "the failover has undone the restore");
+    assert_eq!(lab.ctl(&["exec", "web", "--", "cat", "/by-exec"]).await?, "done\n");
+
+    let copy = sync_copy(&book.wait_for(SyncStatus::Active).await?).context("no copy")?;
+    lab.run_command(&["cut", &copy]).await?;
+    book.write().await?;
+    assert_ne!(sync_copy(&lab.api.grain("web").await?), Some(copy), "another copy has the role");
+    lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn grain_without_a_copy_is_silent_or_continues_as_its_policy_says() -> anyhow::Result<()> {
+    let spec = LabSpec::default().option("--witness", "cleo").option("--size", "512M");
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 1).await?;
+    let mut book = Book::launch(&lab, "withoutCopy: wait, timeout: 2s", 1).await?;
+    book.write().await?;
+
+    // The grain runs on without its daemon, and no packet leaves it.
+    lab.run_command(&["daemon", "ada", "kill"]).await?;
+    assert!(book.try_write().await.is_err());
+    lab.run_command(&["daemon", "ada", "start"]).await?;
+    book.write().await?;
+    assert_eq!(lab.owner("web").await?, "ada");
+
+    lab.run_command(&["kill", "ben"]).await?;
+    lab.sh("ada", "iptables -t mangle -F").await?;
+    let try_all = async || {
+        assert!(book.try_write().await.is_err(), "a page was acknowledged without a copy");
+        Ok(lab.api.grain("web").await?.status.sync.filter(|it| it.state == SyncStatus::Silent))
+    };
+    wait_for(SOON, "the grain is silent", try_all).await?;
+    lab.wait_for_output(&["status"], "grain web does not answer until another node has its writes")
+        .await?;
+    let exec = lab.try_ctl(&["exec", "web", "--", "echo", "visible"]).await?;
+    assert!(!exec.status.success() && exec.stdout == "visible\n", "{}", exec.combined());
+    lab.run_command(&["start", "ben"]).await?;
+    book.wait_for(SyncStatus::Active).await?;
+
+    lab.apply(&policy("mode: sync, copies: 1, timeout: 2s")).await?;
+    let other = format!("{}-ben/other", lab.name);
+    let fill = format!(
+        "mkdir -p /run/other; zfs create -o mountpoint=/run/other -o compression=off {other}; \
+         dd if=/dev/urandom of=/run/other/filler bs=1M 2>/dev/null || true"
+    );
+    lab.sh("ben", &fill).await?;
+    lab.wait_for_output(&["status"], "% full").await?;
+    book.write().await?;
+    let state = lab.api.grain("web").await?.status.sync.map(|sync| sync.state);
+    assert_eq!(state, Some(SyncStatus::Suspended), "the log has the suspension before the answer");
+    lab.wait_for_output(&["status"], "grain web answers without a synchronous copy").await?;
+    lab.sh("ben", &format!("rm /run/other/filler; zfs destroy -r {other} || true")).await?;
+    book.lose_owner().await?;
+
+    lab.apply(&policy("copies: 1")).await?;
+    let owner = lab.owner("web").await?;
+    wait_for(SOON, "the packets are not held any more", async || {
+        Ok((!lab.sh(&owner, "nft list ruleset").await?.contains("chain hold")).then_some(()))
+    })
+    .await?;
+    book.write().await?;
+    lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn postfix_and_postgresql_keep_what_they_have_acknowledged() -> anyhow::Result<()> {
+    let faults = sync::FAULTS.map(|(name, ..)| name.to_owned()).into();
+    let (policy, timing) = ("lossless".to_owned(), "fast".to_owned());
+    assert!(sync::play(SyncOptions { rounds: 9, faults, policy, timing, seed: 1 }).await?);
+    Ok(())
+}
