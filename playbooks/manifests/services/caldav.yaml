@@ -6,6 +6,7 @@ metadata:
   labels: {app: caldav, service: caldav}
 spec:
   template: debian
+  policy: lossless    # no acknowledged write is lost
   resources: {cpu: 0.5, memory: 512MiB, disk: 4GiB}
   network: {name: grains}
   ingress:

@@ -6,6 +6,7 @@ metadata:
   labels: {app: mail, service: mail}
 spec:
   template: debian
+  policy: lossless    # no acknowledged write is lost
   resources: {cpu: 1, memory: 1GiB, disk: 20GiB}
   network: {name: grains}
   ingress:

@@ -49,6 +49,13 @@ groups:
         annotations:
           summary: Grain {{ $labels.grain }} was started from a copy. Run `scrapctl events --topic failover`.
 
+      - alert: ScrapNoSynchronousCopy
+        expr: max by (grain, state) (scrap_sync_state{state=~"suspended|silent"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Grain {{ $labels.grain }} has no synchronous copy and is {{ $labels.state }}.
+
       - alert: ScrapCopyTooOld
         expr: >-
           time() - max by (grain, node) (scrap_replica_last_snapshot_timestamp_seconds)

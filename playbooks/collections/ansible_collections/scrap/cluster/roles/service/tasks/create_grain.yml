@@ -30,6 +30,12 @@
         gather: [grains]
       register: service_cluster
 
+    - name: Choose a policy that the cluster can keep
+      ansible.builtin.include_tasks: choose_policy.yml
+      when:
+        - service_manifest.spec.policy | default('') == 'lossless'
+        - lookup('ansible.builtin.vars', service_role ~ '_manifest', default={}).spec.policy is not defined
+
     - name: Refuse to take over another grain
       ansible.builtin.fail:
         msg: >-
