@@ -17,11 +17,12 @@ use scrap_host::runtime::Runtime;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::snapshot::{Guid, SnapshotName};
+use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::spec::Resources;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Bytes;
 
+use super::gates;
 use crate::backup::load::load;
 use crate::grains::{templates, transfer};
 use crate::local::agent_state::update::{
@@ -67,7 +68,7 @@ pub async fn snapshots(
     let probed = clock::boot_time();
     let names: Vec<_> =
         requests.iter().map(|request| (request.grain, request.name.clone())).collect();
-    let tickets = begin_snapshots(local, &requests).await;
+    let tickets = gates::begin_snapshots(local, requests.iter().map(|it| it.grain)).await;
     let now = clock::wall();
     let taken = host.datasets.snapshot_all(&names, now).await;
     // The duration of several snapshots does not show how long each of them took.
@@ -77,31 +78,19 @@ pub async fn snapshots(
     }
     let mut results = Vec::with_capacity(requests.len());
     for (request, (grain, taken)) in requests.into_iter().zip(taken) {
+        // A snapshot that an earlier attempt has left is older than the ticket.
+        let new = taken.as_ref().ok().map(|it| &it.snapshot).filter(|it| it.created == now);
+        let ticket = new.map(|snapshot| snapshot.guid).zip(tickets.get(&grain).copied());
+        if let Some((_, ticket)) = ticket.filter(|_| request.name.purpose != Purpose::Round) {
+            gates::cover_flush(local, grain, ticket).await;
+        }
+        let ticket = ticket.map(|(guid, ticket)| Update::Ticket(grain, guid, ticket));
         let result = taken.map(|taken| {
-            // A snapshot that an earlier attempt has left is older than the ticket.
-            let ticket = tickets.get(&grain).filter(|_| taken.snapshot.created == now);
-            let ticket = ticket.map(|ticket| Update::Ticket(grain, taken.snapshot.guid, *ticket));
             snapshot_updates(grain, taken, probed).into_iter().chain(ticket).collect()
         });
         results.push((request, result.map_err(Into::into)));
     }
     results
-}
-
-/// Returns the tickets of the snapshots of grains with a gate.
-async fn begin_snapshots(
-    local: &LocalNode,
-    requests: &[SnapshotRequest],
-) -> BTreeMap<GrainId, u64> {
-    let gates = local.agent.gates();
-    let grains = requests.iter().map(|request| request.grain);
-    let grains: Vec<GrainId> = grains.filter(|grain| gates.watch(*grain).is_some()).collect();
-    if grains.is_empty() {
-        return BTreeMap::new();
-    }
-    let begin =
-        move || grains.into_iter().map(|grain| (grain, gates.begin_snapshot(grain))).collect();
-    tokio::task::spawn_blocking(begin).await.unwrap_or_default()
 }
 
 /// Carries out one action. Returns the facts that it changed.
@@ -139,7 +128,11 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
             let taken = snapshots(local, vec![SnapshotRequest { grain, name }]).await;
             taken.into_iter().next().map_or_else(|| Ok(Vec::new()), |(_, result)| result)
         }
-        HostAction::MeasureWrites { grain } => measure_writes(host, grain).await,
+        HostAction::MeasureWrites { grain } => {
+            let updates = measure_writes(host, grain).await?;
+            gates::after_measurement(local, grain, &updates).await;
+            Ok(updates)
+        }
         HostAction::Prune { grain, snapshots } => {
             host.datasets.prune(grain, &snapshots).await?;
             read_dataset(host, grain).await

@@ -1,21 +1,23 @@
 //! Part of `agent`: connects the gates of grains with the replicated state, the network and the storage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{gated_grains, release_limit};
+use scrap_decide::plan_node::{Dirty, gated_grains, release_limit};
 use scrap_host::net::AnyNet;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
+use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::local::LocalNode;
 use crate::local::agent_state::AgentState;
+use crate::local::agent_state::update::Update;
 use crate::local::datasets::id_range;
 use crate::local::gates::GateInput;
 use crate::logging::chain;
@@ -49,6 +51,41 @@ pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentStat
         });
         facts.problem.clone_from(&state.gate_problem);
         state.gates.update(grain, input, facts);
+    }
+}
+
+/// Returns the tickets of the snapshots of grains with a gate.
+pub(super) async fn begin_snapshots(
+    local: &LocalNode,
+    grains: impl Iterator<Item = GrainId>,
+) -> BTreeMap<GrainId, u64> {
+    let gates = local.agent.gates();
+    let grains: Vec<GrainId> = grains.filter(|grain| gates.watch(*grain).is_some()).collect();
+    if grains.is_empty() {
+        return BTreeMap::new();
+    }
+    let begin =
+        move || grains.into_iter().map(|grain| (grain, gates.begin_snapshot(grain))).collect();
+    tokio::task::spawn_blocking(begin).await.unwrap_or_default()
+}
+
+/// Keeps the flush before a snapshot from counting as a write after it. Otherwise it would cause another round.
+pub(super) async fn cover_flush(local: &LocalNode, grain: GrainId, ticket: u64) {
+    let AnyDatasets::Zfs(zfs) = &local.host.datasets else { return };
+    if let Some(flush) = zfs.take_flush(grain) {
+        let gates = local.agent.gates();
+        tokio::task::spawn_blocking(move || gates.cover(grain, flush, ticket)).await.ok();
+    }
+}
+
+/// Does the same after a measurement that has found no writes since the newest snapshot.
+pub(super) async fn after_measurement(local: &LocalNode, grain: GrainId, updates: &[Update]) {
+    let ticket = local.agent.with(|state| {
+        let newest = state.facts.newest(grain)?;
+        state.facts.gates.get(&grain)?.tickets.get(&newest.guid).copied()
+    });
+    if let (Some(ticket), [Update::Dirty(_, Dirty { bytes: Bytes(0), .. })]) = (ticket, updates) {
+        cover_flush(local, grain, ticket).await;
     }
 }
 

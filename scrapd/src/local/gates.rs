@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use scrap_decide::plan_node::GateFacts;
 use scrap_host::net::{PacketQueue, QueuedPacket, host_name};
 use scrap_host::os::clock;
-use scrap_host::storage::zfs::WriteWatch;
+use scrap_host::storage::zfs::{Flush, WriteWatch};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::SyncReport;
 use scrap_schema::time::BootTime;
@@ -210,6 +210,17 @@ impl Gates {
             state.begun += 1;
             state.begun
         })
+    }
+
+    /// Records that the snapshot with this ticket has all writes up to a flush. Can block for a moment.
+    pub(crate) fn cover(&self, grain: GrainId, flush: Flush, ticket: u64) {
+        let watch = self.watch(grain).unwrap_or_default();
+        let mut watch = lock(&watch);
+        if watch.as_mut().is_some_and(|watch| watch.skip_to(flush))
+            && let Some(gate) = lock(&self.state).gates.get_mut(&grain)
+        {
+            gate.ticket = gate.ticket.max(ticket);
+        }
     }
 
     /// Returns the watch of the present run of a grain, if the grain has a gate.

@@ -101,7 +101,7 @@ use origin_cache::OriginCache;
 use probe::Capabilities;
 pub use store::{Destination, Encryption, Sent, ZfsStore};
 pub use temporary::TemporaryDataset;
-pub use write_watch::WriteWatch;
+pub use write_watch::{Flush, WriteWatch};
 
 /// Result inside this backend. The caller adds the dataset to the error.
 type Result<T> = std::result::Result<T, Cause>;
@@ -173,6 +173,8 @@ struct ZfsBackend {
     kept: KeptDatasets,
     /// When the last sync of the pool began.
     synced: tokio::sync::Mutex<Option<Instant>>,
+    /// The last flush of each head.
+    flushes: Mutex<BTreeMap<DatasetId, Flush>>,
 }
 
 impl ZfsSettings {
@@ -202,6 +204,7 @@ impl ZfsBackend {
             capabilities,
             is_encrypted: false,
             warning: None,
+            flushes: Mutex::default(),
             library,
             locks,
             receives,

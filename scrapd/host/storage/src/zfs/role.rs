@@ -237,7 +237,9 @@ impl ZfsBackend {
             scrap_host_os::sys::files::flush_mapped_files(&folder)
                 .map_err(path_error("sync", &path))
         })
-        .await
+        .await?;
+        self.record_flush(found);
+        Ok(())
     }
 
     /// See `Datasets::create`.

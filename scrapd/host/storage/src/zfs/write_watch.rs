@@ -6,13 +6,15 @@
 //! **Invariant:** in doubt, the grain has written.
 
 use std::path::{Path, PathBuf};
+use std::sync::PoisonError;
 
 use scrap_host_os::ids::IdRange;
 use scrap_schema::id::GrainId;
 
+use super::dataset::ZfsDataset;
 #[cfg(target_os = "linux")]
 use super::file_watch::FileWatch;
-use super::{Result, ZfsDatasets};
+use super::{Result, ZfsBackend, ZfsDatasets};
 use crate::datasets::{self, DatasetError, DatasetId};
 
 /// The folder with the statistics of OpenZFS.
@@ -21,6 +23,10 @@ const STATISTICS: &str = "/proc/spl/kstat/zfs";
 /// Watches the head of a grain. It is valid until the head is unmounted.
 #[derive(Debug, Default)]
 pub struct WriteWatch(Source);
+
+/// The counter of commits after a flush by the backend, which counts like a write of the grain.
+#[derive(Debug, Clone, Copy)]
+pub struct Flush(u64);
 
 #[derive(Debug, Default)]
 enum Source {
@@ -35,6 +41,12 @@ enum Source {
 }
 
 impl WriteWatch {
+    /// Ignores the writes up to a flush, because a snapshot contains them. Returns whether there were any.
+    pub fn skip_to(&mut self, Flush(count): Flush) -> bool {
+        let Source::Commits { seen: Some(seen), .. } = &mut self.0 else { return false };
+        std::mem::replace(seen, count.max(*seen)) < count
+    }
+
     /// Returns whether the grain may have made anything durable since the last call, or ever at the first call. The
     /// default watch always returns `true`. This can block for a moment.
     pub fn has_written(&mut self) -> bool {
@@ -66,17 +78,42 @@ impl ZfsDatasets {
 
     async fn source(&self, id: DatasetId, ids: IdRange) -> Result<Source> {
         let found = self.inner.get_existing(id).await?;
-        let number = found.value("objsetid").and_then(|number| number.parse::<u64>().ok());
-        // With `sync=disabled`, OpenZFS commits nothing.
-        let number = number.filter(|_| found.value("sync") != Some("disabled"));
-        let pool = self.inner.names.pool();
-        let mut files = number.into_iter().flat_map(|number| {
-            [format!("{pool}/objset-{number:#x}"), "zil".to_owned()]
-                .map(|it| Path::new(STATISTICS).join(it))
-        });
-        match files.find(|file| commits(file).is_some()) {
-            Some(file) => Ok(Source::Commits { file, seen: None }),
+        match self.inner.counter(&found) {
+            Some((file, _)) => Ok(Source::Commits { file, seen: None }),
             None => watch_files(self.inner.names.mountpoint(id), ids).await,
+        }
+    }
+
+    /// Returns, once, the state of the counter after the backend has last flushed the head of a grain. It does this
+    /// before each measurement of writes, and before each snapshot except a round.
+    #[must_use]
+    pub fn take_flush(&self, grain: GrainId) -> Option<Flush> {
+        self.inner
+            .flushes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .remove(&DatasetId::Grain(grain))
+    }
+}
+
+impl ZfsBackend {
+    /// Returns the file with the counter of commits of a dataset, and its value.
+    fn counter(&self, found: &ZfsDataset) -> Option<(PathBuf, u64)> {
+        let number: u64 = found.value("objsetid")?.parse().ok()?;
+        // With `sync=disabled`, OpenZFS commits nothing.
+        found.value("sync").filter(|sync| *sync != "disabled")?;
+        let names = [format!("{}/objset-{number:#x}", self.names.pool()), "zil".to_owned()];
+        let mut files = names.into_iter().map(|name| Path::new(STATISTICS).join(name));
+        files.find_map(|file| commits(&file).map(|count| (file, count)))
+    }
+
+    /// Records the counter of a dataset that was just flushed.
+    pub(super) fn record_flush(&self, found: &ZfsDataset) {
+        if let Some((_, count)) = self.counter(found) {
+            self.flushes
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(found.id, Flush(count));
         }
     }
 }

@@ -12,7 +12,7 @@ use scrap_host::storage::datasets::Datasets;
 use scrap_host::storage::zfs::WriteWatch;
 
 use super::ZfsBench;
-use crate::contract::{WEB, pools_with_increment};
+use crate::contract::{ID, WEB, pools_with_increment};
 
 const PAGE: usize = 4096;
 
@@ -72,6 +72,10 @@ async fn watch_notices_every_durable_write_and_no_read() {
         write_mapped(&early, byte);
         assert!(watch.has_written(), "msync within the same second");
     }
+    owner.datasets.written(ID).await.unwrap();
+    owner.datasets.take_flush(WEB).map(|flush| watch.skip_to(flush));
+    write_mapped(&early, 9);
+    assert!(watch.has_written(), "msync after a flush of the backend");
 }
 
 /// Waits until a read does not count as a write. Before OpenZFS 2.2, the commits of other tests count, too.
