@@ -30,6 +30,8 @@ pub enum Key {
     Operation(OperationId),
     /// An orphan.
     Orphan(OrphanKey),
+    /// The outages of a grain.
+    Outages(GrainId),
     /// A token.
     Token(Name),
     /// A secret.

@@ -38,6 +38,7 @@ pub(crate) fn name_of(key: &Key) -> RowName {
         Key::Orphan(OrphanKey { grain, epoch, node }) => {
             ("orphan", format!("{grain}.{epoch}.{node}"))
         }
+        Key::Outages(grain) => ("outages", grain.to_string()),
         Key::Token(name) => ("token", name.to_string()),
         Key::Secret(name) => ("secret", name.to_string()),
         Key::Target(name) => ("target", name.to_string()),
@@ -76,6 +77,7 @@ pub(crate) fn body_of(cluster: &Cluster, key: &Key) -> Result<Option<Vec<u8>>, s
         Key::Purged(grain) => body(cluster.purged.get(grain)),
         Key::Operation(operation) => body(cluster.operations.get(operation)),
         Key::Orphan(orphan) => body(cluster.orphans.get(orphan)),
+        Key::Outages(grain) => body(cluster.outages.get(grain).map(Arc::as_ref)),
         Key::Token(name) => body(cluster.tokens.get(name)),
         Key::Secret(name) => body(cluster.secrets.get(name)),
         Key::Target(name) => body(cluster.targets.get(name)),
@@ -138,6 +140,11 @@ fn put(cluster: &mut Cluster, kind: &str, id: &str, body: &[u8]) -> Result<Key, 
             let orphan = orphan_key(id).ok_or("it is not the id of an orphan")?;
             cluster.orphans.insert(orphan, serde_json::from_slice(body)?);
             Key::Orphan(orphan)
+        }
+        "outages" => {
+            let grain = id.parse()?;
+            cluster.outages.insert(grain, Arc::new(serde_json::from_slice(body)?));
+            Key::Outages(grain)
         }
         "token" => Key::Token(insert(&mut cluster.tokens, id, body)?),
         "secret" => Key::Secret(insert(&mut cluster.secrets, id, body)?),
@@ -279,6 +286,11 @@ mod tests {
         }
         cluster.purged.insert(GrainId(9));
         cluster.removed_templates.insert(TemplateId(10));
+        let outages = r#"{"since": "2026-11-01T00:00:00Z", "listed_since": "2026-11-02T00:00:00Z",
+            "finished": [{"begin": "2026-11-03T00:00:00Z", "end": "2026-11-03T00:01:00.001Z",
+            "cause": "failover", "epoch": 2, "loss": "1500ms"}],
+            "sums": {"2026-11": {"outages": 1, "down": "3s", "stopped": "0s", "loss": "0s"}}}"#;
+        cluster.outages.insert(GRAIN, Arc::new(serde_json::from_str(outages).unwrap()));
         let orphan = orphan();
         cluster.orphans.insert(orphan.key, orphan);
         cluster
@@ -298,7 +310,7 @@ mod tests {
         }
         back.derive();
         assert_eq!(back, cluster);
-        assert_eq!(kinds.len(), 16, "{kinds:?}");
+        assert_eq!(kinds.len(), 17, "{kinds:?}");
     }
 
     #[test]

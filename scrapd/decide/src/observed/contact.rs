@@ -1,0 +1,14 @@
+//! The last contact of a node with a leader.
+
+use scrap_schema::id::NodeId;
+use scrap_schema::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A time at which the cluster had a leader that would have suspected every unresponsive node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderContact {
+    /// When this node sent a renewal that the leader has granted.
+    pub at: Timestamp,
+    /// The leader, if it is known.
+    pub leader: Option<NodeId>,
+}
