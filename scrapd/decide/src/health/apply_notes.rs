@@ -1,12 +1,13 @@
 //! Warnings about a set of applied manifests: too few nodes for copies, a limit for lost data that blocks failovers,
-//! too little memory, unknown nodes, and data in the trash.
+//! a downtime budget below the time of a failover, too little memory, unknown nodes, and data in the trash.
 
 use std::collections::BTreeSet;
 
 use scrap_schema::api::{ApplyAction, ApplyResult, data_in_trash};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::Name;
-use scrap_schema::spec::Policy;
+use scrap_schema::spec::{FailoverMode, Policy};
+use scrap_schema::unit::Span;
 
 use super::copies::storing_nodes;
 use super::input::ViewInput;
@@ -45,6 +46,7 @@ pub fn apply_notes(
             ApplyItem::Policy { name, policy } => {
                 policies.insert(name);
                 notes.extend(low_loss_limit(before, name, policy));
+                notes.extend(slow_failover(before, name, policy));
             }
             ApplyItem::Node { .. }
             | ApplyItem::Network { .. }
@@ -73,6 +75,21 @@ fn low_loss_limit(before: &Cluster, name: &Name, policy: &Policy) -> Option<Stri
         "policy {name} allows a loss of {}, but a node that is cut off writes until its lease has expired, so a failover can wait for you even if the copies are on schedule; set `maxDataLoss` to at least {needed}",
         policy.failover.max_data_loss
     ))
+}
+
+/// Describes a policy whose downtime budget does not cover one automatic failover.
+fn slow_failover(before: &Cluster, name: &Name, policy: &Policy) -> Option<String> {
+    let (budget, timing) = (policy.availability.as_ref()?.downtime, before.timing());
+    let fenced =
+        timing.suspect + Span::from_ms(timing.tick.ms().saturating_mul(timing.ticks.into()));
+    let takes = fenced.max(policy.failover.after);
+    let is_automatic = policy.failover.mode == FailoverMode::Auto && policy.replicate.copies > 0;
+    let other = if fenced < budget { ", or lower `failover.after`" } else { "" };
+    (is_automatic && takes >= budget).then(|| {
+        format!(
+            "policy {name} allows a downtime of {budget} in a month, but one failover takes {takes} and the start of the grain; raise `availability.downtime`{other}"
+        )
+    })
 }
 
 /// Describes a policy that requires more copies than the present nodes can keep.
