@@ -21,6 +21,7 @@ use scrap_schema::spec::Health;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -184,17 +185,19 @@ pub(super) async fn measure_during(
     addresses: &[IpAddr],
     health: &Health,
 ) {
+    let end = Instant::now() + pause;
     let interval = local.consensus.read(|cluster| resolution(cluster, cluster.grains.get(&grain)?));
-    let Some(interval) = interval else { return tokio::time::sleep(pause).await };
+    let interval = interval.map_or(pause, |interval| Duration::from_millis(interval.ms()));
     let all = !addresses.iter().all(IpAddr::is_loopback);
-    let checks = async {
-        loop {
-            tokio::time::sleep(Duration::from_millis(interval.ms())).await;
-            let began = clock::wall();
-            let result = prober.check(&local.host.runtime, addresses, health, all).await;
-            record_check(local, grain, began, result.is_ok().then(clock::wall));
-        }
-    };
-    // The timeout is the end of the pause.
-    let _ = tokio::time::timeout(pause, checks).await;
+    let mut next = Instant::now() + interval;
+    while next < end {
+        tokio::time::sleep_until(next).await;
+        next = Instant::now() + interval;
+        let began = clock::wall();
+        // A check may outlast the pause. If it were cancelled, the next one could hide a hang of twice its timeout.
+        let result = prober.check(&local.host.runtime, addresses, health, all).await;
+        record_check(local, grain, began, result.is_ok().then(clock::wall));
+        next = next.max(Instant::now());
+    }
+    tokio::time::sleep_until(end).await;
 }
