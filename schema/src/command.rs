@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Grant;
 use crate::audit::Note;
+use crate::availability::OutageReport;
 use crate::fence::ConfirmedBy;
 use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use crate::kind::ObjectSpec;
@@ -424,6 +425,8 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         datasets: Option<ChildDatasets>,
     },
+    /// Reports outages of grains that a node runs or has run.
+    RecordOutages { node: NodeId, outages: Vec<OutageReport> },
     // --- applications
     /// Advances the update of an application.
     AdvanceUpdate { grain: GrainId, epoch: Epoch, step: UpdateStep },

@@ -60,6 +60,7 @@ features! {
         KeptBackups: "kept backups, `timeZone`, `appendOnly` and `readOnly`",
         Verification: "verification of targets, `target init` and `scrapd recover --from`",
         Apps: "applications from OCI images and compose files",
+        Availability: "downtime budgets and the records of outages",
         Objects: "the kinds of objects that were added after 0.1.5",
     }
 }

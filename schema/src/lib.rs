@@ -10,6 +10,7 @@
 pub mod access;
 pub mod api;
 pub mod audit;
+pub mod availability;
 pub mod backup;
 pub mod codes;
 pub mod command;

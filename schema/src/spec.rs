@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::availability::Availability;
 use crate::fence::FenceSpec;
 use crate::id::Name;
 use crate::unit::{Bytes, MilliCpu, Span};
@@ -314,6 +315,9 @@ pub struct Policy {
     /// When applications get the present images of their tags. By default they never do by themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdateWindow>,
+    /// The downtime budget of each grain. By default there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub availability: Option<Availability>,
 }
 
 impl Default for Policy {
@@ -418,6 +422,7 @@ impl Policy {
             snapshots: SnapshotRetention::default(),
             backup: None,
             updates: None,
+            availability: None,
         }
     }
 
@@ -439,6 +444,7 @@ impl Policy {
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
             backup: None,
             updates: None,
+            availability: None,
         };
         let prompt = Self {
             replicate: Self::standard().replicate,
@@ -450,6 +456,7 @@ impl Policy {
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
             backup: None,
             updates: None,
+            availability: None,
         };
         let named = [("relaxed", relaxed), ("standard", Self::standard()), ("prompt", prompt)];
         named.into_iter().filter_map(|(name, policy)| Some((name.parse().ok()?, policy))).collect()

@@ -107,6 +107,7 @@ kinds! {
     EpochRejected "grain-declined"
     OrphanRemoved "orphan-gone"
     ChildDatasetsFound "child-datasets-found"
+    RecordOutages "record-outages"
     PutNetwork "put-network"
     DeleteNetwork "delete-network"
     PutObject "put-object"

@@ -2,6 +2,7 @@
 
 mod access;
 mod app;
+mod availability;
 mod backup;
 mod cluster;
 mod context;
@@ -20,6 +21,7 @@ use scrap_schema::unit::Span;
 
 pub(crate) use access::*;
 pub(crate) use app::*;
+pub(crate) use availability::*;
 pub(crate) use backup::*;
 pub(crate) use cluster::*;
 pub(crate) use context::*;
@@ -293,6 +295,8 @@ pub(crate) enum ScrapctlCommand {
     Orphan(OrphanCommand),
     /// Show the resource usage of nodes and grains, highest first
     Top(ListArgs),
+    /// Show the downtime of grains in a month, and the rest of their budgets
+    Availability(AvailabilityArgs),
     /// Show events
     Events(EventsArgs),
     /// Show the audit log: who did what, and who was refused
@@ -329,6 +333,7 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Place(_)
             | ScrapctlCommand::Snapshots(_)
             | ScrapctlCommand::Top(_)
+            | ScrapctlCommand::Availability(_)
             | ScrapctlCommand::Cluster(ClusterArgs { command: None })
             | ScrapctlCommand::Node(NodeCommand::Ls(_) | NodeCommand::Info(_))
             | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))

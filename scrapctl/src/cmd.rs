@@ -4,6 +4,7 @@
 pub(crate) mod api;
 mod app;
 pub(crate) mod audit;
+mod availability;
 mod backup;
 mod changed_grain;
 pub(crate) mod cluster;
@@ -215,6 +216,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Token(command) => token::run(ctx, command).await,
         ScrapctlCommand::Op(command) => operation::run(ctx, command).await,
         ScrapctlCommand::Orphan(command) => orphan::run(ctx, command).await,
+        ScrapctlCommand::Availability(args) => availability::availability(ctx, &args).await,
         ScrapctlCommand::Top(list) => top::top(ctx, &list).await,
         ScrapctlCommand::Events(args) => event::events(ctx, &args).await,
         ScrapctlCommand::Audit(args) => audit::audit(ctx, &args).await,

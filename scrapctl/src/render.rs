@@ -3,6 +3,7 @@
 //! Text from the cluster is not trusted: [`text::clean`] escapes it before it is printed.
 
 pub(crate) mod audit;
+pub(crate) mod availability;
 pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod events;

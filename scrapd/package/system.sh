@@ -286,7 +286,7 @@ purge_data_dir() {
   [ -d "$data" ] || return 0
   delete "$data"/node.json* "$data"/node.key* "$data"/node.pem* "$data"/ca.key* "$data"/ca.pem* "$data"/raft.db* \
     "$data"/state.db* "$data"/snapshot-*.db "$data"/snapshot-*.tmp "$data"/last-run.json* "$data/left.behind" \
-    "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data/lock"
+    "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data"/outages.json* "$data/lock"
   # An uploaded image can be the last copy, so only empty folders are removed.
   find "$data/images" -depth -type d -empty -delete 2>/dev/null || true
   for path in "$data"/* "$data"/.[!.]*; do

@@ -23,6 +23,7 @@ mod first_answer;
 mod guard;
 mod health;
 mod measure;
+pub(crate) mod outages;
 mod probes;
 mod renew;
 mod report;
@@ -61,6 +62,7 @@ pub use clean_shutdown::{send_last_states, shutdown_time, stop_everything};
 pub use guard::bind_socket as bind_guard_socket;
 pub use guard::close_guard;
 pub use guard::receive_confirmations as receive_guard_confirmations;
+pub use outages::{record_outages, resume_outages};
 pub use renew::{Renewer, renewals};
 pub use start_report::report_start;
 

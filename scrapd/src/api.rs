@@ -14,6 +14,7 @@
 //! them.
 
 pub mod access;
+mod availability;
 mod backups;
 mod changes;
 mod cluster;
@@ -181,6 +182,8 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Integration), routes!(grains::list))
         .add(RequiredRole::Some(Role::Operator), routes!(grains::create))
         .add(RequiredRole::Grain(Role::Integration), routes!(grains::get))
+        .add(RequiredRole::Some(Role::Integration), routes!(availability::list))
+        .add(RequiredRole::Grain(Role::Integration), routes!(availability::get))
         .add(GRAIN_OPERATOR, routes!(grains::put, grains::patch, grains::delete))
         .add(GRAIN_OPERATOR, routes!(names::rename_grain))
         .add(OPERATOR, routes!(grains::undelete))

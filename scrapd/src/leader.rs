@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use scrap_decide::freshness::confirmations;
-use scrap_decide::observed::Observed;
+use scrap_decide::observed::{LeaderContact, Observed};
 use scrap_decide::pace::leader_pause;
 use scrap_decide::plan_cluster::{Blocked, plan_cluster};
 use scrap_decide::power::FencingRequest;
@@ -108,6 +108,7 @@ pub async fn run(
     memory: LeaderState,
     fence_dirs: FenceDirs,
     certificates: CertificateManager,
+    last_contact: impl Fn() -> Option<LeaderContact>,
     shutdown: CancellationToken,
 ) {
     let mut leadership = consensus.leadership();
@@ -128,13 +129,21 @@ pub async fn run(
         let term = consensus.leadership().borrow().term;
         let name = consensus.read(|cluster| cluster.node_name(me));
         info!(node = %name, term, "leading");
+        let earlier_contact = last_contact();
         // The time since the last renewal counts from now on, because renewals to the previous leader are unknown here.
         memory.change(|leader_memory| {
             // During a change of members no set of nodes is certain to contain a member of every earlier majority.
             let members = consensus.members();
             let voters = if members.joint { BTreeSet::new() } else { members.voters };
             let (term, me, began) = (Some(term), Some(me), Some(began));
-            let observed = Observed { term, me, began, voters, ..Observed::from(clock::now()) };
+            let observed = Observed {
+                term,
+                me,
+                began,
+                voters,
+                earlier_contact,
+                ..Observed::from(clock::now())
+            };
             *leader_memory = LeaderMemory { observed, waiting: Vec::new() };
         });
         let leading = shutdown.child_token();

@@ -136,19 +136,20 @@ async fn run_node(
     }
     let notes = daemon.audit_buffer.clone();
     core.spawn(notes.report_entries(daemon.me, consensus.clone(), stop.tasks.clone()));
+    let agent = local.agent.clone();
     let leader = core.spawn(leader::run(
         consensus.clone(),
         identity.node,
         daemon.leader.clone(),
         daemon.fence.clone(),
         daemon.certificates.clone(),
+        move || agent.with(|state| state.contact.last),
         stop.tasks.clone(),
     ));
     let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
-    let data_dir = config.data_dir.clone();
-    let start = tokio::spawn(agent::report_start(local.clone(), data_dir, stop.peers.clone()));
+    let start = spawn_records(&local, &config, &stop.peers);
     let routes = api::routes(daemon.clone());
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))
@@ -177,6 +178,17 @@ async fn run_node(
     Tasks { agent, leader, renewals, peers, start, listeners }
         .shut_down(&config, &local, &stop)
         .await
+}
+
+/// Starts the task that stores and reports the start of this daemon and the outages of its grains.
+fn spawn_records(
+    local: &Arc<LocalNode>,
+    config: &Config,
+    ends: &CancellationToken,
+) -> tokio::task::JoinHandle<()> {
+    let outages = agent::record_outages(local.clone(), config.data_dir.clone(), ends.clone());
+    let start = agent::report_start(local.clone(), config.data_dir.clone(), ends.clone());
+    tokio::spawn(async { tokio::join!(start, outages).0 })
 }
 
 /// Cancels `ready` when the leader has granted the first lease. Then this node is online and up to date, and the cluster
@@ -269,6 +281,7 @@ async fn assemble(
         addresses: config.advertise.clone(),
         shutdown,
     });
+    agent::resume_outages(&daemon.local_node(), &config.data_dir);
     Ok(Some((daemon, facts)))
 }
 

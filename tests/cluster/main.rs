@@ -3,6 +3,7 @@
 
 mod addresses;
 mod arm;
+mod availability;
 mod backups;
 mod battery;
 mod connection_flood;

@@ -17,7 +17,7 @@ async fn with_grain(nodes: usize) -> anyhow::Result<LocalCluster> {
 }
 
 /// Lets the next daemon of a node find that the previous one ran in another boot of the machine.
-fn change_boot(node: &NodeUnderTest) -> anyhow::Result<()> {
+pub(crate) fn change_boot(node: &NodeUnderTest) -> anyhow::Result<()> {
     let path = node.data().join("restarts.json");
     let mut stored: serde_json::Value = serde_json::from_slice(&std::fs::read(&path)?)?;
     stored["boot"] = "earlier".into();

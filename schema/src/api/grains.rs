@@ -135,6 +135,9 @@ pub struct GrainStatus {
     /// The present maintenance of the grain: failed health checks restart nothing.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub maintenance: Option<MaintenanceView>,
+    /// The downtime in the present month. Absent until the grain has answered.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub downtime: Option<crate::availability::DowntimeView>,
     /// For an application that was ever updated: its versions.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub updates: Option<super::UpdatesView>,

@@ -75,6 +75,8 @@ code_list! {
             Disarmed: "Automatic failover is switched off.",
             QuorumAtRisk: "The cluster cannot lose another voter." => "scrapctl node ls",
             PolicyNotMet: "Copies of grains are missing or too old." => "scrapctl info {}",
+            DowntimeBudgetLow: "A grain has used 80 % of its downtime budget in this month." => "scrapctl availability {}",
+            DowntimeBudgetExceeded: "A grain was down for longer than its budget in this month." => "scrapctl availability {}",
             RecoveryIncomplete: "A recovery has not created all grains." => "repeat `scrapd recover --from`",
             RecoveryDuplicate: "The original of this cluster still ran when it was recovered.",
             RestoreRunning: "Grains wait for their backups." => "scrapctl op ls --state running",

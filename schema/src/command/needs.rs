@@ -37,6 +37,7 @@ impl Needs for Command {
             Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
+            Self::RecordOutages { node, outages } => Some(Feature::Availability),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
             Self::RegisterNode { node, boot, addresses, facts, seal, again, seen } => None,

@@ -267,6 +267,8 @@ impl Validate for Policy {
         faults.extend(self.backup.iter().flat_map(|it| prefix_pointers("/backup", it.validate())));
         faults
             .extend(self.updates.iter().flat_map(|it| prefix_pointers("/updates", it.validate())));
+        let budget = self.availability.iter();
+        faults.extend(budget.flat_map(|it| prefix_pointers("/availability", it.validate())));
         faults
     }
 }

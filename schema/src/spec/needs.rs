@@ -18,6 +18,7 @@ use super::{
     ZfsTarget,
 };
 use crate::access::{Grant, Invited};
+use crate::availability::Availability;
 use crate::feature::Feature;
 use crate::fence::FenceSpec;
 
@@ -92,7 +93,8 @@ needs! {
     ListenCheck { port, restart } => { ServiceChecks if true };
     ServiceCheck { name } => { ServiceChecks if true };
 
-    Policy {} uses(replicate, failover, snapshots, backup, updates);
+    Policy {} uses(replicate, failover, snapshots, backup, updates, availability);
+    Availability { downtime, resolution } => { Availability if true };
     UpdateWindow { at, within, time_zone } => { Apps if true };
     Replicate { every, copies, spread, alert_after };
     Failover { mode, after, max_data_loss };

@@ -252,5 +252,14 @@ pub(crate) fn of_applications() -> Vec<Command> {
     let steps = steps.map(|step| Command::AdvanceUpdate { grain: GRAIN, epoch: EPOCH, step });
     let checked =
         Command::VolumesChecked { grain: GRAIN, epoch: EPOCH, has_postgres: true, seen: 17 };
-    steps.into_iter().chain([checked]).collect()
+    let (begin, cause) = (AT, scrap_schema::availability::OutageCause::Crash);
+    let report = |end| scrap_schema::availability::OutageReport {
+        grain: GRAIN,
+        epoch: EPOCH,
+        begin,
+        end,
+        cause,
+    };
+    let outages = vec![report(Some(AT + Span::from_secs(2))), report(None)];
+    steps.into_iter().chain([checked, Command::RecordOutages { node: NODE, outages }]).collect()
 }

@@ -198,6 +198,9 @@ pub(super) fn field(text: &mut String, name: &str, value: &str) {
 pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> String {
     let mut text = headline(grain, theme);
     add_facts(&mut text, grain, clock);
+    if let Some(downtime) = grain.status.downtime.as_ref().and_then(super::availability::summary) {
+        field(&mut text, "downtime", &downtime);
+    }
     add_conditions(&mut text, grain, clock, theme);
     add_copies(&mut text, grain, clock, theme);
     add_snapshots(&mut text, &grain.status.snapshots, clock, theme);

@@ -94,6 +94,9 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
         ),
     );
     field("backups", &policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
+    if let Some(budget) = &policy.spec.availability {
+        field("downtime", &format!("at most {} in a month", budget.downtime));
+    }
     if let Some(window) = &policy.spec.updates {
         let zone =
             window.time_zone.as_deref().unwrap_or(if window.at.offset == 0 { "UTC" } else { "" });

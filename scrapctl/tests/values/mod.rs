@@ -112,6 +112,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         limits_error: None,
         egress_drops: None,
         maintenance: None,
+        downtime: None,
         updates: None,
         started: Some(ago(7_260)),
         trashed_until: None,

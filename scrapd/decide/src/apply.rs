@@ -29,6 +29,7 @@ mod objects;
 mod operation_record;
 mod operations;
 mod orphans;
+mod outages;
 mod owners;
 mod policies;
 mod power;
@@ -96,6 +97,7 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
         let _ = updates::repeat_restore(&mut change, grain);
     }
     grains::restart_outdated(&mut change);
+    outages::follow(&mut change, &proposal.command);
     debug_assert!(
         outcome.is_ok() || (change.changed_rows.is_empty() && change.events.is_empty()),
         "a refused command changed the state: {:?}",
@@ -258,6 +260,7 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::VolumesChecked { grain, epoch, has_postgres, seen } => {
             updates::record_volumes(change, *grain, *epoch, *has_postgres, *seen)
         }
+        Command::RecordOutages { node, outages } => Ok(outages::record(change, *node, outages)),
         Command::DatasetCreated { .. }
         | Command::GrainLeaseEnabled { .. }
         | Command::GrainStarted { .. }

@@ -37,6 +37,7 @@ mod names;
 mod node;
 mod objects;
 mod orphan;
+mod outages;
 mod outcome;
 mod stage;
 
@@ -57,6 +58,9 @@ pub use objects::{
     NetworkState, ObjectKey, ObjectState, PolicyState, SecretState, TemplateState, TokenState,
 };
 pub use orphan::{Orphan, OrphanKey};
+#[cfg(test)]
+pub(crate) use outages::OUTAGES_MAX;
+pub use outages::{MonthSum, Outage, OutageHistory};
 pub use outcome::{IdempotentResponse, Outcome};
 pub(crate) use scrap_schema::version::DaemonVersion;
 pub use stage::Stage;
@@ -104,6 +108,8 @@ pub struct Cluster {
     pub operations: BTreeMap<OperationId, Operation>,
     /// Orphans: diverged data that nodes have preserved.
     pub orphans: BTreeMap<OrphanKey, Orphan>,
+    /// The outages of each grain that has answered.
+    pub outages: BTreeMap<GrainId, Arc<OutageHistory>>,
     /// API tokens of users and programs, and invitations for new machines.
     pub tokens: BTreeMap<Name, TokenState>,
     /// Responses to requests with an idempotency key.
@@ -375,6 +381,7 @@ impl Cluster {
         keys.extend(self.purged.iter().copied().map(Key::Purged));
         keys.extend(self.operations.keys().copied().map(Key::Operation));
         keys.extend(self.orphans.keys().copied().map(Key::Orphan));
+        keys.extend(self.outages.keys().copied().map(Key::Outages));
         keys.extend(self.tokens.keys().cloned().map(Key::Token));
         keys.extend(self.secrets.keys().cloned().map(Key::Secret));
         keys.extend(self.targets.keys().cloned().map(Key::Target));

@@ -227,6 +227,7 @@ pub(crate) fn rows(cluster: &Cluster) -> BTreeMap<Key, Value> {
         Key::Purged(id) => json!(cluster.purged.contains(id)),
         Key::Operation(id) => json!(cluster.operations.get(id)),
         Key::Orphan(key) => json!(cluster.orphans.get(key)),
+        Key::Outages(id) => json!(cluster.outages.get(id).map(Arc::as_ref)),
         Key::Token(name) => json!(cluster.tokens.get(name)),
         Key::Secret(name) => json!(cluster.secrets.get(name)),
         Key::Target(name) => json!(cluster.targets.get(name)),

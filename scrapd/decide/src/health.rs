@@ -12,6 +12,7 @@ mod apply_notes;
 mod arm;
 mod backups;
 mod battery;
+mod budget;
 mod child_datasets;
 mod cluster;
 mod conditions;

@@ -25,6 +25,7 @@
 )]
 
 pub mod apply;
+pub mod availability;
 pub mod backup;
 pub mod check;
 pub mod cluster;

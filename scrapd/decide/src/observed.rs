@@ -21,10 +21,12 @@ use scrap_schema::unit::{Bytes, Span};
 use crate::cluster::{Cluster, Grain, Node, Orphan, OrphanKey, Stage};
 use crate::mutant::{self, Mutant};
 
+mod contact;
 mod fencing;
 mod not_ready;
 mod timers;
 
+pub use contact::LeaderContact;
 pub use fencing::FencingAttempt;
 pub use not_ready::NotReadyReport;
 pub use timers::TimerKey;
@@ -53,6 +55,8 @@ pub struct Observed {
     pub me: Option<NodeId>,
     /// Log index that was applied when this leader began; `None`: not set.
     pub began: Option<u64>,
+    /// The last contact of this node with an earlier leader.
+    pub earlier_contact: Option<LeaderContact>,
     /// The voters when this leader began. Empty if they were being changed.
     pub voters: BTreeSet<NodeId>,
     /// Attempts to cut the power of unresponsive nodes.

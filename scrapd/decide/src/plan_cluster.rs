@@ -34,6 +34,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
     }
     let view = PlannerInput { cluster, observed, now };
     lease::plan_fencing(cluster, observed, now, &mut plan);
+    plan.commands.extend(crate::availability::backdate_outages(cluster, observed));
     power::decide(view, &mut plan);
     arm::decide(view, &mut plan);
     battery::decide(view, &mut plan);

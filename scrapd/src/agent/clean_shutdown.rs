@@ -164,6 +164,8 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
             .iter()
             .any(|it| it.grain == grain && it.state != InstanceState::Stopped);
         by_order.entry(order).or_default().push(async move {
+            local.agent.with(|state| state.outages.record_stop(grain, None, clock::wall()));
+            local.agent.shuts_down.notify_one();
             let stopped = execute::stop_and_verify(local, grain, grace).await;
             if runs && stopped.is_ok() {
                 info!(

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::first_answer::{FirstAnswer, TRIAL_INTERVAL};
+use super::outages;
 use super::probes::{Prober, WORD_MAX};
 use super::service_restarts::RestartReporter;
 use crate::local::LocalNode;
@@ -127,7 +128,7 @@ async fn watch_grain(
             restarts.report(&local).await;
         }
         tokio::select! {
-            () = tokio::time::sleep(pause) => (),
+            () = watcher.pause(&local, &run, &target, pause) => (),
             () = shutdown.cancelled() => return,
         }
     }
@@ -170,7 +171,7 @@ impl Watcher {
             self.prober.forget_addresses();
         }
         self.prober.from_inside = target.is_isolated;
-        let has_answered = run.ready.is_some();
+        let (has_answered, began) = (run.ready.is_some(), clock::wall());
         let result = match &target.health {
             Some(health) => {
                 // Further addresses must not delay the start. One loopback address is enough, because clients use
@@ -218,6 +219,7 @@ impl Watcher {
         let (start, generation) = (self.start, target.generation);
         let checked = HealthCheckResult { start, generation, result, counts, at };
         record_result(local, self.grain, checked);
+        outages::record_check(local, self.grain, began, healthy.then_some(at));
         if healthy && target.health.is_none() {
             // Grains without a health check share one wake-up. The checks of other grains stay spread over time.
             return clock::until_multiple(target.every());
@@ -226,6 +228,27 @@ impl Watcher {
             return target.every();
         }
         self.next_startup_pause().min(target.every())
+    }
+
+    /// Waits until the next check is due, and measures outages meanwhile.
+    async fn pause(
+        &mut self,
+        local: &LocalNode,
+        run: &RunFacts,
+        target: &CheckTarget,
+        pause: Duration,
+    ) {
+        let health = target.health.as_ref().filter(|_| !target.is_app || run.ready.is_some());
+        let Some(health) = health else { return tokio::time::sleep(pause).await };
+        outages::measure_during(
+            local,
+            self.grain,
+            pause,
+            &mut self.prober,
+            &target.addresses,
+            health,
+        )
+        .await;
     }
 
     /// Returns the next pause while the grain is starting.

@@ -12,6 +12,7 @@ use scrap_host::storage::datasets::{DatasetError, Datasets, Space};
 use scrap_schema::command::Crash;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::{PoolFacts, PoolState};
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -29,7 +30,7 @@ const SPACE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Lists what runs, because a grain and its keeper can end without an action of the agent.
 pub(super) async fn list_runs(local: Arc<LocalNode>) {
-    let as_of = local.agent.with(|state| state.changes);
+    let (as_of, began) = (local.agent.with(|state| state.changes), clock::wall());
     match local.host.runtime.list().await {
         Ok(listing) => {
             let reported = local.agent.with(|state| state.unclear.clone());
@@ -37,7 +38,7 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
             {
                 warn!(error = chain(error), "cannot determine whether a grain is running");
             }
-            for end in local.agent.with(|state| apply_listing(state, listing, as_of)) {
+            for end in local.agent.with(|state| apply_listing(state, listing, as_of, began)) {
                 let End { crash, what, is_unstable, is_expected } = end;
                 warn!(grain = local.grain_name(crash.grain), exit = crash.exit, "{what}");
                 if !is_expected {
@@ -66,10 +67,17 @@ struct End {
 }
 
 /// Applies a listing. Returns the grains whose processes have ended by themselves since the last one.
-fn apply_listing(state: &mut AgentState, listing: Listing, as_of: u64) -> Vec<End> {
+fn apply_listing(
+    state: &mut AgentState,
+    listing: Listing,
+    as_of: u64,
+    began: Timestamp,
+) -> Vec<End> {
     let alive = state.facts.runs.iter().filter(|(_, run)| run.alive);
     let before: Vec<_> = alive.map(|(grain, run)| (*grain, run.exits, run.oom_kills)).collect();
     state.apply_update(Update::Instances(listing, as_of));
+    let has_expired = |grain| state.node_restarts.stops.get(&grain) == Some(&StopReason::LeaseEnds);
+    state.outages.record_listing(&state.facts, (began, clock::wall()), has_expired);
     let ended = before.into_iter().filter_map(|(grain, exits, oom_kills)| {
         let run = state.facts.runs.get(&grain)?;
         let (has_ended, out_of_memory) =

@@ -1,6 +1,7 @@
 //! `/metrics`: the state of this node in the text format of Prometheus. The leader adds the state of the cluster.
 //! Except for a few counters, everything is calculated for each request.
 
+mod availability;
 mod backups;
 mod cluster;
 mod exposition;

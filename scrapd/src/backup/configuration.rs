@@ -129,6 +129,7 @@ impl Configuration {
             removed_templates: _,
             purged: _,
             orphans: _,
+            outages: _,
             operations: _,
             // These belong to the log, which begins again.
             index: _,

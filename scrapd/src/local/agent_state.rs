@@ -91,6 +91,10 @@ pub struct AgentState {
     pub(crate) restarts: BTreeMap<GrainId, (u32, Option<String>)>,
     /// Why the daemon has started, and which grains this node has started again by itself.
     pub(crate) node_restarts: Restarts,
+    /// The outages of the grains of this node.
+    pub(crate) outages: scrap_decide::availability::OutageTracker,
+    /// The last contact with a leader.
+    pub(crate) contact: scrap_decide::availability::ContactTracker,
     pub(crate) measured: BTreeMap<GrainId, ResourceUsage>,
     /// Number of starts of each grain, so that the task of an earlier start ends.
     pub(crate) starts: BTreeMap<GrainId, u64>,

@@ -20,6 +20,7 @@ pub(super) fn differs(a: &Cluster, b: &Cluster, key: &Key) -> bool {
         Key::Purged(id) => a.purged.contains(id) != b.purged.contains(id),
         Key::Operation(id) => a.operations.get(id) != b.operations.get(id),
         Key::Orphan(key) => a.orphans.get(key) != b.orphans.get(key),
+        Key::Outages(id) => a.outages.get(id) != b.outages.get(id),
         Key::Token(name) => a.tokens.get(name) != b.tokens.get(name),
         Key::Secret(name) => a.secrets.get(name) != b.secrets.get(name),
         Key::Idempotency(key) => a.idempotency_cache.get(key) != b.idempotency_cache.get(key),

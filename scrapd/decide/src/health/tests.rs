@@ -17,6 +17,7 @@ use crate::fixture::{self, WEB};
 use crate::leader_plan::{BlockedReason, Subject};
 use crate::observed::Observed;
 
+mod budget;
 mod copies;
 mod hosts;
 mod labels;

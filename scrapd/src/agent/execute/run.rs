@@ -205,6 +205,7 @@ pub(super) async fn stop(
 ) -> ActionResult {
     let is_up = local.agent.with(|state| {
         state.apply_update(Update::Stopping(grain, clock::wall()));
+        state.outages.record_stop(grain, Some(why), clock::wall());
         state.facts.runs.get(&grain).is_some_and(|run| run.up)
     });
     let began = clock::boot_time();

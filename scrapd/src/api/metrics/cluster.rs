@@ -46,6 +46,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     add_copies(metrics, input, &grains);
     add_failovers(metrics, &grains);
     add_blocked_failovers(metrics, input);
+    super::availability::add(metrics, &grains);
     super::backups::add(metrics, input, &grains);
 }
 

@@ -82,6 +82,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         last_node_restart: run.and_then(|run| run.node_restart.clone()),
         limits_error: limits_error(input, grain),
         maintenance: grain.maintenance.as_ref().map(|it| maintenance(input, it)),
+        downtime: scrap_decide::availability::downtime(input.cluster, grain, input.now.wall),
         updates: updates(grain),
         started: grain.started,
         trashed_until: grain.trashed_until,

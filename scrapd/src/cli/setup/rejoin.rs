@@ -34,7 +34,8 @@ pub(super) fn used_data_dir(config: &Config) -> anyhow::Result<DataDir> {
 /// Returns whether a file belongs to the identity of a node: its keys, marks and databases.
 fn is_identity_file(name: &str) -> bool {
     let marks = [FILE, STALE_GENERATION, RECOVERING, UNFINISHED, last_run::FILE, "node.json.new"];
-    let databases = ["raft.db", "state.db", "snapshot-", restarts::FILE];
+    let databases =
+        ["raft.db", "state.db", "snapshot-", restarts::FILE, crate::agent::outages::FILE];
     is_trust_file(name)
         || marks.contains(&name)
         || databases.iter().any(|prefix| name.starts_with(prefix))

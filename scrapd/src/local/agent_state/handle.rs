@@ -25,6 +25,8 @@ pub struct Handle {
     pub(crate) reports_updated: Arc<Notify>,
     /// Wakes the task that stores the restarts of grains.
     pub(crate) restarted: Arc<Notify>,
+    /// Wakes the task that reports outages when a shutdown stops a grain.
+    pub(crate) shuts_down: Arc<Notify>,
     /// Limits the number of streams in both directions.
     pub stream_limiter: StreamLimiter,
     /// The views of the grains whose snapshots were read a short time ago.
