@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Grant;
 use crate::audit::Note;
+use crate::availability::OutageReport;
 use crate::fence::ConfirmedBy;
 use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use crate::kind::ObjectSpec;
@@ -429,6 +430,8 @@ pub enum Command {
     /// Changes the synchronous copy of a grain. `after` is the log index of the change before it. The command is
     /// rejected if there was another one.
     AdvanceSync { grain: GrainId, epoch: Epoch, after: u64, step: SyncStep },
+    /// Reports outages of grains that a node runs or has run.
+    RecordOutages { node: NodeId, outages: Vec<OutageReport> },
     // --- applications
     /// Advances the update of an application.
     AdvanceUpdate { grain: GrainId, epoch: Epoch, step: UpdateStep },

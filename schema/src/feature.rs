@@ -61,6 +61,7 @@ features! {
         Verification: "verification of targets, `target init` and `scrapd recover --from`",
         Apps: "applications from OCI images and compose files",
         Synchronous: "`replicate.mode: sync`",
+        Availability: "downtime budgets and the records of outages",
         Objects: "the kinds of objects that were added after 0.1.5",
     }
 }

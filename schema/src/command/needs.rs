@@ -38,6 +38,7 @@ impl Needs for Command {
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
             Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
+            Self::RecordOutages { node, outages } => Some(Feature::Availability),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
             Self::RegisterNode { node, boot, addresses, facts, seal, again, seen } => None,

@@ -113,6 +113,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         egress_drops: None,
         sync: None,
         maintenance: None,
+        downtime: None,
         updates: None,
         started: Some(ago(7_260)),
         trashed_until: None,

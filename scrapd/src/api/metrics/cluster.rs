@@ -47,6 +47,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     add_failovers(metrics, &grains);
     super::sync::add(metrics, &grains);
     add_blocked_failovers(metrics, input);
+    super::availability::add(metrics, &grains);
     super::backups::add(metrics, input, &grains);
 }
 
