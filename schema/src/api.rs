@@ -305,6 +305,9 @@ pub struct NodeStatus {
     /// Why the node cannot start grains. Absent if its runtime can.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub runtime: Option<String>,
+    /// Whether the node can run grains with `replicate.mode: sync` now.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub can_sync: bool,
     /// Resources that the specs of its grains reserve.
     pub reserved: GrainUsage,
     /// Milliseconds since the leader received the last renewal of the node.

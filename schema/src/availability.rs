@@ -78,6 +78,8 @@ pub enum OutageCause {
     PowerFailure,
     /// Its dataset was missing.
     DataMissing,
+    /// Its answers waited for a synchronous copy.
+    NoCopy,
     /// A user stopped it. This is no downtime.
     Stop,
     /// No daemon observed it.

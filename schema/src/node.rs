@@ -232,6 +232,9 @@ pub struct Renewal {
     /// Why the node cannot start applications. `None`: it can, or its version does not report this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apps: Option<String>,
+    /// Why the node cannot run grains with synchronous replication. `None`: it can, or its version does not report this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync: Option<String>,
     /// Why the node cannot limit the resources of programs. `None`: it can, or its version limits containers only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<String>,

@@ -326,6 +326,12 @@ impl Loss {
     /// Describes a failover with [`Self::keeps_acknowledged`].
     pub const NONE_ACKNOWLEDGED: &str = "no acknowledged write was lost";
 
+    /// Returns the upper limit for the time of the lost writes that clients had an answer for.
+    #[must_use]
+    pub fn acknowledged_ms(&self) -> u64 {
+        if self.keeps_acknowledged { 0 } else { self.window_ms }
+    }
+
     /// Returns the data loss for the case that the owner failed when it became unresponsive, as a part of a sentence.
     /// Returns `None` if this is not less than the upper limit.
     ///

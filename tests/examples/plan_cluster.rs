@@ -275,6 +275,7 @@ fn node_report() -> NodeReport {
         runtime: None,
         limits: None,
         apps: None,
+        sync: None,
         previous_run_end: None,
         orphans: None,
         full: true,

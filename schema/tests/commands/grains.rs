@@ -261,7 +261,11 @@ pub(crate) fn of_applications() -> Vec<Command> {
         cause,
     };
     let outages = vec![report(Some(AT + Span::from_secs(2))), report(None)];
-    steps.into_iter().chain([checked, Command::RecordOutages { node: NODE, outages }]).chain(sync_steps()).collect()
+    steps
+        .into_iter()
+        .chain([checked, Command::RecordOutages { node: NODE, outages }])
+        .chain(sync_steps())
+        .collect()
 }
 
 fn sync_steps() -> [Command; 5] {

@@ -216,6 +216,7 @@ pub(crate) fn node(of: &str) -> NodeView {
         usage: Some(usage),
         network: Vec::new(),
         runtime: None,
+        can_sync: false,
         pool: None,
         reserved: GrainUsage {
             cpu: MilliCpu(500),

@@ -198,6 +198,7 @@ impl TestCluster {
             runtime: None,
             limits: None,
             apps: None,
+            sync: None,
             previous_run_end: None,
             orphans: None,
             full: true,

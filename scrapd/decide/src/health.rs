@@ -38,7 +38,7 @@ pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};
-pub use sync::sync_view;
+pub use sync::{sync_refusal, sync_view};
 
 #[cfg(test)]
 mod tests;

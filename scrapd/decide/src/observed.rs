@@ -94,6 +94,8 @@ pub struct NodeReport {
     pub runtime: Option<String>,
     /// Why it cannot start applications.
     pub apps: Option<String>,
+    /// Why it cannot run grains with synchronous replication.
+    pub sync: Option<String>,
     /// Why it cannot limit the resources of programs. `None`: it can, or its version limits containers only.
     pub limits: Option<String>,
     /// When the previous run of its daemon ended, if it ended cleanly.
@@ -217,6 +219,7 @@ impl Observed {
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
         stored.apps.clone_from(&renewal.apps);
+        stored.sync.clone_from(&renewal.sync);
         stored.orphans.clone_from(&renewal.orphans);
         // A renewal to an earlier leader was delayed, and the copies on the node can have received data since.
         let is_delayed = renewal.term.zip(self.term).is_some_and(|(sent_to, own)| sent_to != own);
@@ -473,6 +476,7 @@ impl NodeReport {
             network: renewal.network.clone(),
             runtime: renewal.runtime.clone(),
             apps: renewal.apps.clone(),
+            sync: renewal.sync.clone(),
             limits: renewal.limits.clone(),
             previous_run_end: renewal.previous_run_end,
             orphans: renewal.orphans.clone(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::{Dirty, gated_grains, release_limit};
 use scrap_host::net::AnyNet;
+use scrap_host::os::run::find_program;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
@@ -103,7 +104,7 @@ pub(super) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken)
             let problem = open_queue(&local).await.err();
             let problem = problem.map(|why| {
                 let node = local.consensus.read(|cluster| cluster.node_name(local.me));
-                format!("node {node} cannot hold packets: {why}")
+                format!("node {node} {why}")
             });
             if local.agent.with(|state| {
                 std::mem::replace(&mut state.gate_problem, problem.clone()) != problem
@@ -122,15 +123,39 @@ pub(super) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken)
     }
 }
 
+/// Returns why this node cannot run grains with synchronous replication, as the end of a sentence about the node.
+pub(super) fn obstacle(local: &LocalNode) -> Option<String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let why = if !cfg!(target_os = "linux") {
+        "does not run Linux, which `mode: sync` needs"
+    } else if matches!(local.host.datasets, AnyDatasets::Dir(_)) {
+        "stores grains in directories, but `mode: sync` needs ZFS"
+    } else if matches!(local.host.net, AnyNet::Host(_))
+        && find_program("iptables".as_ref(), &path).is_none()
+    {
+        "needs iptables for `mode: sync`: run `apt install iptables` there"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
+
 async fn open_queue(local: &LocalNode) -> Result<(), String> {
-    if matches!(local.host.datasets, AnyDatasets::Dir(_)) {
-        return Err("it stores grains in directories, and `mode: sync` needs ZFS".to_owned());
+    if let Some(why) = obstacle(local) {
+        return Err(why);
     }
     if !matches!(local.host.net, AnyNet::Off) {
         let opened = local.agent.gates().read_packets(local.agent.news.clone());
-        opened.map_err(|error| format!("its kernel has no free NFQUEUE: {error}"))?;
+        opened.map_err(|error| {
+            format!("cannot hold packets, because its kernel has no free NFQUEUE: {error}")
+        })?;
     }
-    local.host.net.add_queue_rules().await.map_err(|error| chain(&error))
+    local
+        .host
+        .net
+        .add_queue_rules()
+        .await
+        .map_err(|error| format!("cannot hold packets: {}", chain(&error)))
 }
 
 /// Begins to watch the writes of a running grain. Until then, each of its answers waits for a round.

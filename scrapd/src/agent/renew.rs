@@ -277,6 +277,7 @@ async fn renew_once(
         network,
         runtime: local.host.runtime.problem(),
         apps: crate::grains::apps::problem(),
+        sync: super::gates::obstacle(local),
         limits: local.host.runtime.limits_error(),
         previous_run_end,
         orphans: Some(orphans),

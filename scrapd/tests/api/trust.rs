@@ -55,6 +55,7 @@ async fn node_can_only_send_its_own_reports() {
         runtime: None,
         limits: None,
         apps: None,
+        sync: None,
         previous_run_end: None,
         orphans: None,
         full: true,

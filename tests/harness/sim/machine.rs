@@ -348,6 +348,7 @@ impl SimMachine {
             runtime: None,
             limits: None,
             apps: None,
+            sync: None,
             previous_run_end: self.previous_run_end,
             orphans: Some(self.orphans.keys().copied().collect()),
             full: true,

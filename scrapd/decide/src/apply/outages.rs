@@ -4,15 +4,18 @@
 
 use std::sync::Arc;
 
+use scrap_schema::api::SyncStatus;
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::operation::Loss;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::change::StateChange;
 use crate::cluster::{Cluster, Grain, Key, Liveness, Outage, OutageHistory, Outcome, Stage};
+use crate::pace::LONG_PAUSE;
 
 /// Records the outages of the grains that a node runs or has run. Ignores other grains.
 pub(super) fn record(
@@ -43,7 +46,7 @@ pub(super) fn follow(change: &mut StateChange<'_>, command: &Command) {
         return;
     }
     let mut grains = change.changed_grains();
-    if change.changed_rows.iter().any(|key| matches!(key, Key::Node(_))) {
+    if change.changed_rows.iter().any(|key| matches!(key, Key::Node(_) | Key::Policy(_))) {
         // This also begins the records when the last member has been upgraded.
         grains.extend(change.cluster.grains.keys());
         grains.sort();
@@ -85,7 +88,7 @@ fn advance(
     if let Command::AssignGrain { grain: id, cause: AssignCause::Failover { loss }, .. } = command
         && *id == grain.id
     {
-        open.loss = open.loss + Span::from_ms(loss.as_ref().map_or(0, |loss| loss.window_ms));
+        open.loss = open.loss + Span::from_ms(loss.as_ref().map_or(0, Loss::acknowledged_ms));
         if !open.is_stop() {
             open.cause = OutageCause::Failover;
         }
@@ -116,6 +119,11 @@ fn present_outage(cluster: &Cluster, grain: &Grain, now: Timestamp) -> Option<Ou
             return outage(*last_contact, OutageCause::NodeShutdown);
         }
         Some(Liveness::Online | Liveness::Joining) | None => (),
+    }
+    if cluster.sync_status(grain) == Some(SyncStatus::Silent) {
+        // The owner reports it in its first round after the timeout.
+        let waited = cluster.policy_of(grain).replicate.sync_timeout() + LONG_PAUSE;
+        return outage(now - waited, OutageCause::NoCopy);
     }
     match grain.stage {
         Stage::Restarting { .. } => outage(now, OutageCause::Restart),

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::resolution;
 use crate::cluster::Cluster;
 use crate::host::{ActionLock, HostFacts, RunFacts, StopReason};
+use crate::pace::LONG_PAUSE;
 
 /// Maximum number of outages in one log entry.
 pub(super) const REPORTS_MAX: usize = 200;
@@ -180,7 +181,11 @@ impl OutageTracker {
         let mut ended = Vec::new();
         for (id, watch) in &self.grains {
             let limit = cluster.grains.get(id).and_then(|grain| resolution(cluster, grain));
-            if limit.is_some_and(|limit| now.since(begin) > limit + UNOBSERVED_MAX) {
+            // No packet of a synchronous grain leaves without the daemon.
+            let is_sync =
+                cluster.grains.get(id).is_some_and(|it| cluster.sync_status(it).is_some());
+            let slack = if is_sync { LONG_PAUSE } else { UNOBSERVED_MAX };
+            if limit.is_some_and(|limit| now.since(begin) > limit + slack) {
                 let (end, cause) = (Some(now), OutageCause::Unknown);
                 let unobserved = OutageReport { grain: *id, epoch: watch.epoch, begin, end, cause };
                 ended.extend(watch.down.is_none().then_some(unobserved));

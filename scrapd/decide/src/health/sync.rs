@@ -5,7 +5,8 @@ use scrap_schema::codes::{Finding, FindingCode};
 
 use super::input::ViewInput;
 use super::text::subjects;
-use crate::cluster::Grain;
+use crate::cluster::{Cluster, Grain};
+use crate::refusal::Refusal;
 
 /// Returns the view of the synchronous replication of a grain, if it has one.
 #[must_use]
@@ -33,4 +34,21 @@ pub(super) fn reason(input: &ViewInput<'_>, grain: &Grain, state: GrainState) ->
     };
     let message = input.cluster.describe_sync(grain);
     Some(Finding::new(code, subjects("grains", [&grain.name]), message).since(since))
+}
+
+/// Refuses a change that makes the policy of a grain synchronous while its owner cannot hold its answers. `after` is the
+/// state with the change. A new grain is only placed on a node that can.
+#[must_use]
+pub fn sync_refusal(input: &ViewInput<'_>, after: &Cluster) -> Option<Refusal> {
+    let is_sync = |cluster: &Cluster, grain: &Grain| cluster.policy_of(grain).replicate.is_sync();
+    after.grains.values().filter(|grain| is_sync(after, grain)).find_map(|grain| {
+        let before = input.cluster.grains.get(&grain.id).filter(|it| !is_sync(input.cluster, it))?;
+        let owner = before.owner?;
+        let why = input.observed.nodes.get(&owner)?.sync.as_ref()?;
+        let (name, owner) = (&grain.name, input.node_label(owner));
+        Some(Refusal::Impossible {
+            why: format!("grain `{name}` cannot be synchronous on node {owner}, which {why}"),
+            hint: format!("keep its present policy, or first move it to a node that can: scrapctl migrate {name} --to NODE"),
+        })
+    })
 }

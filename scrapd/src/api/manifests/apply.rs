@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::cluster::{Cluster, Outcome, SecretState};
-use scrap_decide::health::apply_notes;
+use scrap_decide::health::{apply_notes, sync_refusal};
 use scrap_decide::preview;
 use scrap_decide::refusal::Refusal;
 use scrap_host::os::clock;
@@ -58,8 +58,12 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     let items: Vec<ApplyItem> = manifests.into_iter().map(to_apply_item).collect();
     let keep_until = clock::wall() + TRASH_KEPT;
     let command = Command::Apply { items: items.clone(), prune, keep_until, unchanged_after };
+    let (after, expected) = dry_run(&before, command.clone());
+    if let Some(refusal) = api.with_view_input(|input| sync_refusal(input, &after)) {
+        return Err(refused(refusal));
+    }
     let (index, mut results) = if dry {
-        dry_run(&before, command)?.map_err(refused)?
+        (before.index, apply_results(expected.map_err(refused)?)?)
     } else {
         let outcome = api.try_propose(&request, command).await?;
         let outcome = outcome.map_err(refused)?;
@@ -115,11 +119,8 @@ fn to_apply_item(manifest: Manifest) -> ApplyItem {
     }
 }
 
-/// Applies the set to a copy of the state.
-fn dry_run(
-    before: &Cluster,
-    command: Command,
-) -> ApiResult<Result<(u64, Vec<ApplyResult>), Refusal>> {
+/// Applies the set to a copy of the state, and returns this copy.
+fn dry_run(before: &Cluster, command: Command) -> (Cluster, Result<Outcome, Refusal>) {
     let mut copy = before.clone();
     // `scrapctl` stores the secret of an application only when it really applies the manifest.
     let items = if let Command::Apply { items, .. } = &command { items.as_slice() } else { &[] };
@@ -134,10 +135,7 @@ fn dry_run(
     let proposal = Proposal::own(clock::wall(), command);
     let next = copy.index.saturating_add(1);
     let outcome = scrap_decide::apply::apply(&mut copy, next, &proposal).outcome;
-    Ok(match outcome {
-        Ok(outcome) => Ok((before.index, apply_results(outcome)?)),
-        Err(refusal) => Err(refusal),
-    })
+    (copy, outcome)
 }
 
 fn apply_results(outcome: Outcome) -> ApiResult<Vec<ApplyResult>> {

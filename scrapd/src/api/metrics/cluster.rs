@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use scrap_decide::health::{ClusterStatus, ViewInput, blocked_failover, cluster_status};
 use scrap_schema::api::{ClusterHealth, CopyView, FailoverView, GrainState, GrainView};
 use scrap_schema::codes::ConditionType;
+use scrap_schema::operation::Loss;
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
 
@@ -154,7 +155,7 @@ fn add_failovers(metrics: &mut Exposition, grains: &[GrainView]) {
     let at = last(|failover| unix_time(failover.at));
     let help = "When the last failover of the grain happened";
     metrics.add("scrap_failover_last_timestamp_seconds", Gauge, help, at);
-    let loss = last(|failover| seconds(failover.loss.as_ref().map_or(0, |loss| loss.window_ms)));
+    let loss = last(|failover| seconds(failover.loss.as_ref().map_or(0, Loss::acknowledged_ms)));
     let help = "Upper limit of what the last failover of the grain has lost";
     metrics.add("scrap_failover_data_loss_seconds", Gauge, help, loss);
 }

@@ -7,6 +7,7 @@ use scrap_decide::health::shutdown_waits_for;
 use scrap_decide::health::{ViewInput, node_state};
 use scrap_decide::place::loads;
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::manifest::{API_VERSION, Manifest, ManifestKind, Metadata};
 use scrap_schema::unit::Span;
@@ -56,6 +57,8 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         pool: report.and_then(|report| report.pool.clone()),
         network: report.map(|report| report.network.clone()).unwrap_or_default(),
         runtime: report.and_then(|report| report.runtime.clone()),
+        can_sync: input.cluster.all_run(Feature::Synchronous.since())
+            && report.is_some_and(|report| report.sync.is_none()),
         reserved: GrainUsage {
             cpu: load.cpu,
             memory: load.memory,

@@ -219,6 +219,7 @@ impl Fixture {
             runtime: None,
             limits: None,
             apps: None,
+            sync: None,
             previous_run_end: None,
             orphans: None,
             full: true,
