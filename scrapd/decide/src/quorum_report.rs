@@ -1,22 +1,15 @@
-//! Describes which voters are needed for changes, and the effects of losing one more node.
+//! Describes which voters are needed for changes, and the effects of losing one more voter.
 //!
-//! **Invariant:** the predicted effects on grains come from `fail_over`, which also makes the real decision.
+//! **Invariant:** a voter counts as answering only while its lease is renewed.
+//!
+//! **Never:** predict what happens to single grains. `forecast` does that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
-use scrap_schema::id::{Name, NodeId};
-use scrap_schema::time::Now;
-use scrap_schema::unit::Span;
+use scrap_schema::id::NodeId;
 
-use crate::cluster::{Cluster, Grain, LEASE_VOTERS, Liveness};
-use crate::fail_over;
-use crate::leader_plan::{BlockedReason, PlannerInput};
-use crate::observed::Observed;
-use crate::place::{Loads, can_run};
-
-/// Maximum number of names in one sentence.
-const NAMES_SHOWN: usize = 3;
+use crate::cluster::{Cluster, LEASE_VOTERS};
 
 /// The voters of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,130 +94,6 @@ fn stop_warning(leased: usize, now: bool) -> String {
     let verb = if leased == 1 { one } else { many };
     let still = if now { " stopped" } else { "" };
     format!("; {grains} {verb}{still}, the others continue")
-}
-
-/// The effects if a node failed now.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeLossImpact {
-    /// Whether the other nodes could still commit changes.
-    pub control: bool,
-    /// Grains of the node that would start elsewhere automatically.
-    pub follow: Vec<Name>,
-    /// Grains of the node that have a copy elsewhere and would wait for an operator.
-    pub wait: Vec<Name>,
-    /// Grains of the node that would be down until it is back.
-    pub down: Vec<Name>,
-    /// Grains of other nodes that would stop, because their lease could not be renewed.
-    pub stop: Vec<Name>,
-}
-
-/// Returns the effects of a failure for each node that is online now.
-#[must_use]
-pub fn if_lost(
-    cluster: &Cluster,
-    observed: &Observed,
-    voters: &BTreeSet<NodeId>,
-    now: Now,
-) -> BTreeMap<NodeId, NodeLossImpact> {
-    let quorum = Quorum::of(cluster, voters);
-    let mut loads = Loads::of(cluster, observed, None);
-    let mut without = cluster.clone();
-    // The delay of a policy does not change the result.
-    without.policies.values_mut().for_each(|policy| policy.policy.failover.after = Span::ZERO);
-    let mut found = BTreeMap::new();
-    for node in cluster.nodes.values().filter(|node| node.liveness.is_online()) {
-        let votes = usize::from(voters.contains(&node.id));
-        let left = Quorum { answering: quorum.answering.saturating_sub(votes), ..quorum };
-        let mut lost = NodeLossImpact { control: left.holds(), ..NodeLossImpact::default() };
-        set_liveness(&mut without, node.id, Liveness::Fenced { last_contact: now.wall });
-        let view = PlannerInput { cluster: &without, observed, now };
-        for grain in without.grains.values().filter(|grain| grain.should_run()) {
-            classify_grain(view, grain, node.id, &mut loads, &mut lost);
-        }
-        set_liveness(&mut without, node.id, node.liveness.clone());
-        found.insert(node.id, lost);
-    }
-    found
-}
-
-/// Adds one grain to the list to which it belongs.
-fn classify_grain(
-    view: PlannerInput<'_>,
-    grain: &Grain,
-    lost: NodeId,
-    loads: &mut Loads,
-    into: &mut NodeLossImpact,
-) {
-    let Some(owner) = grain.owner else { return };
-    if owner != lost {
-        let leased = grain.armed || view.cluster.needs_lease(grain);
-        if !into.control && leased && view.is_online(owner) {
-            into.stop.push(grain.name.clone());
-        }
-        return;
-    }
-    let place = match fail_over::choose(view, grain, owner, loads) {
-        Ok(_) if into.control => &mut into.follow,
-        Ok(_) => &mut into.down,
-        Err(reason) if into.control && needs_operator(&reason) && has_copy(view, grain) => {
-            &mut into.wait
-        }
-        Err(_) => &mut into.down,
-    };
-    place.push(grain.name.clone());
-}
-
-/// Returns whether a reachable node with a copy can run the grain.
-fn has_copy(view: PlannerInput<'_>, grain: &Grain) -> bool {
-    grain.standbys.iter().any(|node| view.is_online(*node) && can_run(view.cluster, grain, *node))
-}
-
-fn needs_operator(reason: &BlockedReason) -> bool {
-    matches!(
-        reason,
-        BlockedReason::NeedsOperatorConfirmation { .. }
-            | BlockedReason::ManualPolicy { .. }
-            | BlockedReason::StoppedThere { .. }
-            | BlockedReason::LossTooLarge { .. }
-            | BlockedReason::TooManyNodesSilent { .. }
-    )
-}
-
-fn set_liveness(cluster: &mut Cluster, node: NodeId, liveness: Liveness) {
-    if let Some(node) = cluster.nodes.get_mut(&node) {
-        node.liveness = liveness;
-    }
-}
-
-impl fmt::Display for NodeLossImpact {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.control {
-            true => "the quorum is kept",
-            false => "the quorum is lost until it returns",
-        })?;
-        let parts = [
-            (&self.follow, "fails over automatically", "fail over automatically"),
-            (&self.wait, "waits for an operator", "wait for an operator"),
-            (&self.down, "is down until it returns", "are down until it returns"),
-            (&self.stop, "stops when its lease expires", "stop when their leases expire"),
-        ];
-        for (names, one, many) in parts {
-            match names.as_slice() {
-                [] => (),
-                [only] => write!(f, "; {only} {one}")?,
-                all => write!(f, "; {} {many}", join_names(all))?,
-            }
-        }
-        Ok(())
-    }
-}
-
-fn join_names(names: &[Name]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMES_SHOWN).map(Name::as_str).collect();
-    match names.len().saturating_sub(NAMES_SHOWN) {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
 }
 
 /// Returns how an operator could reduce the effects of a failure, if that is possible.

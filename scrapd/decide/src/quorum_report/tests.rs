@@ -8,8 +8,9 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 
-use super::{Quorum, advice, if_lost};
+use super::{Quorum, advice};
 use crate::fixture::{TestCluster, WEB, copy};
+use crate::forecast::{Failure, ForecastInput, forecast};
 
 const MAIL: GrainId = GrainId(2);
 const BLOG: GrainId = GrainId(3);
@@ -51,8 +52,11 @@ fn check(mut world: TestCluster, voters: u64, expected: Expect) {
     let quorum = Quorum::of(&world.cluster, &voters);
     let leased = world.cluster.grains.values().filter(|it| it.armed).count();
     let mut text = format!("{quorum}\n{}\n", quorum.next_loss(leased));
-    for (node, lost) in if_lost(&world.cluster, &world.observed, &voters, world.now) {
-        writeln!(text, "{}: {lost}", world.cluster.node_name(node)).unwrap();
+    let TestCluster { cluster, observed, now, .. } = &world;
+    let input = ForecastInput { cluster, observed, voters: &voters, now: *now };
+    for node in cluster.nodes.values().filter(|node| node.liveness.is_online()) {
+        let summary = forecast(input, Failure::Node(node.name.clone())).summary();
+        writeln!(text, "{}: {summary}", node.name).unwrap();
     }
     text.extend(advice(&world.cluster, &voters).map(|advice| format!("hint: {advice}\n")));
     expected.assert_eq(&text);
@@ -113,8 +117,8 @@ fn quorum_report_describes_two_nodes_with_failed_witness() {
         expect![[r#"
         2 of 3 voters are online, 2 are needed
         if one more voter fails, the cluster rejects changes until it returns; 3 grains with a lease stop, the others continue
-        n1: the quorum is lost until it returns; web is down until it returns; mail, blog stop when their leases expire
-        n2: the quorum is lost until it returns; mail, blog are down until it returns; web stops when its lease expires
+        n1: the quorum is lost until it returns; web is down until it returns; blog, mail stop when their leases expire
+        n2: the quorum is lost until it returns; blog, mail are down until it returns; web stops when its lease expires
         hint: bring n3 back; if it is lost permanently, remove it with `scrapctl node rm n3` and let another machine join
     "#]],
     );
