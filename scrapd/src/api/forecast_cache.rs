@@ -1,0 +1,23 @@
+//! The last forecasts of all failures, which requests share. Contains no logic.
+
+use std::sync::{Arc, Mutex};
+
+use scrap_decide::forecast::Forecast;
+use scrap_schema::time::BootTime;
+
+/// The last result, and the turn of the next calculation.
+#[derive(Default)]
+pub(super) struct ForecastCache {
+    /// Held during a calculation.
+    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
+    pub(super) last: Mutex<Option<Calculated>>,
+}
+
+/// The forecasts of all failures, the worst one first.
+#[derive(Clone)]
+pub(super) struct Calculated {
+    pub(super) forecasts: Arc<[Forecast]>,
+    /// When the leadership began in which they were calculated.
+    pub(super) leads_since: BootTime,
+    pub(super) expires: BootTime,
+}

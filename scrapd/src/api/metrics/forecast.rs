@@ -1,0 +1,20 @@
+//! The metrics about the loss of each node and each zone, which only the leader has. Pure.
+
+use scrap_decide::forecast::Forecast;
+
+use super::exposition::MetricType::Gauge;
+use super::exposition::{Exposition, sample};
+
+/// Adds the metrics of the forecasts.
+pub(super) fn add(metrics: &mut Exposition, forecasts: &[Forecast]) {
+    let samples = |value: fn(&Forecast) -> usize| {
+        forecasts.iter().map(move |forecast| {
+            let (kind, name) = forecast.failure.kind_and_name();
+            sample([("kind", kind), ("name", name)], value(forecast))
+        })
+    };
+    let help = "Grains that would not run again automatically if this node or zone were lost";
+    metrics.add("scrap_forecast_grains_down", Gauge, help, samples(Forecast::grains_down));
+    let help = "Grains whose policy would be broken if this node or zone were lost";
+    metrics.add("scrap_forecast_broken_policies", Gauge, help, samples(Forecast::broken_policies));
+}
