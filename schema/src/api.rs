@@ -24,6 +24,7 @@ use crate::unit::Bytes;
 mod backups;
 mod bodies;
 mod file_mode;
+mod forecast;
 mod grains;
 mod images;
 mod join;
@@ -51,6 +52,10 @@ pub use bodies::{
 };
 
 pub use file_mode::{PACKED_FILE, file_mode, file_type};
+pub use forecast::{
+    FailureView, ForecastOutcome, ForecastStart, ForecastView, GrainForecastView, MoveView,
+    RebalanceView,
+};
 pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
 };

@@ -5,6 +5,7 @@ mod app;
 mod backup;
 mod cluster;
 mod context;
+mod forecast;
 mod grain;
 mod object;
 mod operation;
@@ -23,6 +24,7 @@ pub(crate) use app::*;
 pub(crate) use backup::*;
 pub(crate) use cluster::*;
 pub(crate) use context::*;
+pub(crate) use forecast::*;
 pub(crate) use grain::*;
 pub(crate) use object::*;
 pub(crate) use operation::*;
@@ -239,6 +241,10 @@ pub(crate) enum ScrapctlCommand {
     Migrate(MigrateArgs),
     /// Start a grain from a copy on another node because its own node has failed
     Failover(FailoverArgs),
+    /// Show what the loss of a node or a zone would do to each grain
+    Forecast(ForecastArgs),
+    /// Move grains back to their preferred nodes, and even out the usage of the nodes
+    Rebalance(RebalanceArgs),
     /// Take a named snapshot
     Snapshot(SnapshotArgs),
     /// List the snapshots of a grain, also the automatic ones
@@ -327,6 +333,7 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Get(_)
             | ScrapctlCommand::Services(_)
             | ScrapctlCommand::Place(_)
+            | ScrapctlCommand::Forecast(_)
             | ScrapctlCommand::Snapshots(_)
             | ScrapctlCommand::Top(_)
             | ScrapctlCommand::Cluster(ClusterArgs { command: None })

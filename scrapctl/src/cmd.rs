@@ -12,6 +12,7 @@ mod context;
 pub(crate) mod event;
 pub(crate) mod exec;
 pub(crate) mod files;
+mod forecast;
 pub(crate) mod forward;
 pub(crate) mod grain;
 pub(crate) mod grain_content;
@@ -195,6 +196,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Place(args) => grain::place(ctx, &args).await,
         ScrapctlCommand::Migrate(args) => grain::migrate(ctx, args).await,
         ScrapctlCommand::Failover(args) => grain::failover(ctx, args).await,
+        ScrapctlCommand::Forecast(args) => forecast::forecast(ctx, &args).await,
+        ScrapctlCommand::Rebalance(args) => forecast::rebalance(ctx, &args).await,
         ScrapctlCommand::Snapshot(args) => grain_content::snapshot(ctx, args).await,
         ScrapctlCommand::Snapshots(args) => snapshots::ls(ctx, &args).await,
         ScrapctlCommand::Files(args) => snapshots::files(ctx, &args).await,

@@ -7,6 +7,7 @@ pub(crate) mod backups;
 pub(crate) mod changes;
 pub(crate) mod events;
 pub(crate) mod failure;
+pub(crate) mod forecast;
 pub(crate) mod grains;
 pub(crate) mod grid;
 pub(crate) mod log_times;

@@ -5,6 +5,8 @@
 mod fake;
 #[path = "cli/files.rs"]
 mod files;
+#[path = "cli/forecast.rs"]
+mod forecast;
 #[path = "cli/health.rs"]
 mod health;
 #[path = "cli/hints.rs"]

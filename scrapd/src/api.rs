@@ -20,6 +20,8 @@ mod cluster;
 mod daemon;
 mod error;
 mod events;
+mod forecast;
+mod forecast_cache;
 mod grains;
 mod images;
 mod input;
@@ -77,7 +79,7 @@ pub(crate) fn not_ready(consensus: &Consensus, why: &str) -> Router {
 
 /// Returns the router of the whole API.
 pub fn routes(daemon: Arc<Daemon>) -> Router {
-    let api = Api { daemon };
+    let api = Api { daemon, forecasts: Arc::default() };
     let (router, _) = local_routes().merge(leader_routes()).split_for_parts();
     router
         .fallback(server::request_log::not_found)
@@ -173,6 +175,8 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(cluster::arm::disarm))
         .add(ADMIN, routes!(cluster::arm::arm))
         .add(VIEWER, routes!(cluster::quorum))
+        .add(VIEWER, routes!(forecast::forecast))
+        .add(VIEWER, routes!(forecast::rebalance))
         .add(VIEWER, routes!(cluster::orphans))
         .add(VIEWER, routes!(cluster::orphan))
         .add(OPERATOR, routes!(orphans::fork))

@@ -9,6 +9,7 @@ mod connection_flood;
 mod demo;
 mod fail_over;
 mod files;
+mod forecast;
 mod harness;
 mod idle;
 mod leader;

@@ -87,6 +87,7 @@ code_list! {
         }
         Info {
             TooFewVoters: "Automatic failover needs more voters." => "add a node; a witness is enough",
+            FailoverAtRisk: "The loss of a node or a zone would break the policy of a grain." => "scrapctl forecast",
             GrainInMaintenance: "Failed health checks do not restart a grain.",
             NoCopiesWanted: "The policy of grains requires no copies.",
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",

@@ -5,8 +5,8 @@
 //! - [`plan_node::plan_node`] decides for one node.
 //! - [`check::check_invariants`] finds contradictions in the state.
 //!
-//! No other module uses `plan_cluster` and `plan_node`. Below them are the planners and `apply`, then the types of the
-//! plans, and at the bottom the replicated state.
+//! No other module uses `plan_node`, and only `forecast` uses `plan_cluster`. Below them are the planners and `apply`,
+//! then the types of the plans, and at the bottom the replicated state.
 //!
 //! Time is an argument, order is part of the output, and a refusal or a wait is a value with a reason.
 //!
@@ -28,6 +28,7 @@ pub mod apply;
 pub mod backup;
 pub mod check;
 pub mod cluster;
+pub mod forecast;
 pub mod freshness;
 pub mod grain_network;
 pub mod health;
@@ -44,6 +45,7 @@ pub mod power;
 pub mod preview;
 pub mod proposal_policy;
 pub mod quorum_report;
+pub mod rebalance;
 pub mod refusal;
 pub mod replicate;
 pub mod snapshot_choice;

@@ -9,7 +9,7 @@ use scrap_schema::problem::Code;
 use super::error::{ApiError, ApiResult};
 use super::input::{Head, Named};
 use super::state::{Api, json_response};
-use super::view;
+use super::{forecast, view};
 
 /// Describes the node that handles the request: its version, its name and its cluster.
 #[utoipa::path(get, path = "/v1", tag = "cluster",
@@ -41,11 +41,12 @@ fn not_formed() -> ApiError {
     responses((status = 200, description = "Health with its reasons", body = ClusterView)))]
 pub(super) async fn cluster(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
-    show(&api)
+    show(&api).await
 }
 
-pub(super) fn show(api: &Api) -> ApiResult {
-    api.respond(|input| view::cluster(input).ok_or_else(not_formed))
+pub(super) async fn show(api: &Api) -> ApiResult {
+    let forecasts = forecast::recent(api).await;
+    api.respond(|input| view::cluster(input, &forecasts).ok_or_else(not_formed))
 }
 
 /// Returns the members of the consensus, and the effect of losing one more.
@@ -58,7 +59,8 @@ pub(super) async fn quorum(api: Api, head: Head) -> ApiResult {
         changing: consensus.members().joint,
         behind: consensus.missing_entries(),
     };
-    api.respond(|input| view::quorum(input, &part).ok_or_else(not_formed))
+    let forecasts = forecast::recent(&api).await;
+    api.respond(|input| view::quorum(input, &part, &forecasts).ok_or_else(not_formed))
 }
 
 /// Returns a hash of the replicated state of the node that handles the request.

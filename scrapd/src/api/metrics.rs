@@ -4,6 +4,7 @@
 mod backups;
 mod cluster;
 mod exposition;
+mod forecast;
 mod node;
 
 use axum::extract::State;
@@ -25,10 +26,12 @@ pub(super) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
     head.query(&[])?;
     let mut metrics = Exposition::default();
     node::add(&mut metrics, &api.daemon, api.node_name().as_str());
+    let forecasts = super::forecast::recent(&api).await;
     api.with_view_input(|input| {
         // A leader without a majority does not receive the reports of the other nodes.
         if input.raft.leader == Some(api.daemon.me) {
             cluster::add(&mut metrics, input);
+            forecast::add(&mut metrics, &forecasts);
         }
     });
     let mut response = metrics.into_text().into_response();

@@ -18,12 +18,14 @@ use serde::Serialize;
 
 use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
+use super::forecast_cache::ForecastCache;
 use super::view::{self, RaftStatus, ViewInput};
 
 /// The state of every handler.
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) daemon: Arc<Daemon>,
+    pub(super) forecasts: Arc<ForecastCache>,
 }
 
 impl FromRequestParts<Api> for Api {

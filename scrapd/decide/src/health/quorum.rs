@@ -1,17 +1,14 @@
 //! Returns the state of the voters, and the effect of losing one more. [`crate::quorum_report`] contains the sentences
 //! about the next failure.
 
-use std::collections::BTreeMap;
-
 use scrap_schema::codes::{Finding, FindingCode};
-use scrap_schema::id::NodeId;
 use scrap_schema::spec::FailoverMode;
 
 use super::input::ViewInput;
 use super::text::count;
 use super::{child_datasets, copies, maintenance};
 use crate::cluster::Grain;
-use crate::quorum_report::{NodeLossImpact, Quorum, advice, if_lost, voters_missing_for_failover};
+use crate::quorum_report::{Quorum, advice, voters_missing_for_failover};
 
 /// The state of the voters, as far as one node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,8 +23,6 @@ pub struct QuorumStatus {
     pub next_loss: String,
     /// How an operator could reduce the effects of a failure.
     pub hint: Option<String>,
-    /// Effect of losing each online node. Empty unless the node leads.
-    pub if_lost: BTreeMap<NodeId, NodeLossImpact>,
 }
 
 /// Returns the state of the voters.
@@ -51,11 +46,6 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
         needed: quorum.needed(),
         next_loss,
         hint: known.then(|| advice(input.cluster, voters)).flatten(),
-        // Only the leader has the reports that this needs.
-        if_lost: match input.raft.leads {
-            true => if_lost(input.cluster, input.observed, voters, input.now),
-            false => BTreeMap::new(),
-        },
     }
 }
 

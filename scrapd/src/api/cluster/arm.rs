@@ -25,7 +25,7 @@ pub(crate) async fn disarm(api: Api, request: ApiRequest) -> ApiResult {
     let (node, by) = (scope(&api, node.as_ref())?, person_name(by.as_deref())?);
     let until = r#for.map(|span| clock::wall() + span);
     api.propose(&request, Command::Disarm { node, until, by }).await?;
-    cluster::show(&api)
+    cluster::show(&api).await
 }
 
 /// Arms the cluster or a node again. Its grains fail over automatically when `arming` of the cluster is empty.
@@ -37,7 +37,7 @@ pub(crate) async fn arm(api: Api, request: ApiRequest) -> ApiResult {
     let ArmBody { node, by } = request.json_or_default()?;
     let (node, by) = (scope(&api, node.as_ref())?, person_name(by.as_deref())?);
     api.propose(&request, Command::Arm { node, by: Some(by) }).await?;
-    cluster::show(&api)
+    cluster::show(&api).await
 }
 
 fn scope(api: &Api, node: Option<&Name>) -> ApiResult<Option<NodeId>> {

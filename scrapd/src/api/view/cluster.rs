@@ -1,5 +1,6 @@
 //! The view of the cluster. Pure.
 
+use scrap_decide::forecast::{self, Forecast};
 use scrap_decide::health::{self, ViewInput};
 use scrap_schema::api::{ClusterView, WaitingView};
 use scrap_schema::codes::Finding;
@@ -8,11 +9,12 @@ use scrap_schema::unit::Span;
 use super::blocked::blocked;
 
 /// Returns the view of the cluster, or `None` before it is formed.
-pub(crate) fn cluster(input: &ViewInput<'_>) -> Option<ClusterView> {
+pub(crate) fn cluster(input: &ViewInput<'_>, forecasts: &[Forecast]) -> Option<ClusterView> {
     let identity = input.cluster.identity.as_ref()?;
     let status = health::cluster_status(input);
     let (worst_lag, worst_lag_grain) = status.worst_lag.unzip();
-    let notices = health::notices(input);
+    let mut notices = health::notices(input);
+    notices.extend(forecast::finding(forecasts, status.reasons.iter().chain(&notices)));
     let sentences = |all: &[Finding]| all.iter().map(|it| it.message.clone()).collect();
     Some(ClusterView {
         name: identity.name.clone(),

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::cluster::Node;
+use scrap_decide::forecast::{Failure, Forecast};
 use scrap_decide::health::{self, ViewInput};
-use scrap_decide::quorum_report::NodeLossImpact;
 use scrap_schema::api::{MemberView, QuorumView, missing_upgrades};
 use scrap_schema::id::NodeId;
 
@@ -21,12 +21,16 @@ pub(crate) struct MembershipProgress {
 }
 
 /// Returns the view of the quorum, or `None` before the cluster is formed.
-pub(crate) fn quorum(input: &ViewInput<'_>, part: &MembershipProgress) -> Option<QuorumView> {
+pub(crate) fn quorum(
+    input: &ViewInput<'_>,
+    part: &MembershipProgress,
+    forecasts: &[Forecast],
+) -> Option<QuorumView> {
     let identity = input.cluster.identity.as_ref()?;
     let status = health::quorum_status(input);
     let nodes = input.cluster.nodes.values();
     let mut members: Vec<MemberView> =
-        nodes.map(|node| member(input, part, node, &status.if_lost)).collect();
+        nodes.map(|node| member(input, part, node, forecasts)).collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
     let versions = input.cluster.members().map(|it| (it.name.clone(), it.facts.version.clone()));
     Some(QuorumView {
@@ -49,8 +53,10 @@ fn member(
     input: &ViewInput<'_>,
     part: &MembershipProgress,
     node: &Node,
-    lost: &BTreeMap<NodeId, NodeLossImpact>,
+    forecasts: &[Forecast],
 ) -> MemberView {
+    let failure = Failure::Node(node.name.clone());
+    let lost = forecasts.iter().find(|it| it.failure == failure && node.liveness.is_online());
     MemberView {
         name: node.name.clone(),
         role: node.role,
@@ -60,7 +66,7 @@ fn member(
             false => node::raft(input, node.id).to_owned(),
         },
         behind: part.behind.get(&node.id).copied(),
-        if_lost: lost.get(&node.id).map(ToString::to_string),
+        if_lost: lost.map(Forecast::summary),
         version: Some(node.facts.version.clone()),
     }
 }

@@ -217,13 +217,13 @@ fn fenced_node_was_last_seen_at_its_last_renewal() {
 #[test]
 fn cluster_view_has_the_health_of_the_cluster() {
     let mut input = Fixture::with_web();
-    let view = input.with_view_input(cluster).unwrap();
+    let view = input.with_view_input(|input| super::cluster(input, &[])).unwrap();
     assert_eq!((view.health, view.reasons.len()), (ClusterHealth::Healthy, 0));
     assert_eq!((view.nodes_online, view.grains_running), (Some(3), Some(1)));
     assert_eq!((view.nodes, view.grains_wanted, view.grains), (3, 1, 1));
     assert_eq!((view.worst_lag_ms, view.worst_lag_grain), (Some(200), "web".parse().ok()));
     input.raft.leader = None;
-    let view = input.with_view_input(cluster).unwrap();
+    let view = input.with_view_input(|input| super::cluster(input, &[])).unwrap();
     assert_eq!((view.health, view.reasons.len()), (ClusterHealth::Critical, 1));
     assert_eq!((view.nodes_online, view.grains_running), (None, None));
 }
@@ -236,5 +236,8 @@ fn views_contain_blocked_work() {
     let waiting = input.with_view_input(|sight| grain(sight, input.web())).status.waiting.unwrap();
     assert_eq!(waiting.subject, "grain web");
     assert_eq!(waiting.reason, "its owner, node n1, is not online");
-    assert_eq!(input.with_view_input(cluster).unwrap().waiting, [waiting]);
+    assert_eq!(
+        input.with_view_input(|input| super::cluster(input, &[])).unwrap().waiting,
+        [waiting]
+    );
 }

@@ -1,7 +1,7 @@
 //! Tests of clusters in which some nodes can only store the copies of a grain: the choice of copies, failovers and
 //! messages.
 
-use scrap_schema::api::ClusterHealth;
+use scrap_schema::api::{ClusterHealth, ForecastOutcome};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId, TemplateId};
 use scrap_schema::node::{NodeRole, RuntimeKind};
@@ -10,11 +10,11 @@ use scrap_schema::spec::FailoverMode;
 
 use super::world::{Fixture, copy, running};
 use crate::fixture::{self, WEB, add_template, text};
+use crate::forecast::{Failure, ForecastInput, forecast};
 use crate::leader_plan::{PlannerInput, place_hint};
 use crate::place::stores_only;
 use crate::plan_cluster::plan_cluster;
 use crate::proposal_policy::require_platform;
-use crate::quorum_report::if_lost;
 use crate::refusal::Refusal;
 
 /// Returns a cluster whose Linux grain runs on n1. `kinds` has a letter for each of n2 and n3: `l` for Linux, `f` for
@@ -142,9 +142,10 @@ fn grain_with_stored_copies_is_down_if_its_node_is_lost() {
         let policies = world.state.cluster.policies.values_mut();
         policies.for_each(|it| it.policy.failover.mode = FailoverMode::Manual);
         let fixture::TestCluster { cluster, observed, now, .. } = &world.state;
-        let impact = &if_lost(cluster, observed, &world.raft.voters, *now)[&NodeId(1)];
-        assert_eq!(impact.wait.len(), usize::from(has_successor), "{kinds}: {impact}");
-        assert_eq!(impact.down.len(), usize::from(!has_successor), "{kinds}: {impact}");
+        let input = ForecastInput { cluster, observed, voters: &world.raft.voters, now: *now };
+        let outcome = forecast(input, Failure::Node("n1".parse().unwrap())).grains[0].outcome;
+        let expected = if has_successor { ForecastOutcome::Waits } else { ForecastOutcome::Down };
+        assert_eq!(outcome, expected, "{kinds}");
         // The leader cuts the power of a node only for a failover that is possible.
         let view = PlannerInput { cluster, observed, now: *now };
         let (web, owner) = (&cluster.grains[&WEB], &cluster.nodes[&NodeId(1)]);
