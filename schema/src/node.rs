@@ -21,12 +21,17 @@ mod migration_facts;
 mod pool;
 mod power;
 mod restart;
+mod streams;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
+pub use streams::StreamRates;
+
+/// The label that contains the zone of a node, for the voters and for the limits of streams.
+pub const ZONE_LABEL: &str = "zone";
 
 /// Role of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
