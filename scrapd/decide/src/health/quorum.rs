@@ -9,7 +9,7 @@ use scrap_schema::spec::FailoverMode;
 
 use super::input::ViewInput;
 use super::text::count;
-use super::{child_datasets, copies, maintenance};
+use super::{child_datasets, copies, maintenance, zones};
 use crate::cluster::Grain;
 use crate::quorum_report::{NodeLossImpact, Quorum, advice, if_lost, voters_missing_for_failover};
 
@@ -63,7 +63,12 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
 /// affect its health.
 #[must_use]
 pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
-    let all = [maintenance::notices(input), copies::notices(input), child_datasets::notices(input)];
+    let all = [
+        zones::notices(input),
+        maintenance::notices(input),
+        copies::notices(input),
+        child_datasets::notices(input),
+    ];
     let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
     no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten()).collect()
 }

@@ -14,6 +14,7 @@ use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking, Unfit, can_run};
 use crate::rules::backup_nodes;
 use crate::rules::template_source;
+use crate::zones::Spread;
 
 /// A copy on a node that has been offline for this long is replaced on another node.
 const REPLACE_AFTER: Span = Span::from_secs(60);
@@ -21,7 +22,8 @@ const REPLACE_AFTER: Span = Span::from_secs(60);
 const IN_STEP: Span = Span::from_secs(60);
 
 /// Proposes the nodes that keep copies. One of them can run the grain, if such a node can take a copy. That copy
-/// replaces one that is only stored, unless backups need the latter.
+/// replaces one that is only stored, unless backups need the latter. In the same way, a copy in a new zone replaces one
+/// that shares its zone.
 pub(crate) fn choose_standbys(
     view: PlannerInput<'_>,
     grain: &Grain,
@@ -44,36 +46,34 @@ pub(crate) fn choose_standbys(
         grain.standbys.iter().copied().partition(|node| counts_as_copy(view, *node));
     let runs = |node: &NodeId| can_run(view.cluster, grain, *node);
     let lacks_successor = copies > 0 && !live.iter().any(runs);
-    if live.len() == want && waning.is_empty() && !lacks_successor {
-        return;
-    }
-    let mut standbys = grain.standbys.clone();
     let missing = want.saturating_sub(live.len());
     let mut ranking = Ranking::default();
+    let mut added = BTreeSet::new();
     if missing > 0 || lacks_successor {
-        let wanted = PlacementRequest::of(grain, PlacementPurpose::Copy);
-        ranking = loads.rank(view.cluster, wanted);
+        ranking = loads.rank(view.cluster, PlacementRequest::of(grain, PlacementPurpose::Copy));
+        added = further_copies(view, grain, &ranking, &live, missing, lacks_successor);
     }
-    let free = ranking.fit.iter().map(|candidate| candidate.node);
-    let free = free.filter(|node| Some(*node) != grain.owner && !grain.standbys.contains(node));
-    let successor = free.clone().filter(|_| lacks_successor).find(runs);
-    let others = free.filter(|node| Some(*node) != successor);
-    let count = missing.max(successor.iter().count());
-    for node in successor.into_iter().chain(others).take(count) {
-        loads.will_keep(node, grain);
-        standbys.insert(node);
+    if added.is_empty() {
+        added.extend(copy_in_new_zone(view, grain, &live, loads));
     }
+    if live.len() == want && waning.is_empty() && !lacks_successor && added.is_empty() {
+        return;
+    }
+    added.iter().for_each(|node| loads.will_keep(*node, grain));
+    let mut standbys = &grain.standbys | &added;
     let in_step: BTreeSet<NodeId> =
         live.iter().copied().filter(|node| is_in_step(view, grain, *node)).collect();
     // The leader drops surplus copies only when enough others are in step and the owner has the data.
     if in_step.len() >= want && owner_has_data(view, grain) {
+        let spread = Spread::of(view.cluster, grain);
+        let awaits_zone = spread.reach(&in_step) < spread.reach(&(&live | &added));
         for node in &waning {
-            if is_gone_for_good(view, *node) || view.is_online(*node) {
+            let is_needed = awaits_zone && spread.is_new(&in_step, *node);
+            if is_gone_for_good(view, *node) || (view.is_online(*node) && !is_needed) {
                 standbys.remove(node);
             }
         }
-        let removable = live.difference(&required).copied().collect();
-        for node in surplus(view, grain, &in_step, removable, want) {
+        for node in surplus(view, grain, (live.clone(), in_step), &required, want) {
             standbys.remove(&node);
         }
     }
@@ -91,24 +91,78 @@ pub(crate) fn choose_standbys(
     }
 }
 
-/// Returns the copies that are not needed, those that are only stored first. At least `want` copies that are in step
-/// remain. A copy that can run the grain is only dropped for another one that can and is in step.
+/// Returns the nodes for the missing copies: first one that can run the grain if there is none, and each one in a new
+/// zone if possible.
+fn further_copies(
+    view: PlannerInput<'_>,
+    grain: &Grain,
+    ranking: &Ranking,
+    live: &BTreeSet<NodeId>,
+    missing: usize,
+    lacks_successor: bool,
+) -> BTreeSet<NodeId> {
+    let spread = Spread::of(view.cluster, grain);
+    let best = |taken: &BTreeSet<NodeId>, must_run: bool| {
+        let mut free = ranking.fit.iter().map(|candidate| candidate.node).filter(|node| {
+            let is_used = Some(*node) == grain.owner || grain.standbys.contains(node);
+            !is_used && !taken.contains(node) && (!must_run || can_run(view.cluster, grain, *node))
+        });
+        free.clone().find(|node| spread.is_new(taken, *node)).or_else(|| free.next())
+    };
+    let mut taken = live.clone();
+    if lacks_successor {
+        taken.extend(best(&taken, true));
+    }
+    while taken.len() < live.len().saturating_add(missing)
+        && let Some(node) = best(&taken, false)
+    {
+        taken.insert(node);
+    }
+    &taken - live
+}
+
+/// Returns a node in a new zone for a copy that shares its zone. That copy stays until the new one is in step.
+fn copy_in_new_zone(
+    view: PlannerInput<'_>,
+    grain: &Grain,
+    live: &BTreeSet<NodeId>,
+    loads: &Loads,
+) -> Option<NodeId> {
+    let spread = Spread::of(view.cluster, grain);
+    live.iter().find(|node| spread.is_shared(live, **node))?;
+    let nodes = view.cluster.nodes.keys().copied();
+    let mut useful = nodes
+        .filter(|node| spread.is_widened_by(live, *node) && !grain.standbys.contains(node))
+        .peekable();
+    useful.peek()?;
+    let wanted = PlacementRequest::of(grain, PlacementPurpose::Copy);
+    loads.rank_among(view.cluster, wanted, useful).best()
+}
+
+/// Returns the copies that are not needed, first those that are only stored, then those that share a zone. At least
+/// `want` copies that are in step remain. A copy that can run the grain is only dropped for another one that can and is
+/// in step. The zones are as many afterwards, both for the copies that are in step and for all.
 fn surplus(
     view: PlannerInput<'_>,
     grain: &Grain,
-    in_step: &BTreeSet<NodeId>,
-    mut removable: Vec<NodeId>,
+    (mut live, mut in_step): (BTreeSet<NodeId>, BTreeSet<NodeId>),
+    required: &BTreeSet<NodeId>,
     want: usize,
 ) -> Vec<NodeId> {
+    let spread = Spread::of(view.cluster, grain);
     let runs = |node: &NodeId| can_run(view.cluster, grain, *node);
     let needs_successor = view.cluster.policy_of(grain).replicate.copies > 0;
-    removable.sort_by_key(|node| (runs(node), Reverse(*node)));
+    let mut removable: Vec<NodeId> = live.difference(required).copied().collect();
+    removable.sort_by_key(|node| (runs(node), !spread.is_shared(&live, *node), Reverse(*node)));
     let mut dropped = Vec::new();
     for node in removable {
-        let mut rest = in_step.iter().filter(|other| **other != node && !dropped.contains(*other));
-        let is_covered = rest.clone().count() >= want;
-        let is_last = needs_successor && runs(&node) && !rest.any(runs);
-        if is_covered && !is_last {
+        let only = BTreeSet::from([node]);
+        let (others, rest) = (&live - &only, &in_step - &only);
+        let is_last = needs_successor && runs(&node) && !rest.iter().any(runs);
+        let keeps_zones = spread.reach(&others) >= spread.reach(&live)
+            && spread.reach(&rest) >= spread.reach(&in_step);
+        if rest.len() >= want && !is_last && keeps_zones {
+            (live, in_step) = (others, rest);
             dropped.push(node);
         }
     }
