@@ -15,6 +15,7 @@ pub use crate::cluster::wanted_voters as wanted;
 use crate::cluster::{Cluster, Node};
 use crate::mutant::{self, Mutant};
 use crate::observed::Observed;
+use crate::zones::zone_of;
 
 /// A voter that has been offline for this long is replaced if another node can vote.
 const REPLACE_AFTER: Span = Span::from_secs(600);
@@ -39,7 +40,8 @@ pub fn may_have_changed(known: usize, unaware: usize) -> bool {
 /// Present voters stay as long as they are members and have not been offline for too long. Other nodes are added when
 /// they are online and their log is `caught_up`: witnesses first, because they have no other task, then the smallest
 /// id. Workers are never added. A worker votes only if the cluster was recovered from it, and is replaced as soon as
-/// another node can vote. Nothing changes if no majority of the new voters is online.
+/// another node can vote. Then the votes are spread over the zones. Nothing changes if no majority of the new voters is
+/// online.
 #[must_use]
 pub fn choose(
     cluster: &Cluster,
@@ -72,11 +74,38 @@ pub fn choose(
     } else {
         count
     };
-    let chosen = order.get(..odd).unwrap_or_default();
+    let mut spare = order.split_off(odd);
+    spare.retain(|node| !node.worker && node.liveness.is_online() && caught_up.contains(&node.id));
+    let chosen = spread_over_zones(order, spare, leader);
     let answering = chosen.iter().filter(|node| node.liveness.is_online()).count();
     match answering * 2 > chosen.len() {
         true => chosen.iter().map(|node| node.id).collect(),
         false => present.clone(),
+    }
+}
+
+/// Moves votes to spare nodes as long as their zone has at least two voters fewer. Both lists begin with the preferred
+/// node. A node without a zone is alone in its own one. The leader keeps its vote.
+fn spread_over_zones<'a>(
+    mut voters: Vec<&'a Node>,
+    mut spare: Vec<&'a Node>,
+    leader: NodeId,
+) -> Vec<&'a Node> {
+    loop {
+        let in_zone = |node: &Node| {
+            let count = |zone| voters.iter().filter(|it| zone_of(it) == Some(zone)).count();
+            zone_of(node).map_or(0, count)
+        };
+        let movable = voters.iter().copied().filter(|node| node.id != leader);
+        let from = movable.max_by_key(|node| in_zone(node));
+        let to = spare.iter().copied().min_by_key(|node| in_zone(node));
+        let Some((from, to)) = from.zip(to) else { return voters };
+        if in_zone(from).saturating_sub(in_zone(to)) < 2 {
+            return voters;
+        }
+        voters.retain(|node| node.id != from.id);
+        spare.retain(|node| node.id != to.id);
+        voters.push(to);
     }
 }
 

@@ -56,7 +56,16 @@ fn ids(text: &str) -> BTreeSet<NodeId> {
 /// Checks the chosen voters. Node 1 is the leader.
 #[track_caller]
 fn check(nodes: &str, present: &str, wanted: &str) {
-    let Votes { world, caught_up } = world(nodes);
+    check_in_zones("", nodes, present, wanted);
+}
+
+/// Does the same with one letter for the zone of each of the first nodes.
+#[track_caller]
+fn check_in_zones(zones: &str, nodes: &str, present: &str, wanted: &str) {
+    let Votes { mut world, caught_up } = world(nodes);
+    for (node, zone) in world.cluster.nodes.values_mut().zip(zones.chars()) {
+        node.labels.insert("zone".to_owned(), zone.to_string());
+    }
     let chosen = |present: &BTreeSet<NodeId>| {
         choose(&world.cluster, present, NodeId(1), &caught_up, &world.observed, world.now)
     };
@@ -107,6 +116,22 @@ fn voter_that_is_offline_for_long_is_replaced() {
     check("1 2 3- 4 5-", "1 2 3", "1 2 4");
     check("1 2 3- 4- 5 6", "1 2 3 4 5", "1 2 3 5 6");
     check("1 2 3- 4- 5 6 7", "1 2 3 4 5", "1 2 5 6 7");
+}
+
+#[test]
+fn voters_are_spread_over_zones() {
+    check_in_zones("aabc", "1 2 3 4", "1 2 3", "1 3 4");
+    check_in_zones("aab", "1 2 3 4w", "1 2 3", "1 3 4");
+    check_in_zones("aaab", "1 2 3 4", "1", "1 2 4");
+    check_in_zones("aaaabbc", "1 2 3 4 5 6 7", "1 2 3 4 5", "1 2 5 6 7");
+    // A voter that is offline loses its vote first.
+    check_in_zones("aaab", "1 2? 3 4", "1 2 3", "1 3 4");
+    // A vote does not move if the zones are as even afterwards.
+    check_in_zones("aabb", "1 2 3 4", "1 2 3", "1 2 3");
+    check_in_zones("aabb", "1 2 3 4", "1 3 4", "1 3 4");
+    for unable in ["1 2 3 4?", "1 2 3 4~", "1 2 3 4n"] {
+        check_in_zones("aabc", unable, "1 2 3", "1 2 3");
+    }
 }
 
 #[test]

@@ -17,6 +17,7 @@ fn with_zones(layout: &str) -> Fixture {
     for (number, zone) in (1..).zip(layout.chars()) {
         if number > 3 {
             world.state.join(number, NodeRole::Witness);
+            world.state.report(number, BTreeMap::new());
         }
         let label = (zone != '-').then(|| ("zone".to_owned(), zone.to_string()));
         node(&mut world, number).labels = label.into_iter().collect();
