@@ -5,11 +5,16 @@
 //! holds the last bytes back until it has checked the trailer. `scrap_decide::replicate` decides whether a node may
 //! send a stream.
 //!
+//! If the highest bit of its length is set, a frame is compressed with zstd. The trailer describes the data before
+//! compression. Only receivers that answer the queries of `peer::pacer` get such frames.
+//!
 //! **Invariant:** a stream without a valid trailer has no effect. `replicate` is asked before a stream is received, and
 //! again after each change of the state while it is received.
 //!
 //! **Never:** wait forever. A stream without progress ends after a minute.
 
+mod blob;
+mod compression;
 mod frames;
 mod receive;
 mod send;
@@ -17,6 +22,7 @@ mod template;
 
 use crate::peer::messages::OfferBody;
 
+pub use blob::offer_blob;
 pub use frames::IDLE;
 pub(crate) use receive::CATCH_UP;
 pub use receive::{ReceiveError, pool_features, receive};

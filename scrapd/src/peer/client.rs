@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
+use futures_util::stream::BoxStream;
 use scrap_host::backup::RepositoryLock;
 use scrap_schema::id::{BootId, GrainId, Name, NodeId, TemplateId};
 use scrap_schema::image::Digest;
@@ -16,8 +17,10 @@ use thiserror::Error;
 
 use super::messages::{
     CertificateRequest, DecryptedSecrets, FoundDatasets, HEADER_FEATURES, HEADER_OFFER,
-    MembershipStatus, OfferBody, PREFETCH, PoolFeatures, SnapshotReport, StreamReceipt, TargetKeys,
+    HEADER_STREAM, MembershipStatus, OfferBody, PREFETCH, PoolFeatures, SnapshotReport,
+    StreamReceipt, TargetKeys,
 };
+use super::traffic::{StreamId, Traffic, new_stream_id};
 use crate::consensus::Consensus;
 use crate::logging::chain;
 use crate::trust::TrustError;
@@ -26,6 +29,8 @@ use crate::trust::TrustError;
 const ASK: Duration = Duration::from_secs(5);
 /// Limit for a query for which the other node reads its whole pool.
 const SCAN: Duration = Duration::from_secs(120);
+/// Limit for a query about the arrival of a stream. The stream itself gives up earlier.
+const ARRIVAL: Duration = Duration::from_secs(75);
 /// Limit for connecting to another node.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Idle time after which the kernel checks whether the other machine is still reachable, and interval of these checks.
@@ -63,6 +68,9 @@ pub enum PeerError {
     },
 }
 
+/// The data of a response, within the limits for streams.
+pub type Download = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
+
 type FeatureCache = BTreeMap<NodeId, (Option<BootId>, PoolFeatures)>;
 
 /// The client for calls to other nodes.
@@ -75,6 +83,7 @@ pub struct PeerClient {
     leases: reqwest::Client,
     /// The answers of [`Self::pool_features`], each with the run of the daemon that gave it.
     features: Arc<Mutex<FeatureCache>>,
+    traffic: Traffic,
 }
 
 impl PeerClient {
@@ -97,7 +106,14 @@ impl PeerClient {
                 .map_err(TrustError::Client)
         };
         let (http, leases) = (client()?, client()?);
-        Ok(Self { consensus, http, leases, features: Arc::default() })
+        let traffic = Traffic::new(consensus.clone());
+        Ok(Self { consensus, http, leases, features: Arc::default(), traffic })
+    }
+
+    /// Returns what the streams of this node share.
+    #[must_use]
+    pub fn traffic(&self) -> &Traffic {
+        &self.traffic
     }
 
     fn url(&self, node: NodeId, path: &str) -> Result<String, PeerError> {
@@ -340,25 +356,21 @@ impl PeerClient {
         template: TemplateId,
         is_needed: bool,
         features: &PoolFeatures,
-    ) -> Result<reqwest::Response, PeerError> {
+    ) -> Result<Download, PeerError> {
         let query = if is_needed { String::new() } else { format!("?{PREFETCH}") };
         let url = self.url(node, &format!("/peer/templates/{template}{query}"))?;
         let features = serde_json::to_string(features).unwrap_or_default();
         let request = self.http.get(url).header(HEADER_FEATURES, features);
-        self.open_stream(node, "a template request", request).await
+        self.download(node, "a template request", request).await
     }
 
     /// Requests a part of an image.
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or does not have it.
-    pub async fn blob(
-        &self,
-        node: NodeId,
-        digest: &Digest,
-    ) -> Result<reqwest::Response, PeerError> {
+    pub async fn blob(&self, node: NodeId, digest: &Digest) -> Result<Download, PeerError> {
         let request = self.http.get(self.url(node, &format!("/peer/blobs/{digest}"))?);
-        self.open_stream(node, "a request for an image", request).await
+        self.download(node, "a request for an image", request).await
     }
 
     /// Lets another node remove its unused images as soon as it has applied this log index. Returns their size.
@@ -388,6 +400,29 @@ impl PeerClient {
         self.open_stream(node, "a log request", self.http.get(url)).await
     }
 
+    /// Sends a request whose response the other node paces.
+    async fn download(
+        &self,
+        node: NodeId,
+        what: &'static str,
+        request: reqwest::RequestBuilder,
+    ) -> Result<Download, PeerError> {
+        let id = new_stream_id();
+        let response = self.open_stream(node, what, request.header(HEADER_STREAM, id)).await?;
+        Ok(Box::pin(self.traffic.receive(node, id, response.bytes_stream())))
+    }
+
+    /// Waits until another node has received this number of bytes of a stream.
+    pub(super) async fn received(
+        &self,
+        node: NodeId,
+        id: StreamId,
+        bytes: u64,
+    ) -> Result<(), PeerError> {
+        let request = self.http.get(self.url(node, &format!("/peer/received/{id}/{bytes}"))?);
+        self.parse_answer(node, "a stream query", request.timeout(ARRIVAL)).await
+    }
+
     /// Sends a request whose response is a stream, which the caller reads.
     async fn open_stream(
         &self,
@@ -410,7 +445,7 @@ impl PeerClient {
     /// Returns an error if the receiver refuses the stream, or if the connection breaks.
     pub async fn stream(
         &self,
-        node: NodeId,
+        (node, id): (NodeId, StreamId),
         grain: GrainId,
         offer: &OfferBody,
         body: reqwest::Body,
@@ -422,7 +457,8 @@ impl PeerClient {
             why: error.to_string(),
         };
         let offer = serde_json::to_string(offer).map_err(refused)?;
-        let request = self.http.post(url).header(HEADER_OFFER, offer).body(body);
+        let request =
+            self.http.post(url).header(HEADER_OFFER, offer).header(HEADER_STREAM, id).body(body);
         self.parse_answer(node, "a stream", request).await
     }
 
@@ -433,7 +469,9 @@ impl PeerClient {
         request: reqwest::RequestBuilder,
     ) -> Result<T, PeerError> {
         let unreachable = |source| self.unreachable(node, what, source);
+        let began = tokio::time::Instant::now();
         let response = request.send().await.map_err(unreachable)?;
+        self.traffic.with_peer(node, |peer| peer.link.record_call(began.elapsed()));
         if response.status() == StatusCode::GONE {
             return Err(PeerError::Removed(self.name(node)));
         }

@@ -9,31 +9,50 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::compression::{Compressor, decompress};
 use crate::local::agent_state::SendProgress;
+use crate::peer::pacer::Pacer;
 
 /// Time without data after which the other side of a stream is considered gone, in either direction. A machine that
 /// loses its power does not close its connections.
 pub const IDLE: Duration = Duration::from_secs(60);
 /// Maximum size of a frame.
 pub(super) const FRAME_MAX: usize = 256 * 1024;
+/// The bit in the length of a frame that marks it as compressed.
+const COMPRESSED: usize = 1 << 31;
 /// Length of the trailer after its zero.
 const TRAILER: usize = 8 + blake3::OUT_LEN;
+
+/// The destination of frames.
+pub(super) trait FrameSink {
+    /// Returns the rate of the link in bytes per second, if frames may be compressed.
+    fn rate(&self) -> Option<usize>;
+    /// Sends a frame that compression has shortened by `saved` bytes.
+    fn put(&mut self, frame: Bytes, saved: usize) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+impl FrameSink for Pacer {
+    fn rate(&self) -> Option<usize> {
+        self.rate_for_compression()
+    }
+
+    async fn put(&mut self, frame: Bytes, saved: usize) -> io::Result<()> {
+        self.record_saved(saved);
+        self.send(frame).await
+    }
+}
 
 /// Reads data and sends it as frames. Returns the trailer, which the caller sends if the data is complete.
 pub(super) async fn write_frames(
     mut from: impl AsyncRead + Unpin,
-    out: &mpsc::Sender<io::Result<Bytes>>,
+    out: &mut impl FrameSink,
     progress: &Arc<SendProgress>,
-    idle: Duration,
 ) -> io::Result<Trailer> {
-    let mut trailer = Trailer::default();
+    let (mut trailer, mut compressor) = (Trailer::default(), Compressor::default());
     loop {
-        let mut frame = BytesMut::with_capacity(FRAME_MAX + 4);
-        frame.put_u32(0);
-        let mut payload = frame.split_off(4);
+        let mut payload = BytesMut::with_capacity(FRAME_MAX);
         while payload.len() < FRAME_MAX {
             let room = FRAME_MAX - payload.len();
             if (&mut from).take(room as u64).read_buf(&mut payload).await? == 0 {
@@ -48,23 +67,17 @@ pub(super) async fn write_frames(
             return Ok(trailer);
         }
         trailer.add(&payload);
-        let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
-        let mut head = BytesMut::with_capacity(4);
-        head.put_u32(length);
-        head.unsplit(payload);
+        let packed = out.rate().and_then(|rate| compressor.compress(&payload, rate));
+        let (data, mark) = packed.as_deref().map_or((&*payload, 0), |data| (data, COMPRESSED));
+        let length = u32::try_from(data.len() | mark).map_err(io::Error::other)?;
+        let frame = [&length.to_be_bytes(), data].concat();
+        out.put(frame.into(), payload.len() - data.len()).await?;
         progress.bytes.store(trailer.bytes, Ordering::Relaxed);
-        let sent = timeout(idle, out.send(Ok(head.freeze()))).await;
-        sent.map_err(|_| timeout_error("the receiver accepted no data", idle))?
-            .map_err(|_| closed_error())?;
     }
 }
 
 fn timeout_error(who: &str, idle: Duration) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("{who} for {idle:?}"))
-}
-
-fn closed_error() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the receiver closed the connection")
 }
 
 /// The byte count and the hash of a stream.
@@ -107,10 +120,11 @@ where
     loop {
         let length = wire.take(4).await?;
         let length = length.iter().fold(0_usize, |value, byte| (value << 8) | usize::from(*byte));
+        let (length, is_compressed) = (length & !COMPRESSED, length & COMPRESSED != 0);
         if length > FRAME_MAX {
             return Err(invalid_stream(format!("a frame of {length} bytes is too large")));
         }
-        if length == 0 {
+        if length == 0 && !is_compressed {
             let end = wire.take(TRAILER).await?;
             if end.as_ref() != trailer.to_bytes().get(4..).unwrap_or_default() {
                 return Err(invalid_stream("the byte count or the hash does not match".to_owned()));
@@ -122,6 +136,10 @@ where
             return Ok(trailer.bytes);
         }
         let payload = wire.take(length).await?;
+        let payload = if is_compressed { decompress(&payload, FRAME_MAX)? } else { payload };
+        if payload.is_empty() {
+            return Err(invalid_stream("a compressed frame is empty".to_owned()));
+        }
         trailer.add(&payload);
         if let Some(before) = held.replace(payload) {
             into.write_all(&before).await?;
@@ -172,16 +190,26 @@ mod tests {
     const IDLE: Duration = Duration::from_secs(60);
     const SHORT: Duration = Duration::from_millis(20);
 
-    async fn wire_of(data: &[u8]) -> Vec<u8> {
-        let (out, mut wire) = mpsc::channel(1000);
-        let trailer = write_frames(data, &out, &Arc::default(), IDLE).await.unwrap();
-        out.send(Ok(trailer.to_bytes())).await.unwrap();
-        drop(out);
-        let mut bytes = Vec::new();
-        while let Some(frame) = wire.recv().await {
-            bytes.extend_from_slice(&frame.unwrap());
+    /// The rate of a link, and the bytes that it has carried.
+    impl FrameSink for (Option<usize>, Vec<u8>) {
+        fn rate(&self) -> Option<usize> {
+            self.0
         }
-        bytes
+
+        async fn put(&mut self, frame: Bytes, _: usize) -> io::Result<()> {
+            self.1.extend_from_slice(&frame);
+            Ok(())
+        }
+    }
+
+    async fn wire_of(data: &[u8]) -> Vec<u8> {
+        wire_at(None, data).await
+    }
+
+    async fn wire_at(rate: Option<usize>, data: &[u8]) -> Vec<u8> {
+        let mut out = (rate, Vec::new());
+        let trailer = write_frames(data, &mut out, &Arc::default()).await.unwrap();
+        [out.1.as_slice(), &trailer.to_bytes()].concat()
     }
 
     /// Returns the data that a reader gets, and the result of the stream.
@@ -250,10 +278,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn writer_times_out_when_the_receiver_stalls() {
-        let (out, _wire) = mpsc::channel(1);
-        let data = vec![1; 4 * FRAME_MAX];
-        let result = write_frames(data.as_slice(), &out, &Arc::default(), SHORT).await;
-        assert_eq!(result.err().map(|error| error.kind()), Some(io::ErrorKind::TimedOut));
+    async fn compressed_and_plain_frames_round_trip() {
+        let mut data = vec![7; 3 * FRAME_MAX];
+        blake3::Hasher::new().finalize_xof().fill(&mut data[FRAME_MAX..2 * FRAME_MAX]);
+        let wire = wire_at(Some(1), &data).await;
+        assert!((FRAME_MAX..FRAME_MAX + 1000).contains(&wire.len()), "{} bytes", wire.len());
+        let (got, result) = read(&wire, 1000).await;
+        assert_eq!(result.unwrap(), data.len() as u64);
+        assert!(got == data);
+    }
+
+    #[tokio::test]
+    async fn compressed_frame_is_rejected_when_it_is_damaged_or_too_large() {
+        let too_large = zstd::bulk::compress(&vec![0; FRAME_MAX + 1], 1).unwrap();
+        for packed in [too_large, b"no zstd".to_vec(), Vec::new()] {
+            let length = u32::try_from(packed.len() | COMPRESSED).unwrap();
+            let (got, result) = read(&[&length.to_be_bytes(), &*packed].concat(), 1000).await;
+            assert_eq!((got.len(), result.unwrap_err().kind()), (0, io::ErrorKind::InvalidData));
+        }
     }
 }

@@ -22,6 +22,8 @@ use crate::local::agent_state::SendProgress;
 use crate::local::stream_limiter::{self, StreamPermit};
 use crate::logging::BoxError;
 use crate::peer::messages::{OfferBody, PoolFeatures};
+use crate::peer::pacer::Pacer;
+use crate::peer::traffic::new_stream_id;
 
 /// Maximum number of snapshots that a sender lists. They are in the header of its request.
 const LINE_MAX: usize = 1024;
@@ -149,8 +151,9 @@ async fn transmit(
 ) -> Result<u64, BoxError> {
     let (out, wire) = mpsc::channel(FRAMES);
     let body = reqwest::Body::wrap_stream(ReceiverStream::new(wire));
-    let answer = local.peers.stream(node, grain, offer, body);
-    let reading = read(local, piece, progress, out);
+    let to = (node, new_stream_id());
+    let answer = local.peers.stream(to, grain, offer, body);
+    let reading = read(local, piece, progress, Pacer::new(&local.peers, to, out, IDLE));
     tokio::pin!(answer, reading);
     // The answer of the receiver takes precedence: if it refused the stream, the broken pipe on this side is only a
     // consequence.
@@ -203,7 +206,7 @@ pub(super) async fn read(
     local: &LocalNode,
     piece: StreamSource,
     progress: &Arc<SendProgress>,
-    out: mpsc::Sender<std::io::Result<bytes::Bytes>>,
+    mut out: Pacer,
 ) -> Result<u64, BoxError> {
     let (mut pipe, end) = tokio::io::duplex(PIPE);
     let read = async move {
@@ -219,17 +222,18 @@ pub(super) async fn read(
         drop(pipe);
         result
     };
-    let (read, wrapped) = tokio::join!(read, frames::write_frames(end, &out, progress, IDLE));
+    let (read, wrapped) = tokio::join!(read, frames::write_frames(end, &mut out, progress));
     match (read, wrapped) {
         (Ok(_), Ok(trailer)) => {
-            // If the receiver has disconnected, its answer contains the reason.
-            let bytes = trailer.bytes;
-            timeout(IDLE, out.send(Ok(trailer.to_bytes()))).await?.ok();
-            Ok(bytes)
+            match out.send(trailer.to_bytes()).await {
+                // If the receiver has disconnected, its answer contains the reason.
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+                Ok(()) | Err(_) => Ok(trailer.bytes),
+            }
         }
         (Err(error), Ok(_)) => {
             let broken = std::io::Error::other("the sender could not read its data");
-            timeout(FINAL_ANSWER_LIMIT, out.send(Err(broken))).await.ok();
+            timeout(FINAL_ANSWER_LIMIT, out.abort(broken)).await.ok();
             Err(BoxError::from(error))
         }
         // If the pipe broke because the frames could not be sent, this error is the cause.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use scrap_decide::replicate::StreamPriority;
 use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
-use scrap_schema::id::TemplateId;
+use scrap_schema::id::{NodeId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,6 +22,8 @@ use crate::local::agent_state::SendProgress;
 use crate::local::stream_limiter::StreamPermit;
 use crate::logging::{BoxError, chain};
 use crate::peer::messages::PoolFeatures;
+use crate::peer::pacer::Pacer;
+use crate::peer::traffic::StreamId;
 
 /// Limit for the time that a request for a template waits because of other streams.
 const TURN: Duration = Duration::from_secs(30);
@@ -40,10 +42,12 @@ pub async fn offer_template(
     template: TemplateId,
     is_needed: bool,
     receiver: PoolFeatures,
+    caller: (NodeId, StreamId),
 ) -> Result<Body, BoxError> {
     let to = sealed_snapshot(&local, template).await?;
     let turn = if is_needed { Some(wait_for_permit(&local).await?) } else { None };
     let (out, mut wire) = mpsc::channel(FRAMES);
+    let out = Pacer::new(&local.peers, caller, out, frames::IDLE);
     let id = DatasetId::Template(template);
     let piece = StreamSource { id, from: None, to, rest: None, receiver };
     // This task ends when the client disconnects, because nothing reads its frames any more.
