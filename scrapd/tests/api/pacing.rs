@@ -62,7 +62,8 @@ async fn receiver_applies_its_own_limit() {
         receiver.consensus.read(|cluster| cluster.nodes[&NodeId(2)].spec.streams.is_some())
     };
     wait_for("the limit to reach the receiver", has_limit).await;
-    assert_eq!(transfer(&lab, &[1; 32 << 10]).await.len(), 32 << 10);
+    let wire = futures_util::stream::iter([io::Result::Ok(Bytes::from(vec![1; 32 << 10]))]);
+    assert_eq!(receiver.peers.traffic().receive(NodeId(1), 7, wire).count().await, 1);
     // Half a second at this rate, of which a quarter passes at once.
     let limited = receiver.peers.traffic().peers()[&NodeId(1)].limited;
     assert_eq!(limited, Duration::from_millis(250));
