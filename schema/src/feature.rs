@@ -59,6 +59,7 @@ features! {
         TargetAddresses: "`restic.region`, `sftp://` and the output of `ssh-keyscan` in targets",
         KeptBackups: "kept backups, `timeZone`, `appendOnly` and `readOnly`",
         Verification: "verification of targets, `target init` and `scrapd recover --from`",
+        StreamRates: "`streams` of nodes",
         Apps: "applications from OCI images and compose files",
         Objects: "the kinds of objects that were added after 0.1.5",
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fence::FenceSpec;
 use crate::id::Name;
+use crate::node::StreamRates;
 use crate::unit::{Bytes, MilliCpu, Span};
 
 pub mod app;
@@ -465,4 +466,7 @@ pub struct NodeSpec {
     /// How the power of the node is cut when it becomes unresponsive. By default it is not cut.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<FenceSpec>,
+    /// Limits for the streams between nodes. By default there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub streams: Option<StreamRates>,
 }

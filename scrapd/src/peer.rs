@@ -4,7 +4,7 @@
 //! consensus, unless it is for the consensus or a lease.
 //!
 //! HTTP/1.1 over TLS, with the certificates of both nodes. Each stream has its own connection; streams are never
-//! multiplexed.
+//! multiplexed. `peer::pacer` keeps them from filling the queue of a slow link.
 //!
 //! **Invariant:** the certificate of a node identifies it.
 //!
@@ -12,6 +12,9 @@
 
 pub mod certificates;
 pub mod client;
+mod link;
 pub mod messages;
+pub mod pacer;
 pub(crate) mod relocation;
 pub mod secrets;
+pub mod traffic;

@@ -31,7 +31,6 @@ use scrap_schema::node::Renewal;
 use scrap_schema::snapshot::Guid;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use tokio_util::io::ReaderStream;
 
 use crate::agent::refresh_child_datasets;
 use crate::consensus::require_cluster_node;
@@ -41,10 +40,11 @@ use crate::leader::{self, LeaderState};
 use crate::local::LocalNode;
 use crate::logging::chain;
 use crate::peer::messages::{
-    HEADER_FEATURES, HEADER_OFFER, LogQuery, OfferBody, PREFETCH, PoolFeatures,
+    HEADER_FEATURES, HEADER_OFFER, HEADER_STREAM, LogQuery, OfferBody, PREFETCH, PoolFeatures,
 };
 use crate::peer::relocation::move_connection;
 use crate::peer::secrets;
+use crate::peer::traffic::{StreamId, new_stream_id};
 use crate::trust::Caller;
 
 /// Maximum size of a renewal: a report about a few thousand grains.
@@ -67,6 +67,7 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
         .route("/peer/unfinished/{grain}", get(resume_token))
         .route("/peer/pool-features", get(pool_features))
         .route("/peer/streams/{grain}", post(stream).layer(DefaultBodyLimit::disable()))
+        .route("/peer/received/{stream}/{bytes}", get(received))
         .route("/peer/templates/{template}", get(template))
         .route("/peer/blobs/{digest}", get(blob))
         .route("/peer/prune-images/{known}", post(prune_images))
@@ -272,25 +273,49 @@ async fn authorize(
     if accepted { Ok(()) } else { Err(Box::new(wrong_sender(local, caller, resource))) }
 }
 
+/// Returns the calling node, and the id of the stream from or to it.
+fn stream_of(caller: Caller, headers: &HeaderMap) -> Result<(NodeId, StreamId), Rejection> {
+    let only_nodes = || reject(StatusCode::UNAUTHORIZED, "only nodes may use streams");
+    let id = headers.get(HEADER_STREAM).and_then(|id| id.to_str().ok()?.parse().ok());
+    Ok((caller.node().ok_or_else(only_nodes)?, id.unwrap_or_else(new_stream_id)))
+}
+
+/// Answers when a stream to this node has delivered a number of bytes.
+async fn received(
+    State(local): State<Arc<LocalNode>>,
+    Path((id, bytes)): Path<(StreamId, u64)>,
+) -> Answer {
+    match local.peers.traffic().has_received(id, bytes).await {
+        true => Ok(Json(()).into_response()),
+        false => Err(reject(StatusCode::CONFLICT, "the data of the stream have not arrived")),
+    }
+}
+
 async fn template(
     State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Answer {
     let id: TemplateId = parse(&id)?;
+    let to = stream_of(caller, &headers)?;
     let is_needed = query.as_deref() != Some(PREFETCH);
     let features = headers.get(HEADER_FEATURES);
     let features = features.and_then(|header| serde_json::from_slice(header.as_bytes()).ok());
-    let body = transfer::offer_template(local, id, is_needed, features).await;
+    let body = transfer::offer_template(local, id, is_needed, features, to).await;
     Ok(body.map_err(|error| reject(StatusCode::CONFLICT, chain(error.as_ref())))?.into_response())
 }
 
 /// Returns a part of an image.
-async fn blob(State(local): State<Arc<LocalNode>>, Path(digest): Path<String>) -> Answer {
+async fn blob(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path(digest): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let file = local.host.apps.store.blob(&parse(&digest)?).map_err(conflict)?;
-    let pieces = ReaderStream::with_capacity(tokio::fs::File::from_std(file), 256 << 10);
-    Ok(Body::from_stream(pieces).into_response())
+    Ok(transfer::offer_blob(&local, file, stream_of(caller, &headers)?).into_response())
 }
 
 /// Removes unused images, according to a state that is at least as new as the log index `applied`.
@@ -319,11 +344,12 @@ async fn stream(
     if caller.node() != Some(offer.sender) {
         return Err(Rejection(Box::new(wrong_sender(&local, caller, "a stream"))));
     }
+    let (sender, id) = stream_of(caller, &headers)?;
+    let wire = local.peers.traffic().receive(sender, id, body.into_data_stream());
     // A separate task, because the request is cancelled if the sender fails. The received data must be recorded even
     // then. Otherwise a failover would consider this copy older than it is.
-    let work = tokio::spawn(async move {
-        transfer::receive(&local, grain, &offer, body.into_data_stream(), IDLE).await
-    });
+    let work =
+        tokio::spawn(async move { transfer::receive(&local, grain, &offer, wire, IDLE).await });
     match work.await.map_err(|error| reject(StatusCode::INTERNAL_SERVER_ERROR, error))? {
         Ok(received) => Ok(Json(received).into_response()),
         Err(error) => {

@@ -36,6 +36,7 @@ mod script_words;
 pub mod streams;
 pub mod trace;
 mod updates;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -25,6 +25,7 @@ mod planted;
 mod share;
 mod stacks;
 mod story;
+mod zones;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
 use scrap_tests::platform::{Lab, LabSpec, template};

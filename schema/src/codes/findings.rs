@@ -75,6 +75,7 @@ code_list! {
             Disarmed: "Automatic failover is switched off.",
             QuorumAtRisk: "The cluster cannot lose another voter." => "scrapctl node ls",
             PolicyNotMet: "Copies of grains are missing or too old." => "scrapctl info {}",
+            DataInOneZone: "All data of grains are in one zone, although another zone has a node for data." => "scrapctl info {}",
             RecoveryIncomplete: "A recovery has not created all grains." => "repeat `scrapd recover --from`",
             RecoveryDuplicate: "The original of this cluster still ran when it was recovered.",
             RestoreRunning: "Grains wait for their backups." => "scrapctl op ls --state running",
@@ -87,6 +88,7 @@ code_list! {
         }
         Info {
             TooFewVoters: "Automatic failover needs more voters." => "add a node; a witness is enough",
+            VotersInOneZone: "One zone has the majority of the voters." => "add voters in further zones; witnesses are enough",
             GrainInMaintenance: "Failed health checks do not restart a grain.",
             NoCopiesWanted: "The policy of grains requires no copies.",
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",

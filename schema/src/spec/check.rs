@@ -319,8 +319,10 @@ impl Validate for SnapshotRetention {
 impl Validate for NodeSpec {
     fn validate(&self) -> Vec<FieldError> {
         // Destructured, so that a new field does not compile until it is handled here.
-        let Self { cordoned: _, fence } = self;
-        fence.as_ref().map_or_else(Vec::new, |fence| prefix_pointers("/fence", fence.validate()))
+        let Self { cordoned: _, fence, streams } = self;
+        let fence = fence.iter().flat_map(|it| prefix_pointers("/fence", it.validate()));
+        let streams = streams.iter().flat_map(|it| prefix_pointers("/streams", it.validate()));
+        fence.chain(streams).collect()
     }
 }
 

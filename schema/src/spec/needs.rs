@@ -20,6 +20,7 @@ use super::{
 use crate::access::{Grant, Invited};
 use crate::feature::Feature;
 use crate::fence::FenceSpec;
+use crate::node::StreamRates;
 
 /// A part of a log entry.
 pub trait Needs {
@@ -112,7 +113,8 @@ needs! {
     ZfsTarget { host, dataset, program };
     SshLogin { key, host_key, port } => { TargetAddresses if !host_key.as_deref().is_none_or(is_one_key) };
 
-    NodeSpec { cordoned } uses(fence);
+    NodeSpec { cordoned } uses(fence, streams);
+    StreamRates { max_rate, max_zone_rate } => { StreamRates if true };
     FenceSpec { program, protocol, timeout };
     NetworkSpec { v4, v6, exclude };
     Grant { role, grains, until } uses(node);

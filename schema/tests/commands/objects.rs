@@ -22,7 +22,7 @@ pub(crate) fn of_people() -> Vec<Command> {
         ApplyItem::Node {
             name: name("n2"),
             labels: labels(),
-            spec: NodeSpec { cordoned: false, fence: None },
+            spec: NodeSpec { cordoned: false, ..NodeSpec::default() },
         },
     ];
     vec![

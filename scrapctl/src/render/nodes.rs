@@ -151,6 +151,10 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     if let Some(created) = node.metadata.created {
         field("member for", &clock.now.since(created).rounded());
     }
+    let rates = node.spec.streams.unwrap_or_default();
+    for (word, rate) in [("max rate", rates.max_rate), ("zone rate", rates.max_zone_rate)] {
+        rate.inspect(|rate| field(word, &format!("streams at up to {}/s", rate.rounded())));
+    }
     power_fields(node, clock, &mut field);
     if let Some(confirmed_by) = &status.off {
         field("off", &format!("confirmed by {}", clean(&confirmed_by.to_string())));

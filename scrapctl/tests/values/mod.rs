@@ -231,7 +231,7 @@ pub(crate) fn node(of: &str) -> NodeView {
         api_version: "scrap/v1".to_owned(),
         kind: "Node".to_owned(),
         metadata: metadata(of, Some("1".to_owned())),
-        spec: NodeSpec { cordoned: false, fence: None },
+        spec: NodeSpec { cordoned: false, ..NodeSpec::default() },
         status,
     }
 }

@@ -23,6 +23,7 @@ mod maintenance;
 mod node;
 mod quorum;
 mod text;
+mod zones;
 
 pub use apply_notes::apply_notes;
 pub use arm::{arming, disarmed, disarming};

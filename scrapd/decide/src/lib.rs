@@ -48,6 +48,7 @@ pub mod refusal;
 pub mod replicate;
 pub mod snapshot_choice;
 pub mod voters;
+pub mod zones;
 
 mod arm;
 mod battery;

@@ -5,6 +5,7 @@ mod backups;
 mod cluster;
 mod exposition;
 mod node;
+mod streams;
 
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
@@ -25,6 +26,7 @@ pub(super) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
     head.query(&[])?;
     let mut metrics = Exposition::default();
     node::add(&mut metrics, &api.daemon, api.node_name().as_str());
+    streams::add(&mut metrics, &api.daemon);
     api.with_view_input(|input| {
         // A leader without a majority does not receive the reports of the other nodes.
         if input.raft.leader == Some(api.daemon.me) {

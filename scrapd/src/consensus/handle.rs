@@ -114,6 +114,11 @@ impl Consensus {
         }
     }
 
+    /// Returns the id of this node.
+    pub(crate) fn node(&self) -> scrap_schema::id::NodeId {
+        self.inner.settings.node
+    }
+
     /// Returns the certificates for communication with other nodes.
     #[must_use]
     pub fn trust(&self) -> &Trust {

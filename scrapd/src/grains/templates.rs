@@ -333,7 +333,7 @@ pub async fn fetch(local: &LocalNode, template: TemplateId, from: NodeId) -> Act
     let began = clock::boot_time();
     let is_needed = is_needed(local, template);
     let features = transfer::pool_features(local).await;
-    let wire = local.peers.template(from, template, is_needed, &features).await?.bytes_stream();
+    let wire = local.peers.template(from, template, is_needed, &features).await?;
     let wire = wire.then(move |piece| async move {
         if let Ok(piece) = &piece {
             limit_prefetch(local, template, piece.len()).await;

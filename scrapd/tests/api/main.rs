@@ -15,6 +15,7 @@ mod lab;
 mod maintenance;
 mod metrics;
 mod names;
+mod pacing;
 mod probes;
 mod proxy;
 mod refusals;

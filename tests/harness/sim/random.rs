@@ -279,9 +279,12 @@ impl Case {
         for (at, plug) in self.fence_agents.iter().take(self.nodes).enumerate() {
             let plug =
                 ["works", "fails", "hangs"].get(*plug).map(|plug| format!("plug = \"{plug}\"\n"));
-            if plug.is_some() || has_apps {
-                let _ =
-                    write!(text, "\n[node.n{}]\n{runtimes}{}", at + 1, plug.unwrap_or_default());
+            // Every fourth history has zones of two nodes.
+            let zone = (self.seed >> 2) % 4 == 3;
+            let zone = zone.then(|| format!("labels = {{ zone = \"z{}\" }}\n", at / 2));
+            let settings: String = plug.into_iter().chain(zone).collect();
+            if !settings.is_empty() || has_apps {
+                let _ = write!(text, "\n[node.n{}]\n{runtimes}{settings}", at + 1);
             }
         }
         text.push_str("\n[node.w1]\nrole = \"witness\"\n");

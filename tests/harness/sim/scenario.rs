@@ -69,6 +69,7 @@ pub fn finish(sim: &mut Sim) -> Result<()> {
         "the leader or the nodes still plan actions: {}",
         planned.join("; ")
     );
+    sim.check_spread()?;
     for at in 0..sim.machines.len() {
         let leader = sim.leader();
         let follows = leader.is_some_and(|leader| sim.can_communicate(leader, at));

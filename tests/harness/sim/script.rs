@@ -90,6 +90,7 @@ impl Sim {
     fn run_command_of_topic(&mut self, parts: &[&str]) -> Result<bool> {
         Ok(self.run_fault_command(parts)?
             || self.run_name_command(parts)?
+            || self.run_zone_command(parts)?
             || self.run_battery_command(parts)?
             || self.run_backup_command(parts)?
             || self.run_update_command(parts)?)

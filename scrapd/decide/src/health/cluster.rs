@@ -174,6 +174,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     let at_risk = |text| Finding::new(FindingCode::QuorumAtRisk, Vec::new(), text);
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));
+    reasons.extend(super::zones::reasons(input));
     reasons
 }
 

@@ -26,6 +26,7 @@ mod memory;
 mod platforms;
 mod restarts;
 mod world;
+mod zones;
 
 use world::{Fixture, at, copy, running};
 

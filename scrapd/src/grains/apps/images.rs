@@ -48,10 +48,8 @@ impl Source for OtherNodes<'_> {
             online.map(|node| node.id).filter(|node| *node != local.me).collect()
         });
         for node in others {
-            if let Ok(response) = local.peers.blob(node, digest).await {
-                return Ok(Box::pin(StreamReader::new(
-                    response.bytes_stream().map_err(io::Error::other),
-                )));
+            if let Ok(wire) = local.peers.blob(node, digest).await {
+                return Ok(Box::pin(StreamReader::new(wire.map_err(io::Error::other))));
             }
         }
         Err(ImageError::new("no other node has it"))
