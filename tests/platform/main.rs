@@ -26,6 +26,7 @@ mod share;
 mod stacks;
 mod story;
 mod sync;
+mod zones;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
 use scrap_tests::platform::{Lab, LabSpec, template};

@@ -79,6 +79,7 @@ code_list! {
             SyncSuspended: "A grain answers without a synchronous copy." => "scrapctl info {}",
             DowntimeBudgetLow: "A grain has used 80 % of its downtime budget in this month." => "scrapctl availability {}",
             DowntimeBudgetExceeded: "A grain was down for longer than its budget in this month." => "scrapctl availability {}",
+            DataInOneZone: "All data of grains are in one zone, although another zone has a node for data." => "scrapctl info {}",
             RecoveryIncomplete: "A recovery has not created all grains." => "repeat `scrapd recover --from`",
             RecoveryDuplicate: "The original of this cluster still ran when it was recovered.",
             RestoreRunning: "Grains wait for their backups." => "scrapctl op ls --state running",
@@ -92,6 +93,7 @@ code_list! {
         Info {
             TooFewVoters: "Automatic failover needs more voters." => "add a node; a witness is enough",
             FailoverAtRisk: "The loss of a node or a zone would break the policy of a grain." => "scrapctl forecast",
+            VotersInOneZone: "One zone has the majority of the voters." => "add voters in further zones; witnesses are enough",
             GrainInMaintenance: "Failed health checks do not restart a grain.",
             NoCopiesWanted: "The policy of grains requires no copies.",
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",

@@ -25,6 +25,7 @@ mod node;
 mod quorum;
 mod sync;
 mod text;
+mod zones;
 
 pub use apply_notes::apply_notes;
 pub use arm::{arming, disarmed, disarming};

@@ -8,6 +8,7 @@ mod exposition;
 mod forecast;
 mod node;
 mod sync;
+mod streams;
 
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
@@ -29,6 +30,7 @@ pub(super) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
     let mut metrics = Exposition::default();
     node::add(&mut metrics, &api.daemon, api.node_name().as_str());
     let forecasts = super::forecast::recent(&api).await;
+    streams::add(&mut metrics, &api.daemon);
     api.with_view_input(|input| {
         // A leader without a majority does not receive the reports of the other nodes.
         if input.raft.leader == Some(api.daemon.me) {
