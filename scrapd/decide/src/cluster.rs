@@ -296,7 +296,8 @@ impl Cluster {
 
     /// Returns whether every member runs at least this version. Nodes of all versions must derive the same state from
     /// the same log. So [`crate::apply`] uses behaviour that a version introduced only if this returns `true`.
-    pub(crate) fn all_run(&self, version: DaemonVersion) -> bool {
+    #[must_use]
+    pub fn all_run(&self, version: DaemonVersion) -> bool {
         self.outdated_member(version).is_none()
     }
 

@@ -194,7 +194,14 @@ fn failover_has_its_loss_and_the_former_owner_adds_only_earlier_time() {
     world.state.now.wall = at(10);
     world.state.fence(1);
     let (from, until, last_contact, last_known_bytes) = (at(4), at(10), None, None);
-    let loss = Some(Loss { from, until, window_ms: 6000, last_contact, last_known_bytes });
+    let loss = Some(Loss {
+        from,
+        until,
+        window_ms: 6000,
+        last_contact,
+        last_known_bytes,
+        keeps_acknowledged: false,
+    });
     let (to, base, cause) = (NodeId(2), Some(snapshot("1.1")), AssignCause::Failover { loss });
     world.apply(30, Command::AssignGrain { grain: WEB, epoch: Epoch(1), to, base, cause });
     world.started(33, 2);

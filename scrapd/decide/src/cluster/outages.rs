@@ -107,6 +107,7 @@ fn rank(cause: OutageCause) -> u8 {
         | OutageCause::NodeShutdown
         | OutageCause::NodeCrash
         | OutageCause::PowerFailure
+        | OutageCause::NoCopy
         | OutageCause::DataMissing
         | OutageCause::Stop => 3,
         // It makes health checks fail, too.
