@@ -4,6 +4,10 @@
 //! which at most two are unacknowledged. The size of a batch follows the time until its acknowledgement, so that the
 //! queue holds [`QUEUE`] of data. If the smallest batches of all streams exceed [`DELAY_MAX`], the streams also pause.
 //!
+//! A delay can also come from other traffic, which smaller batches do not shorten. So a stream that has reached its
+//! smallest batch sends two at once. The time between their acknowledgements shows the rate of the link whatever is in
+//! the queue, and the smallest batch becomes what the link carries in half of [`QUEUE`].
+//!
 //! Reads no clock and does no I/O.
 
 use std::time::Duration;
@@ -27,6 +31,8 @@ const BATCH_UNMEASURED: usize = 32 << 10;
 const GROWTH: u32 = 4;
 /// Time for which a measurement is valid.
 const VALID: Duration = Duration::from_secs(10);
+/// Interval at which streams with the smallest batches measure the rate of a slow link.
+const PAIR_EVERY: Duration = Duration::from_secs(5);
 /// Longest round trip that counts as a property of the link. The rest is a queue.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 /// The pause changes by this fraction of the deviation from [`DELAY_MAX`]. With larger steps, the queue oscillates.
@@ -40,6 +46,11 @@ const SLOW: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Link {
     batch: usize,
+    /// The smallest batch, and when it was last measured.
+    least: usize,
+    paired: Option<Instant>,
+    /// Whether the delay is too long even with the smallest batches.
+    is_congested: bool,
     pause: Duration,
     acknowledged: Option<Instant>,
     /// The shortest call so far.
@@ -65,6 +76,9 @@ impl Default for Link {
         let (batch, delay) = (BATCH_FIRST, Duration::ZERO);
         Self {
             batch,
+            least: BATCH_MIN,
+            paired: None,
+            is_congested: false,
             pause: delay,
             fastest: ROUND_TRIP_MAX,
             acknowledged: None,
@@ -94,6 +108,26 @@ impl Link {
         self.round_trip.is_none_or(|(_, at)| now - at >= VALID)
     }
 
+    /// Returns whether a stream should let its data drain and send two batches at once.
+    pub(super) fn needs_pair(&self, now: Instant) -> bool {
+        let is_due = self.paired.is_none_or(|at| now - at >= PAIR_EVERY);
+        self.is_congested && (is_due || self.least > BATCH_MIN)
+    }
+
+    /// Records the time between the acknowledgements of two batches that were sent at once, and the size of the second.
+    pub(super) fn record_pair(
+        &mut self,
+        bytes: usize,
+        gap: Duration,
+        streams: usize,
+        now: Instant,
+    ) {
+        let share = scale(bytes, QUEUE / 2, gap) / streams.max(1);
+        // Two acknowledgements can also arrive together by chance.
+        self.least = share.min(bytes.saturating_mul(2)).clamp(BATCH_MIN, BATCH_MAX);
+        self.paired = Some(now);
+    }
+
     /// Records the duration of any call to the node.
     pub(super) fn record_call(&mut self, took: Duration) {
         self.fastest = self.fastest.min(took);
@@ -113,6 +147,10 @@ impl Link {
         let delay = now - batch.ended;
         let round_trip = self.round_trip.map_or(Duration::ZERO, |(known, _)| known);
         let target = round_trip + QUEUE;
+        if self.paired.is_some_and(|at| now - at >= VALID) {
+            self.least = BATCH_MIN;
+        }
+        self.is_congested = delay > target && (self.is_congested || batch.bytes <= self.least);
         let size = if delay > target {
             scale(batch.bytes, target, delay)
         } else {
@@ -123,13 +161,15 @@ impl Link {
         let (queue, most) = (delay.saturating_sub(round_trip), DELAY_MAX.max(target));
         self.pause = if delay <= self.fastest.min(round_trip) + SLOW {
             Duration::ZERO
+        } else if self.least > BATCH_MIN {
+            (self.pause / 2).saturating_sub(SLOW)
         } else if delay > most && batch.bytes <= BATCH_MIN {
             (self.pause + (delay - most).min(DELAY_MAX) / PAUSE_DAMPING).min(PAUSE_MAX)
         } else {
             self.pause.saturating_sub(most.saturating_sub(delay) / PAUSE_DAMPING)
         };
         self.batch =
-            size.clamp(BATCH_MIN, if self.pause.is_zero() { BATCH_MAX } else { BATCH_MIN });
+            if self.pause.is_zero() { size.clamp(self.least, BATCH_MAX) } else { BATCH_MIN };
         (self.acknowledged, self.delay) = (Some(now), delay);
         // Two batches were on the way during the delay.
         let rate = scale(batch.bytes, Duration::from_secs(2), delay);
@@ -192,6 +232,38 @@ mod tests {
             let case = format!("{rate} B/s, {round_trip_ms} ms, {streams}: {queue:?}, {busy} %");
             assert!(queue < Duration::from_millis(350) && busy >= 75, "{case}");
         }
+    }
+
+    /// Sends pairs of batches for 20 s behind a queue of other traffic. Returns the time that the link takes for the last
+    /// pair, and the percentage of the link that this pair has used.
+    fn run_in_pairs(link: &mut Link, rate: u64, now: &mut Instant) -> (Duration, u128) {
+        let (end, queue) = (*now + Duration::from_secs(20), Duration::from_millis(500));
+        loop {
+            let (began, is_pair) = (*now, link.needs_pair(*now));
+            let batch = Batch { bytes: link.batch(1, began), began, ended: began };
+            let takes = Duration::from_micros(batch.bytes as u64 * 1_000_000 / rate);
+            link.record_acknowledgement(batch, began + queue + takes);
+            let last = began + queue + 2 * takes;
+            *now = last + link.record_acknowledgement(batch, last);
+            if is_pair {
+                link.record_pair(batch.bytes, takes, 1, last);
+            }
+            if *now >= end {
+                return (2 * takes, 200 * takes.as_micros() / (*now - began).as_micros());
+            }
+        }
+    }
+
+    #[test]
+    fn stream_keeps_a_share_behind_other_traffic_and_follows_the_rate() {
+        let (mut link, mut now) = (Link::default(), Instant::now());
+        link.record_round_trip(Duration::from_millis(20), now);
+        for rate in [1_250_000, 125_000, 5_000_000] {
+            let (added, share) = run_in_pairs(&mut link, rate, &mut now);
+            assert!(added <= QUEUE && share >= 15, "{rate} B/s: {added:?}, {share} %");
+        }
+        run_in_pairs(&mut link, 37_500, &mut now);
+        assert!(link.batch == BATCH_MIN && !link.pause.is_zero(), "{link:?}");
     }
 
     #[test]

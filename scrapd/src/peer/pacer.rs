@@ -37,8 +37,11 @@ pub struct Pacer {
     sent: u64,
     /// The present batch, and the number of bytes that it still takes.
     open: Option<(Batch, usize)>,
-    /// The queries for earlier batches. Each one ends when the stream may continue.
-    unacknowledged: VecDeque<JoinHandle<()>>,
+    /// The queries for earlier batches. Each one ends when the stream may continue, with the size of its batch and the
+    /// time of the answer.
+    unacknowledged: VecDeque<JoinHandle<Option<(usize, Instant)>>>,
+    /// Whether the present two batches are sent at once.
+    is_pair: bool,
 }
 
 impl Pacer {
@@ -52,7 +55,7 @@ impl Pacer {
     ) -> Self {
         peers.traffic().add_sending(1);
         let (peers, unacknowledged) = (peers.clone(), VecDeque::new());
-        Self { peers, node, id, out, idle, sent: 0, open: None, unacknowledged }
+        Self { peers, node, id, out, idle, sent: 0, open: None, unacknowledged, is_pair: false }
     }
 
     /// Sends data. A stream that fits into one batch causes no query, and one that fits into two never waits for one.
@@ -122,9 +125,19 @@ impl Pacer {
         let link = || traffic.with_peer(node, |peer| peer.link);
         // Only a stream that waits for a slow link needs the round trip.
         if self.unacknowledged.len() >= IN_FLIGHT {
-            self.wait_for_batches(IN_FLIGHT - 1).await?;
+            let first = self.wait_for_batch().await?;
+            if self.is_pair
+                && let (Some((bytes, last)), Some((_, first))) =
+                    (self.wait_for_batch().await?, first)
+            {
+                traffic.record_pair(node, bytes, last.saturating_duration_since(first));
+            }
+            self.is_pair = link().needs_pair(Instant::now());
+            if self.is_pair {
+                self.wait_for_batch().await?;
+            }
             if link().slow_rate().is_some() && link().needs_round_trip(Instant::now()) {
-                self.wait_for_batches(0).await?;
+                self.wait_for_batch().await?;
                 self.measure_round_trip().await?;
             }
         }
@@ -132,14 +145,12 @@ impl Pacer {
         Ok((Batch { bytes: 0, began: now, ended: now }, traffic.batch(node, now)))
     }
 
-    /// Waits until at most this number of batches is unacknowledged.
-    async fn wait_for_batches(&mut self, left: usize) -> io::Result<()> {
-        while self.unacknowledged.len() > left
-            && let Some(oldest) = self.unacknowledged.pop_front()
-        {
-            self.wait(oldest).await?.map_err(io::Error::other)?;
+    /// Waits for the oldest unacknowledged batch. Returns its size and the time of its acknowledgement.
+    async fn wait_for_batch(&mut self) -> io::Result<Option<(usize, Instant)>> {
+        match self.unacknowledged.pop_front() {
+            Some(oldest) => self.wait(oldest).await?.map_err(io::Error::other),
+            None => Ok(None),
         }
-        Ok(())
     }
 
     async fn measure_round_trip(&self) -> io::Result<()> {
@@ -156,15 +167,17 @@ impl Pacer {
         let (peers, node, id, sent) = (self.peers.clone(), self.node, self.id, self.sent);
         self.unacknowledged.push_back(tokio::spawn(async move {
             let answer = peers.received(node, id, sent).await;
+            let answered = Instant::now();
             let pause = peers.traffic().with_peer(node, |peer| {
                 peer.acknowledges = answer.is_ok();
-                is_answer(&answer).then(|| peer.link.record_acknowledgement(batch, Instant::now()))
+                is_answer(&answer).then(|| peer.link.record_acknowledgement(batch, answered))
             });
             // Without an answer, the stream continues slowly until its own connection fails.
             let pause = pause.unwrap_or(UNANSWERED);
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
+            is_answer(&answer).then_some((batch.bytes, answered))
         }));
     }
 }

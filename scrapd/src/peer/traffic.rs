@@ -112,6 +112,12 @@ impl Traffic {
         self.with_peer(node, |peer| peer.link.batch(sending, now))
     }
 
+    /// Records the time between the acknowledgements of two batches that were sent to a node at once.
+    pub(super) fn record_pair(&self, node: NodeId, bytes: usize, gap: Duration) {
+        let sending = self.state().sending;
+        self.with_peer(node, |peer| peer.link.record_pair(bytes, gap, sending, Instant::now()));
+    }
+
     /// Returns the nodes with which this one has communicated.
     #[must_use]
     pub fn peers(&self) -> BTreeMap<NodeId, Peer> {
