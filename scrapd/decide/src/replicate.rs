@@ -13,7 +13,8 @@
 //! **Never:** skip a snapshot that another copy may need. All copies get all snapshots after their full stream, so that
 //! each of them can become the owner and update the others. Only the last stream of a stopped, migrating grain skips
 //! snapshots that no other copy has (`docs/decisions/0015-downtime-of-a-migration.md`). Apart from that, an increment
-//! skips only the last snapshot of an earlier orphan, because nodes would mistake a copy that ends there for an orphan.
+//! skips only the snapshots of rounds, which are for the synchronous copy, and the last snapshot of an earlier orphan,
+//! because nodes would mistake a copy that ends there for an orphan.
 
 mod admission;
 mod copy_bases;

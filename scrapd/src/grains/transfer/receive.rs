@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
+use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::{ActionLock, OrphanAction};
 use scrap_decide::replicate::{
-    Admitted, NotAdmitted, StreamPriority, admit, still_wanted, stream_priority,
+    Admitted, NotAdmitted, StreamPriority, admit, expects_rounds, still_wanted, stream_priority,
 };
 use scrap_host::os::clock;
 use scrap_host::storage::any::AnyDatasets;
@@ -95,7 +96,11 @@ where
 {
     // If this node is still behind the sender after the wait, it decides with the state that it has. Offers of another
     // epoch are rejected below.
-    local.consensus.wait_applied(offer.index, CATCH_UP).await;
+    let is_round =
+        |cluster: &Cluster| expects_rounds(local.me, cluster.grains.get(&grain), offer.epoch);
+    if !local.consensus.read(is_round) {
+        local.consensus.wait_applied(offer.index, CATCH_UP).await;
+    }
     let kind = local
         .consensus
         .read(|cluster| stream_priority(cluster.grains.get(&grain), local.me, offer.from));
