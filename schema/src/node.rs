@@ -21,16 +21,16 @@ mod migration_facts;
 mod pool;
 mod power;
 mod restart;
-mod sync;
 mod streams;
+mod sync;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
-pub use sync::SyncReport;
 pub use streams::StreamRates;
+pub use sync::SyncReport;
 
 /// The label that contains the zone of a node, for the voters and for the limits of streams.
 pub const ZONE_LABEL: &str = "zone";

@@ -68,6 +68,8 @@ pub enum ForecastOutcome {
     Down,
     /// Its node does not fail, but it stops when its lease expires, because the quorum is lost.
     Stops,
+    /// It runs, but its answers wait for a synchronous copy, and none is left.
+    Silent,
 }
 
 display_as_serialized!(ForecastOutcome);

@@ -101,7 +101,7 @@ fn row(grain: &GrainForecastView, theme: Theme) -> Vec<Cell> {
     let tone = match grain.outcome {
         ForecastOutcome::Starts if !grain.breaks_policy => Tone::Good,
         ForecastOutcome::Starts | ForecastOutcome::Waits => Tone::Warn,
-        ForecastOutcome::Down | ForecastOutcome::Stops => Tone::Bad,
+        ForecastOutcome::Down | ForecastOutcome::Stops | ForecastOutcome::Silent => Tone::Bad,
     };
     let of_start = |cell: &dyn Fn(&ForecastStart) -> Cell| {
         grain.start.as_ref().map_or_else(|| Cell::empty(theme), cell)

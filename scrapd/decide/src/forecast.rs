@@ -12,6 +12,7 @@ use std::fmt;
 
 use scrap_schema::api::{ForecastOutcome, ForecastStart};
 use scrap_schema::id::{Name, NodeId};
+use scrap_schema::node::ZONE_LABEL;
 use scrap_schema::spec::FailoverMode;
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
@@ -29,9 +30,6 @@ mod text;
 
 use replay::{Assignment, Replayed};
 pub use text::finding;
-
-/// The label of nodes that contains their zone.
-pub const ZONE_LABEL: &str = "zone";
 
 /// What fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,19 +160,26 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
     let down =
         |(grain, owner): &(&Grain, &Node)| GrainForecast::down(cluster, &failure, grain, owner);
     let mut grains: Vec<GrainForecast> = hit.iter().map(down).collect();
-    if !keeps_quorum {
-        let leased = others.iter().filter(|(grain, owner)| {
-            owner.liveness.is_online() && (grain.armed || cluster.needs_lease(grain))
-        });
-        let outcome = ForecastOutcome::Stops;
-        grains.extend(leased.map(|it| GrainForecast { outcome, ..down(it) }));
-    } else if !hit.is_empty() {
+    if keeps_quorum && !hit.is_empty() {
         let replayed = replay::replay(input, &lost, hit.iter().map(|(it, _)| it.id).collect());
         for (forecast, (grain, owner)) in grains.iter_mut().zip(&hit) {
             match replayed.assigned.get(&grain.id) {
+                Some(to) if is_left_silent(cluster, grain, &lost, to.id) => {
+                    (forecast.outcome, forecast.breaks_policy) = (ForecastOutcome::Silent, false);
+                    forecast.notes.push(format!("it starts on {}", to.node));
+                }
                 Some(assignment) => forecast.add_start(cluster, grain, owner, assignment),
                 None => forecast.add_wait(&replayed, grain),
             }
+        }
+    }
+    for other @ (grain, owner) in others.iter().filter(|(_, owner)| owner.liveness.is_online()) {
+        let loses_copy = grain.sync.required().any(|node| lost.contains(&node));
+        if !keeps_quorum && (grain.armed || cluster.needs_lease(grain)) {
+            grains.push(GrainForecast { outcome: ForecastOutcome::Stops, ..down(other) });
+        } else if loses_copy && (!keeps_quorum || is_left_silent(cluster, grain, &lost, owner.id)) {
+            let outcome = ForecastOutcome::Silent;
+            grains.push(GrainForecast { outcome, breaks_policy: false, ..down(other) });
         }
     }
     grains.sort_by(|one, other| one.name.cmp(&other.name));
@@ -267,6 +272,21 @@ impl GrainForecast {
         };
         self.blocked = Some(blocked.reason);
     }
+}
+
+/// Returns whether the answers of a grain on the node `owner` would wait for a copy that does not exist yet.
+fn is_left_silent(
+    cluster: &Cluster,
+    grain: &Grain,
+    lost: &BTreeSet<NodeId>,
+    owner: NodeId,
+) -> bool {
+    let policy = cluster.policy_of(grain);
+    let is_left =
+        |node: &NodeId| *node != owner && !lost.contains(node) && cluster.is_online(*node);
+    policy.replicate.is_sync()
+        && !policy.replicate.continues_without_copy()
+        && !grain.standbys.iter().any(is_left)
 }
 
 /// Extends the loss of a failure at this moment to the worst moment between two updates of the copies.

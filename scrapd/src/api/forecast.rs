@@ -4,10 +4,11 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use scrap_decide::forecast::{self, Failure, Forecast, ForecastInput, GrainForecast, ZONE_LABEL};
+use scrap_decide::forecast::{self, Failure, Forecast, ForecastInput, GrainForecast};
 use scrap_decide::health::ViewInput;
 use scrap_host::os::clock;
 use scrap_schema::api::{FailureView, ForecastView, GrainForecastView, RebalanceView};
+use scrap_schema::node::ZONE_LABEL;
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 

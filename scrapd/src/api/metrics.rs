@@ -7,8 +7,8 @@ mod cluster;
 mod exposition;
 mod forecast;
 mod node;
-mod sync;
 mod streams;
+mod sync;
 
 use axum::extract::State;
 use axum::http::{HeaderValue, header};

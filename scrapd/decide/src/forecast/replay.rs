@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use scrap_schema::command::{AssignCause, Command, Proposal};
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{GrainId, Name, NodeId};
+use scrap_schema::node::SyncReport;
+use scrap_schema::operation::Loss;
 use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
@@ -16,6 +18,7 @@ use crate::fail_over::remaining_failover_delay;
 use crate::leader_plan::{BlockedReason, FencingRequest, PlannerInput, Subject};
 use crate::observed::{Observed, TimerKey};
 use crate::plan_cluster::plan_cluster;
+use crate::rules::sync_copy_after_stop;
 
 /// Expected time until the voters have replaced a lost leader.
 const ELECTION: Span = Span::from_secs(3);
@@ -44,6 +47,7 @@ pub(super) struct Replayed {
 
 /// The new owner of a grain.
 pub(super) struct Assignment {
+    pub(super) id: NodeId,
     pub(super) node: Name,
     pub(super) loss: Span,
     pub(super) answers_after: Span,
@@ -127,6 +131,7 @@ impl Replay<'_> {
     /// Runs one round of the leader. Returns why the pending grains wait.
     fn run_round(&mut self) -> BTreeMap<GrainId, BlockedReason> {
         self.report_starts();
+        self.report_sync_copies();
         self.observed.refresh(&self.cluster, self.now);
         let plan = plan_cluster(&self.cluster, &self.observed, self.now);
         for command in plan.commands {
@@ -185,8 +190,9 @@ impl Replay<'_> {
         let is_off =
             |cluster: &Cluster| cluster.owner_of(before).is_some_and(|it| it.off.is_some());
         let assignment = Assignment {
+            id: to,
             node: node.name.clone(),
-            loss: Span::from_ms(loss.map_or(0, |loss| loss.window_ms)),
+            loss: Span::from_ms(loss.map_or(0, Loss::acknowledged_ms)),
             answers_after: answers.since(self.input.now.boot),
             is_measured: start.is_some(),
             needs_power_cut: !before.armed && is_off(&self.cluster) && !is_off(self.input.cluster),
@@ -200,6 +206,19 @@ impl Replay<'_> {
         for (grain, _) in due {
             if let Some(epoch) = self.cluster.grains.get(&grain).map(|grain| grain.epoch) {
                 self.commit(Command::GrainStarted { grain, epoch, at: self.now.wall, seen: None });
+            }
+        }
+    }
+
+    /// Lets each synchronous copy report that it has seen the stop of its grain.
+    fn report_sync_copies(&mut self) {
+        for grain in self.pending.iter().filter_map(|id| self.cluster.grains.get(id)) {
+            if let Some(node) = grain.sync.copy.filter(|node| !self.lost.contains(node))
+                && let Some(reports) = self.observed.nodes.get_mut(&node)
+                && let Some(report) = reports.grains.get_mut(&grain.id)
+            {
+                let after_stop = sync_copy_after_stop(&self.cluster, grain, node);
+                report.sync = Some(SyncReport { after_stop, ..SyncReport::default() });
             }
         }
     }

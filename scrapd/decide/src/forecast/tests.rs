@@ -163,6 +163,17 @@ fn grain_without_a_lease_needs_an_operator_or_a_power_cut() {
 }
 
 #[test]
+fn synchronous_grain_loses_nothing_and_needs_a_further_copy() {
+    let mut world = world("abc", &[("mail", 1, &[2, 3]), ("notes", 1, &[2])]);
+    for grain in [1, 2] {
+        set_policy(&mut world, grain, "lossless");
+        world.cluster.grains.get_mut(&GrainId(grain)).unwrap().sync.copy = Some(NodeId(2));
+    }
+    expect![""].assert_eq(&describe(&world, n1()));
+    expect![""].assert_eq(&describe(&world, Failure::Node("n2".parse().unwrap())));
+}
+
+#[test]
 fn worst_failure_comes_first() {
     let world = world("aabcc", &[("near", 1, &[2]), ("far", 1, &[3])]);
     let all = with_input(&world, forecast_all);

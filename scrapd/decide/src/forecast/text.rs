@@ -29,6 +29,7 @@ impl Forecast {
                 "stops when its lease expires",
                 "stop when their leases expire",
             ),
+            (ForecastOutcome::Silent, "does not answer", "do not answer"),
         ];
         for (outcome, one, many) in parts {
             let grains = self.grains.iter().filter(|grain| grain.outcome == outcome);
@@ -48,6 +49,9 @@ impl GrainForecast {
     pub fn reason(&self) -> Option<String> {
         let without_leader = match self.outcome {
             ForecastOutcome::Starts => return None,
+            ForecastOutcome::Silent => {
+                return Some("its answers wait until it has a synchronous copy again".to_owned());
+            }
             ForecastOutcome::Waits | ForecastOutcome::Down => "nothing fails over",
             ForecastOutcome::Stops => "its lease is not renewed",
         };
