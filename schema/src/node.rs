@@ -14,7 +14,7 @@ use crate::id::{BootId, Epoch, GrainId, Name, NodeId};
 use crate::snapshot::{Guid, Snapshot};
 use crate::spec::PROCESS;
 use crate::time::{BootTime, Timestamp};
-use crate::unit::{Bytes, MilliCpu};
+use crate::unit::{Bytes, MilliCpu, Span};
 
 mod child_datasets;
 mod migration_facts;
@@ -271,6 +271,9 @@ pub struct RenewalAnswer {
     /// back, so that the next leader receives them, too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<GrainId, Confirmation>,
+    /// The longest time for which the leader has not heard from an online node. It limits when an outage has begun.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence: Option<Span>,
 }
 
 /// An owner's confirmation that nothing was written between a snapshot and a later moment.

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use scrap_decide::availability::longest_silence;
 use scrap_decide::freshness::confirmations;
 use scrap_decide::observed::{LeaderContact, Observed};
 use scrap_decide::pace::leader_pause;
@@ -72,14 +73,18 @@ pub async fn renew(
     }
     let index = consensus.confirm_leadership().await?;
     let (node, boot) = (renewal.node, renewal.boot);
-    let (verdict, confirmed) = consensus.read(|cluster| {
+    let (verdict, confirmed, silence) = consensus.read(|cluster| {
         memory.with(|observed, _| {
             let verdict = lease::renewal_verdict(cluster, observed, node, boot, Some(index));
-            (verdict, confirmations(cluster, observed, node))
+            (
+                verdict,
+                confirmations(cluster, observed, node),
+                longest_silence(cluster, observed, now.boot),
+            )
         })
     });
     let verdict = verdict.ok_or(NotLeader { leader: None })?;
-    Ok(RenewalAnswer { sent: renewal.sent, verdict, index, wants_full: !full, confirmed })
+    Ok(RenewalAnswer { sent: renewal.sent, verdict, index, wants_full: !full, confirmed, silence })
 }
 
 /// Records why the daemon of a node is not ready, for the status of the cluster.

@@ -15,8 +15,8 @@ use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain, Outage};
 
-pub use contact::ContactTracker;
 pub(crate) use contact::backdate_outages;
+pub use contact::{ContactTracker, longest_silence};
 pub use tracker::OutageTracker;
 
 /// Returns the outages of a grain in a month, and their sums.

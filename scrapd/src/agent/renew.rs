@@ -293,6 +293,7 @@ async fn renew_once(
     last_report.full = !answer.wants_full;
     last_report.reports = if last_report.full { reports } else { BTreeMap::new() };
     let verdict = answer.verdict;
+    local.agent.with(|state| state.contact.silence = answer.silence);
     local.agent.update(vec![Update::Answered(answer, clock::boot_time())]);
     Some(verdict)
 }
@@ -331,7 +332,14 @@ async fn send_renewal(
         // The leader rejects the renewals of a removed node without reading them.
         Err(PeerError::Removed(_)) => {
             let (verdict, wants_full) = (RenewalStatus::Removed, false);
-            Some(RenewalAnswer { sent, verdict, index: 0, wants_full, confirmed: BTreeMap::new() })
+            Some(RenewalAnswer {
+                sent,
+                verdict,
+                index: 0,
+                wants_full,
+                confirmed: BTreeMap::new(),
+                silence: None,
+            })
         }
         Err(error) => {
             tracing::debug!(error = chain(&error), "renewal not answered");

@@ -427,8 +427,14 @@ impl Sim {
         if verdict == RenewalStatus::Granted {
             self.judge_grant(to, renewal);
         }
-        let answer =
-            RenewalAnswer { sent: renewal.sent, verdict, index, wants_full: !known, confirmed };
+        let answer = RenewalAnswer {
+            sent: renewal.sent,
+            verdict,
+            index,
+            wants_full: !known,
+            confirmed,
+            silence: None,
+        };
         self.send_message(to, from, SimMessage::Answer { boot: renewal.boot, answer });
     }
 

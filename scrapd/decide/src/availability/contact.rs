@@ -1,13 +1,14 @@
 //! Finds the beginning of outages that began while the cluster had no leader.
 //!
 //! A new leader counts the silence of a node from its own beginning, but the node may have been off for hours. The last
-//! contact of this leader with an earlier one limits that time: the earlier leader had not suspected the node then.
+//! contact of this leader with an earlier one limits that time: the earlier leader had heard from the node just before.
 
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::{BootTime, Now};
 use scrap_schema::timing::Timing;
+use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain, Liveness, Node};
 use crate::host::Lease;
@@ -19,6 +20,8 @@ use crate::pace::LONG_PAUSE;
 pub struct ContactTracker {
     /// The last contact.
     pub last: Option<LeaderContact>,
+    /// The result of [`longest_silence`] in the last answer of a leader.
+    pub silence: Option<Span>,
     /// The present leader with its term, and since when it has been known here.
     present: Option<((NodeId, u64), BootTime)>,
 }
@@ -35,13 +38,20 @@ impl ContactTracker {
         let known = self.present.filter(|(known, _)| Some(*known) == leader);
         self.present = known.or(leader.map(|leader| (leader, now.boot)));
         // A leader suspects no node before it has led for this time.
-        if let (Some(((leader, _), since)), Some(granted)) = (self.present, lease.granted)
+        if let (Some((_, since)), Some(granted)) = (self.present, lease.granted)
             && granted >= since + timing.suspect + LONG_PAUSE
         {
             let at = now.wall - now.boot.since(granted);
-            self.last = Some(LeaderContact { at, leader: Some(leader) });
+            self.last = Some(LeaderContact { at, silence: self.silence });
         }
     }
+}
+
+/// Returns the longest time for which the leader has not heard from an online node.
+#[must_use]
+pub fn longest_silence(cluster: &Cluster, observed: &Observed, now: BootTime) -> Option<Span> {
+    let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
+    online.map(|node| observed.silence(node.id, node.boot, now)).max()
 }
 
 /// Returns the commands that extend the outages on nodes that have never reported to this leader.
@@ -58,8 +68,7 @@ pub(crate) fn backdate_outages(cluster: &Cluster, observed: &Observed) -> Vec<Co
         if !is_late || has_registered || observed.nodes.contains_key(&node.id) {
             return None;
         }
-        let has_led = contact.leader == Some(node.id);
-        let begin = if has_led { contact.at } else { contact.at - cluster.timing().suspect };
+        let begin = contact.at - contact.silence.unwrap_or(cluster.timing().suspect);
         let report = |grain: &Grain| {
             let history = cluster.outages.get(&grain.id)?;
             let open = history.open.filter(|it| it.cause == OutageCause::NodeUnresponsive)?;

@@ -245,14 +245,14 @@ fn restart_needs_no_report() {
 
 #[test]
 fn new_leader_counts_a_silent_node_from_its_last_contact_with_the_earlier_leader() {
-    for (leader, has_reported, expected) in [
-        (1, false, "node-unresponsive 10-"),
-        (3, false, "node-unresponsive 7-"),
-        (3, true, "node-unresponsive 900-"),
+    for (silence, has_reported, expected) in [
+        (Some(Span::from_secs(1)), false, "node-unresponsive 9-"),
+        (None, false, "node-unresponsive 7-"),
+        (None, true, "node-unresponsive 900-"),
     ] {
         let mut world = World::new();
         world.state.now.wall = at(900);
-        let earlier_contact = Some(LeaderContact { at: at(10), leader: Some(NodeId(leader)) });
+        let earlier_contact = Some(LeaderContact { at: at(10), silence });
         world.state.observed = Observed { earlier_contact, ..Observed::from(world.state.now) };
         if has_reported {
             world.state.report(1, Default::default());

@@ -38,6 +38,7 @@ fn grant_counts_after_the_leaders_index_is_applied() {
         index,
         wants_full: false,
         confirmed: BTreeMap::new(),
+        silence: None,
     };
     let granted =
         |lease_holder: &LeaseHolder| lease_holder.lease().granted.map(|granted| granted.0);

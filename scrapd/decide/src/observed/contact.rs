@@ -1,7 +1,7 @@
 //! The last contact of a node with a leader.
 
-use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
 
 /// A time at which the cluster had a leader that would have suspected every unresponsive node.
@@ -9,6 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct LeaderContact {
     /// When this node sent a renewal that the leader has granted.
     pub at: Timestamp,
-    /// The leader, if it is known.
-    pub leader: Option<NodeId>,
+    /// The longest time for which the leader had not heard from an online node, if it is known.
+    pub silence: Option<Span>,
 }

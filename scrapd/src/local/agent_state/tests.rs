@@ -192,7 +192,14 @@ fn grant_counts_once_its_index_is_applied() {
     let answer = |sent, index, verdict| {
         let sent = BootTime(sent);
         Update::Answered(
-            RenewalAnswer { sent, verdict, index, wants_full: false, confirmed: BTreeMap::new() },
+            RenewalAnswer {
+                sent,
+                verdict,
+                index,
+                wants_full: false,
+                confirmed: BTreeMap::new(),
+                silence: None,
+            },
             BootTime(900),
         )
     };
