@@ -146,16 +146,10 @@ impl Smtp {
 /// # Errors
 /// The queue cannot be read.
 pub async fn stored_mails(lab: &Lab) -> anyhow::Result<BTreeSet<u64>> {
-    let grep = [
-        "chpst",
-        "-u",
-        "postfix",
-        "grep",
-        "-rahoP",
-        r"number-\K\d+(?=\.)",
-        "/var/spool/postfix/hold",
-    ];
-    let found = lab.ctl(&[&["exec", NAME, "--"], &grep[..]].concat()).await?;
+    // Postfix gives a file this mode when the mail is complete.
+    let script = r"find /var/spool/postfix/incoming -type f -perm 700 -exec grep -ahoP 'number-\K\d+(?=\.)' {} +";
+    let found =
+        lab.ctl(&["exec", NAME, "--", "chpst", "-u", "postfix", "sh", "-c", script]).await?;
     Ok(found.lines().map(str::parse).collect::<Result<_, _>>()?)
 }
 
