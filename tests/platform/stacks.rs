@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use scrap_schema::api::GrainState;
 use scrap_schema::time::Timestamp;
 use scrap_tests::cluster::now;
+use scrap_tests::platform::post::sync_copy;
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};
 use scrap_tests::platform::writer::Writer;
 use scrap_tests::platform::{Lab, LabSpec, SOON};
@@ -37,6 +38,26 @@ async fn book_keeps_its_entries_in_updates_a_move_and_a_power_cut() -> anyhow::R
     book.lab.ctl(&["migrate", "book"]).await?;
     assert_eq!(lost_entries(&book, &writer).await?, []);
     cut_power(&book, &writer).await?;
+    writer.end().await?;
+    book.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn synchronous_book_loses_no_entry_in_updates_and_a_power_cut() -> anyhow::Result<()> {
+    let book = Example::start("book", LabSpec::default(), 2).await?;
+    let settings = book.file("compose.override.yaml");
+    let text = std::fs::read_to_string(&settings)?.replace("policy: test", "policy: lossless");
+    std::fs::write(settings, text)?;
+    book.apply().await?;
+    let writer = Writer::start(&book.site, 0);
+    writer.wait_for_writes(20, SOON).await?;
+    update(&book, &writer).await?;
+    book.lab.wait_for_grain("book", "has a synchronous copy", |it| sync_copy(it).is_some()).await?;
+    let owner = book.lab.owner("book").await?;
+    book.lab.run_command(&["kill", &owner]).await?;
+    book.lab.wait_for_output(&["info", "book"], "no acknowledged write was lost").await?;
+    assert_eq!(lost_entries(&book, &writer).await?, []);
     writer.end().await?;
     book.end().await
 }
