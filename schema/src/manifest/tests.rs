@@ -172,7 +172,10 @@ fn explain_lists_enum_values_and_free_keys() {
                           Whether the node gets no new grains and copies. Existing ones stay.
 
               fence     a block
-                          How the power of the node is cut when it becomes unresponsive. By default it is not cut."#]],
+                          How the power of the node is cut when it becomes unresponsive. By default it is not cut.
+
+              streams   a block
+                          Limits for the streams between nodes. By default there are none."#]],
     );
 }
 

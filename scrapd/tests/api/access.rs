@@ -29,6 +29,8 @@ const INTEGRATION_PATHS: &[&str] = &[
     "/v1/cluster",
     "/v1/grains",
     "/v1/grains/{name}",
+    "/v1/availability",
+    "/v1/grains/{name}/availability",
     "/v1/nodes",
     "/v1/nodes/{name}",
 ];

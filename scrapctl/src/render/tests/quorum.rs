@@ -171,7 +171,10 @@ fn quorum_report_shows_different_versions() {
             `restic.region`, `sftp://` and the output of `ssh-keyscan` in targets
             kept backups, `timeZone`, `appendOnly` and `readOnly`
             verification of targets, `target init` and `scrapd recover --from`
+            `streams` of nodes
             applications from OCI images and compose files
+            `replicate.mode: sync`
+            downtime budgets and the records of outages
             the kinds of objects that were added after 0.1.5
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
