@@ -216,13 +216,6 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::uncordon))
         .add(ADMIN, routes!(nodes::power::confirm_off))
         .add(OPERATOR, routes!(nodes::battery::power))
-        .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
-        .add(ADMIN, routes!(access::tokens::revoke))
-        .add(RequiredRole::Some(Role::Viewer), routes!(access::login::view))
-        .add(RequiredRole::Nothing, routes!(access::login::begin))
-        .add(RequiredRole::Nothing, routes!(access::login::end))
-        .add(RequiredRole::Some(Role::Integration), routes!(access::login::logout))
-        .add(ADMIN, routes!(access::audit::audit))
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
         .add_kind::<kind::Policies>(VIEWER, ADMIN)
@@ -238,7 +231,22 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Viewer), routes!(events::events))
         .add(OPERATOR, routes!(manifests::apply::apply))
         .router
+        .merge(access_routes())
         .merge(backup_routes())
+}
+
+/// Returns the endpoints for tokens, logins and the audit log that the leader handles.
+fn access_routes() -> OpenApiRouter<Api> {
+    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
+    router
+        .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
+        .add(ADMIN, routes!(access::tokens::revoke))
+        .add(RequiredRole::Some(Role::Viewer), routes!(access::login::view))
+        .add(RequiredRole::Nothing, routes!(access::login::begin))
+        .add(RequiredRole::Nothing, routes!(access::login::end))
+        .add(RequiredRole::Some(Role::Integration), routes!(access::login::logout))
+        .add(ADMIN, routes!(access::audit::audit))
+        .router
 }
 
 /// Returns the endpoints for backups that the leader handles.

@@ -309,10 +309,8 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     }
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));
-        field(
-            "maintenance",
-            &format!("until {until} ({left} left), by {}", clean(&maintenance.by)),
-        );
+        let by = clean(&maintenance.by);
+        field("maintenance", &format!("until {until} ({left} left), by {by}"));
     }
     if let Some(until) = status.trashed_until {
         field("removed", &clock.format_time(until - TRASH_KEPT));

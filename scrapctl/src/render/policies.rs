@@ -41,7 +41,7 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
         vec![
             Cell::new(policy.metadata.name.as_str()).tone(Tone::Strong),
             if replicate.is_sync() {
-                Cell::raw("sync".to_owned(), replicate.every.ms().to_string())
+                Cell::raw("sync", replicate.every.ms().to_string())
             } else {
                 span_cell(replicate.every)
             },

@@ -41,6 +41,7 @@ mod outages;
 mod outcome;
 mod stage;
 mod sync;
+mod sync_status;
 
 pub use addresses::{AddressPair, GrainAddresses};
 pub use app::{AppState, EarlierPeriod, PendingUpdate, Period, Undone};

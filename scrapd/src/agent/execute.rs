@@ -128,11 +128,7 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
             let taken = snapshots(local, vec![SnapshotRequest { grain, name }]).await;
             taken.into_iter().next().map_or_else(|| Ok(Vec::new()), |(_, result)| result)
         }
-        HostAction::MeasureWrites { grain } => {
-            let updates = measure_writes(host, grain).await?;
-            gates::after_measurement(local, grain, &updates).await;
-            Ok(updates)
-        }
+        HostAction::MeasureWrites { grain } => measure_for_gate(local, grain).await,
         HostAction::Prune { grain, snapshots } => {
             host.datasets.prune(grain, &snapshots).await?;
             read_dataset(host, grain).await
@@ -170,6 +166,13 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         HostAction::ExtendDeadlines { deadline } => run::extend_deadlines(local, deadline).await,
         HostAction::Report { command } => propose_report(local, *command).await,
     }
+}
+
+/// Measures the writes of a grain, and passes the result to its gate.
+async fn measure_for_gate(local: &Arc<LocalNode>, grain: GrainId) -> ActionResult {
+    let updates = measure_writes(&local.host, grain).await?;
+    gates::after_measurement(local, grain, &updates).await;
+    Ok(updates)
 }
 
 fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {

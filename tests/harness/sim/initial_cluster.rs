@@ -185,25 +185,12 @@ impl GrainSetting {
 /// Returns a machine that runs but is not a member.
 #[must_use]
 pub fn machine(name: &Name, setting: &NodeSetting, apply: Span) -> SimMachine {
-    let system = setting.runtimes.iter().find_map(|kind| kind.runs_systems_of());
-    let facts = NodeFacts {
-        cpu: MilliCpu(4000),
-        memory: setting.memory.unwrap_or(Bytes(4 << 30)),
-        disk: setting.disk.unwrap_or(Bytes(100 << 30)),
-        arch: "x86_64".to_owned(),
-        os: system.unwrap_or("linux").to_owned(),
-        runtimes: setting.runtimes.iter().copied().chain([RuntimeKind::Process]).collect(),
-        network: system.map(|_| "lan0".to_owned()),
-        second_networks: setting.second_networks.clone(),
-        mac: None,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-    };
     SimMachine {
         id: NodeId(0),
         name: name.clone(),
         role: setting.role,
         labels: setting.labels.clone(),
-        facts,
+        facts: facts(setting),
         up: true,
         daemon: true,
         boots: 1,
@@ -253,6 +240,22 @@ pub fn machine(name: &Name, setting: &NodeSetting, apply: Span) -> SimMachine {
         registered: None,
         daemon_start: BootId(1),
         wall_offset_ms: 0,
+    }
+}
+
+fn facts(setting: &NodeSetting) -> NodeFacts {
+    let system = setting.runtimes.iter().find_map(|kind| kind.runs_systems_of());
+    NodeFacts {
+        cpu: MilliCpu(4000),
+        memory: setting.memory.unwrap_or(Bytes(4 << 30)),
+        disk: setting.disk.unwrap_or(Bytes(100 << 30)),
+        arch: "x86_64".to_owned(),
+        os: system.unwrap_or("linux").to_owned(),
+        runtimes: setting.runtimes.iter().copied().chain([RuntimeKind::Process]).collect(),
+        network: system.map(|_| "lan0".to_owned()),
+        second_networks: setting.second_networks.clone(),
+        mac: None,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
 

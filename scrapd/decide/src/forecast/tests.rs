@@ -8,9 +8,11 @@ use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::node::{GrainReport, NodeRole};
+use scrap_schema::spec::Policy;
 use scrap_schema::unit::Bytes;
 
 use super::*;
+use crate::cluster::PolicyState;
 use crate::fixture::{TestCluster, copy, copy_seen, data};
 
 /// Creates nodes in these zones, and grains of n1 with these sizes in GiB and these copies. Each node has 4 GiB.
@@ -165,11 +167,17 @@ fn grain_without_a_lease_needs_an_operator_or_a_power_cut() {
 #[test]
 fn synchronous_grain_loses_nothing_and_needs_a_further_copy() {
     let mut world = world("abc", &[("mail", 1, &[2, 3]), ("notes", 1, &[2])]);
+    let (name, policy) = Policy::lossless();
+    world.cluster.policies.insert(name, PolicyState { policy, modified: 0 });
     for grain in [1, 2] {
         set_policy(&mut world, grain, "lossless");
         world.cluster.grains.get_mut(&GrainId(grain)).unwrap().sync.copy = Some(NodeId(2));
     }
-    expect![""].assert_eq(&describe(&world, n1()));
+    expect![[r#"
+        mail starts: on n2 after 186 s, loss 0 to 0 ms
+        notes starts: on n2 after 186 s, loss 0 to 0 ms
+    "#]]
+    .assert_eq(&describe(&world, n1()));
     expect![""].assert_eq(&describe(&world, Failure::Node("n2".parse().unwrap())));
 }
 

@@ -97,15 +97,17 @@ pub fn finding<'a>(
     });
     let (failure, names, causes) = risks.next()?;
     let (kind, name) = failure.kind_and_name();
-    let (more, option) = match risks.count() {
-        0 => (String::new(), format!(" --{kind} {name}")),
-        1 => ("; 1 other failure breaks a policy, too".to_owned(), String::new()),
-        more => (format!("; {more} other failures break a policy, too"), String::new()),
+    let (more, command) = match risks.count() {
+        0 => (String::new(), format!("scrapctl forecast --{kind} {name}")),
+        1 => ("; 1 other failure breaks a policy, too".to_owned(), "scrapctl forecast".to_owned()),
+        more => {
+            (format!("; {more} other failures break a policy, too"), "scrapctl forecast".to_owned())
+        }
     };
     let noun = if names.len() == 1 { "grain" } else { "grains" };
     let causes = causes.into_iter().collect::<Vec<_>>().join(", and ");
     let message = format!(
-        "if {failure} is lost, {noun} {} may not fail over: {causes}{more} (`scrapctl forecast{option}`)",
+        "if {failure} is lost, {noun} {} may not fail over: {causes}{more} (`{command}`)",
         join_names(&names)
     );
     let subjects = names.iter().map(|name| format!("grains/{name}")).collect();

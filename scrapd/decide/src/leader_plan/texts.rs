@@ -30,18 +30,12 @@ impl fmt::Display for BlockedReason {
             Self::NoCopy { owner } => {
                 write!(f, "no online node has a usable copy of it; its owner is {owner}")
             }
-            Self::LossTooLarge { loss, node, is_at_risk: true, .. } => write!(
-                f,
-                "no synchronous copy can take it over, and the copy on {node} may lack acknowledged writes of {}",
-                loss.rounded_up()
-            ),
+            Self::LossTooLarge { loss, node, is_at_risk: true, .. } => at_risk(f, *loss, node),
             Self::LossTooLarge { loss, limit, node, .. } => loss_too_large(f, *loss, *limit, node),
-            Self::PreCopy { to, pending, predicted } => write!(
-                f,
-                "copying its data to {to}: {} left, about {}",
-                pending.rounded(),
-                predicted.rounded()
-            ),
+            Self::PreCopy { to, pending, predicted } => {
+                let (left, time) = (pending.rounded(), predicted.rounded());
+                write!(f, "copying its data to {to}: {left} left, about {time}")
+            }
             Self::PreparingCopy { to } => write!(f, "{to} is creating the files of its copy"),
             Self::Unpacking { node } => write!(f, "{node} is unpacking the new images"),
             Self::Stopping { owner } => write!(f, "{owner} is stopping it"),
@@ -180,6 +174,14 @@ fn data_gone(f: &mut fmt::Formatter<'_>, grain: &str, owner: &str) -> fmt::Resul
 
 fn leaves_data(f: &mut fmt::Formatter<'_>, grain: &str, data: &str) -> fmt::Result {
     write!(f, "grain {grain} has data that is not copied: {data}")
+}
+
+fn at_risk(f: &mut fmt::Formatter<'_>, loss: Span, node: &str) -> fmt::Result {
+    write!(
+        f,
+        "no synchronous copy can take it over, and the copy on {node} may lack acknowledged writes of {}",
+        loss.rounded_up()
+    )
 }
 
 fn loss_too_large(f: &mut fmt::Formatter<'_>, loss: Span, limit: Span, node: &str) -> fmt::Result {

@@ -17,7 +17,6 @@ use crate::peer::pacer::Pacer;
 use crate::peer::traffic::StreamId;
 
 /// Returns a file as the body of a response to another node.
-#[must_use]
 pub fn offer_blob(local: &LocalNode, file: File, to: (NodeId, StreamId)) -> Body {
     let (out, wire) = mpsc::channel(FRAMES);
     let mut pacer = Pacer::new(&local.peers, to, out, IDLE);

@@ -34,7 +34,8 @@ fn node(world: &mut Fixture, number: u64) -> &mut Node {
 
 #[test]
 fn grain_with_all_data_in_one_zone_degrades_the_cluster() {
-    let cases: [(fn(&mut Fixture), &str); 4] = [
+    type Change = fn(&mut Fixture);
+    let cases: [(Change, &str); 4] = [
         (|_| (), "a copy in another zone has not begun yet"),
         (
             |world| world.state.cluster.grains.get_mut(&WEB).unwrap().standbys.extend([NodeId(3)]),
