@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,7 +63,16 @@ impl Pacer {
     ///
     /// # Errors
     /// Returns an error if the receiver closes the connection, or accepts no data for too long.
-    pub async fn send(&mut self, mut data: Bytes) -> io::Result<()> {
+    pub async fn send(&mut self, data: Bytes) -> io::Result<()> {
+        self.send_counted(data, &AtomicU64::default()).await
+    }
+
+    /// Does the same, and adds each piece to a counter when it has left.
+    pub(crate) async fn send_counted(
+        &mut self,
+        mut data: Bytes,
+        count: &AtomicU64,
+    ) -> io::Result<()> {
         while !data.is_empty() {
             let (mut batch, room) = match self.open.take() {
                 Some(open) => open,
@@ -75,6 +85,7 @@ impl Pacer {
             self.put(Ok(data.split_to(bytes))).await?;
             traffic.with_peer(self.node, |peer| peer.sent += bytes as u64);
             self.sent += bytes as u64;
+            count.fetch_add(bytes as u64, Ordering::Relaxed);
             batch.bytes += bytes;
             match room - bytes {
                 0 => self.query(Batch { ended: Instant::now(), ..batch }),

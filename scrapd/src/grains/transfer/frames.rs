@@ -30,7 +30,12 @@ pub(super) trait FrameSink {
     /// Returns the rate of the link in bytes per second, if frames may be compressed.
     fn rate(&self) -> Option<usize>;
     /// Sends a frame that compression has shortened by `saved` bytes.
-    fn put(&mut self, frame: Bytes, saved: usize) -> impl Future<Output = io::Result<()>> + Send;
+    fn put(
+        &mut self,
+        frame: Bytes,
+        saved: usize,
+        progress: &SendProgress,
+    ) -> impl Future<Output = io::Result<()>> + Send;
 }
 
 impl FrameSink for Pacer {
@@ -38,9 +43,9 @@ impl FrameSink for Pacer {
         self.rate_for_compression()
     }
 
-    async fn put(&mut self, frame: Bytes, saved: usize) -> io::Result<()> {
+    async fn put(&mut self, frame: Bytes, saved: usize, progress: &SendProgress) -> io::Result<()> {
         self.record_saved(saved);
-        self.send(frame).await
+        self.send_counted(frame, &progress.on_wire).await
     }
 }
 
@@ -71,7 +76,7 @@ pub(super) async fn write_frames(
         let (data, mark) = packed.as_deref().map_or((&*payload, 0), |data| (data, COMPRESSED));
         let length = u32::try_from(data.len() | mark).map_err(io::Error::other)?;
         let frame = [&length.to_be_bytes(), data].concat();
-        out.put(frame.into(), payload.len() - data.len()).await?;
+        out.put(frame.into(), payload.len() - data.len(), progress).await?;
         progress.bytes.store(trailer.bytes, Ordering::Relaxed);
     }
 }
@@ -196,7 +201,7 @@ mod tests {
             self.0
         }
 
-        async fn put(&mut self, frame: Bytes, _: usize) -> io::Result<()> {
+        async fn put(&mut self, frame: Bytes, _: usize, _: &SendProgress) -> io::Result<()> {
             self.1.extend_from_slice(&frame);
             Ok(())
         }
