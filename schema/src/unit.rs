@@ -91,6 +91,9 @@ fn unit_error(text: &str, unit: &str, units: &[(&str, u64)], examples: [&str; 2]
     if unit.contains(|c: char| c.is_ascii_digit()) {
         return "use only one number with one unit".to_owned();
     }
+    if unit.contains("bit") || unit.ends_with("bps") {
+        return format!("`{unit}` is not a unit; divide bits by 8, and use KiB or MiB");
+    }
     match units.iter().find(|(name, _)| same_letter(name)) {
         Some((meant, _)) => format!("`{unit}` is not a unit; did you mean `{number}{meant}`?"),
         None => {
