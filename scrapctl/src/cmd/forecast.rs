@@ -11,8 +11,19 @@ use crate::failure::CommandFailure;
 use crate::render::text::{clean, count};
 use crate::render::{forecast, operations};
 
+fn refuse_stale(ctx: &Ctx) -> Result<(), CommandFailure> {
+    match ctx.settings.stale {
+        true => Err(CommandFailure::usage_with_hint(
+            "this command needs a leader, because only the leader has the reports of the nodes",
+            "leave out `--stale`; without a majority, `scrapctl --stale status` shows the last known state",
+        )),
+        false => Ok(()),
+    }
+}
+
 /// Shows what the loss of a node or a zone would do to the grains.
 pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<(), CommandFailure> {
+    refuse_stale(ctx)?;
     let call = ApiCall::get(&["forecast"]).query_if("node", args.node.as_ref());
     let result = ctx.client.send_for_json(&call.query_if("zone", args.zone.as_ref())).await;
     let names: Vec<_> = args.node.iter().map(|node| (NODE, node)).collect();
@@ -24,6 +35,7 @@ pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<(), Comma
 /// Shows the suggested moves, and makes them one after another. Ends at the first one that fails, because the later
 /// ones can need the room that it frees.
 pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<(), CommandFailure> {
+    refuse_stale(ctx)?;
     let plan: RebalanceView = ctx.client.send_for_json(&ApiCall::get(&["rebalance"])).await?;
     if args.dry_run || ctx.is_for_people() {
         let text = forecast::moves_text(&plan, ctx.print.out_theme())?;

@@ -12,7 +12,7 @@ use std::fmt;
 
 use scrap_schema::api::{ForecastOutcome, ForecastStart};
 use scrap_schema::id::{Name, NodeId};
-use scrap_schema::node::ZONE_LABEL;
+use scrap_schema::node::{NodeRole, ZONE_LABEL};
 use scrap_schema::spec::FailoverMode;
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
@@ -181,6 +181,13 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
             let outcome = ForecastOutcome::Silent;
             grains.push(GrainForecast { outcome, breaks_policy: false, ..down(other) });
         }
+    }
+    let is_spare = |node: &&Node| node.role == NodeRole::Data && node.liveness.is_online();
+    let spare = cluster.nodes.values().filter(is_spare).filter(|it| !lost.contains(&it.id));
+    if keeps_quorum && spare.count() > 1 {
+        let note = "a new copy begins a minute after the failure, if a node has room for it";
+        let silent = grains.iter_mut().filter(|grain| grain.outcome == ForecastOutcome::Silent);
+        silent.for_each(|grain| grain.notes.push(note.to_owned()));
     }
     grains.sort_by(|one, other| one.name.cmp(&other.name));
     let mut nodes: Vec<Name> = failure.nodes(cluster).map(|node| node.name.clone()).collect();

@@ -174,11 +174,13 @@ fn synchronous_grain_loses_nothing_and_needs_a_further_copy() {
         world.cluster.grains.get_mut(&GrainId(grain)).unwrap().sync.copy = Some(NodeId(2));
     }
     expect![[r#"
-        mail starts: on n2 after 186 s, loss 0 to 0 ms
-        notes starts: on n2 after 186 s, loss 0 to 0 ms
+        mail starts: on n2 after 25 s, loss 0 to 0 ms
+        notes silent: its answers wait until it has a synchronous copy again; it starts on n2; a new copy begins a minute after the failure, if a node has room for it
     "#]]
     .assert_eq(&describe(&world, n1()));
-    expect![""].assert_eq(&describe(&world, Failure::Node("n2".parse().unwrap())));
+    expect![[r#"
+        notes silent: its answers wait until it has a synchronous copy again; a new copy begins a minute after the failure, if a node has room for it
+    "#]].assert_eq(&describe(&world, Failure::Node("n2".parse().unwrap())));
 }
 
 #[test]
