@@ -27,6 +27,14 @@ fn bring_back(cluster: &Cluster, name: &str) -> String {
     }
 }
 
+/// Names the nodes whose return keeps every acknowledged write of a grain.
+fn lose_nothing(cluster: &Cluster, grain: &Grain) -> String {
+    let copy = grain.sync.copy.filter(|copy| !cluster.is_online(*copy));
+    let nodes: Vec<_> =
+        grain.owner.into_iter().chain(copy).map(|it| cluster.node_name(it)).collect();
+    format!("to lose nothing, bring back node {}", nodes.join(" or "))
+}
+
 /// Returns how to find a node for a grain that no node can take.
 pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
@@ -97,6 +105,18 @@ impl Blocked {
         }
     }
 
+    /// Returns the command that accepts a loss. If acknowledged writes are at risk, the way to keep them comes first.
+    fn loss_hint(&self, cluster: &Cluster, loss: Span, is_at_risk: bool) -> String {
+        let name = self.command_argument(cluster);
+        let command = self.failover_options(cluster).accepting(loss).command(cluster, &name);
+        match self.grain(cluster).filter(|_| is_at_risk) {
+            Some(grain) => {
+                format!("{}; to accept the loss: {command}", lose_nothing(cluster, grain))
+            }
+            None => command,
+        }
+    }
+
     /// Returns a remedy for the operator, if there is one.
     #[must_use]
     pub fn hint(&self, cluster: &Cluster) -> Option<String> {
@@ -115,8 +135,8 @@ impl Blocked {
             }
             BlockedReason::OwnerAwaited { owner, .. }
             | BlockedReason::FailoverDelay { owner, .. } => Some(self.early_start(cluster, owner)),
-            BlockedReason::LossTooLarge { loss, .. } => {
-                Some(self.failover_options(cluster).accepting(*loss).command(cluster, &name))
+            BlockedReason::LossTooLarge { loss, is_at_risk, .. } => {
+                Some(self.loss_hint(cluster, *loss, *is_at_risk))
             }
             BlockedReason::NoTemplate { template, .. } => {
                 Some(format!("bring back a node that has it: scrapctl template info {template}"))
