@@ -131,7 +131,7 @@ fn measure_planted_bugs(seed: u64, limit: u64, jobs: usize) -> Result<ExitCode> 
             differ += 1;
         }
     }
-    let (all, escaped) = super::mutants::table(None, limit, jobs)?;
+    let (all, escaped) = super::mutants::table(None, None, limit, jobs)?;
     let figures = format!(
         "{} of {all} planted bugs found within {limit} histories each, {differ} of {TWICE} repeated histories differ",
         all - escaped

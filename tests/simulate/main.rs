@@ -323,7 +323,7 @@ fn main() -> Result<ExitCode> {
     let jobs = jobs.unwrap_or(1);
     #[cfg(feature = "mutants")]
     if options.mutants {
-        return mutants::run(options.only.as_deref(), options.seeds, jobs);
+        return mutants::run(options.only.as_deref(), options.kind, options.seeds, jobs);
     }
     if let Some(SimulateCommand::Accept(accept)) = &options.command {
         return accept::run(accept, jobs);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Result, ensure};
 use scrap_decide::mutant::{Mutant, plant};
 
-use super::{generate, kind_of, play};
+use super::{HistoryKind, generate, kind_of, play};
 
 /// Number of histories that are played before the results are checked.
 const BATCH: u64 = 32;
@@ -17,8 +17,8 @@ fn violation(seed: u64) -> Option<String> {
     played.err().map(|error| error.root_cause().to_string())
 }
 
-/// Returns the first history of a batch that violates an invariant.
-fn first_of(from: u64, jobs: usize) -> Option<u64> {
+/// Returns the first history of a batch that violates an invariant. With `kind`, skips the seeds of other kinds.
+fn first_of(from: u64, kind: Option<HistoryKind>, jobs: usize) -> Option<u64> {
     let next = AtomicU64::new(from);
     std::thread::scope(|scope| {
         let worker = || {
@@ -28,7 +28,10 @@ fn first_of(from: u64, jobs: usize) -> Option<u64> {
                 if seed >= from + BATCH {
                     return first;
                 }
-                if first.is_none() && violation(seed).is_some() {
+                if first.is_none()
+                    && kind_of(seed, None) == kind_of(seed, kind)
+                    && violation(seed).is_some()
+                {
                     first = Some(seed);
                 }
             }
@@ -39,7 +42,12 @@ fn first_of(from: u64, jobs: usize) -> Option<u64> {
 }
 
 /// Prints a row for each planted bug. Returns the number of bugs, and how many of them no history has found.
-pub(crate) fn table(only: Option<&str>, limit: u64, jobs: usize) -> Result<(usize, usize)> {
+pub(crate) fn table(
+    only: Option<&str>,
+    kind: Option<HistoryKind>,
+    limit: u64,
+    jobs: usize,
+) -> Result<(usize, usize)> {
     println!("{:<20} {:<8} {:>6}  VIOLATION", "PLANTED BUG", "CAUGHT", "SEED");
     let all = Mutant::ALL.map(|mutant| (format!("{mutant:?}"), mutant));
     let all: Vec<_> = all.into_iter().filter(|it| only.is_none_or(|only| only == it.0)).collect();
@@ -52,7 +60,7 @@ pub(crate) fn table(only: Option<&str>, limit: u64, jobs: usize) -> Result<(usiz
         let mut found = known_seed(name).and_then(with_error);
         let mut from = 0;
         while found.is_none() && from < limit {
-            found = first_of(from, jobs).and_then(with_error);
+            found = first_of(from, kind, jobs).and_then(with_error);
             from += BATCH;
         }
         plant(None);
@@ -86,7 +94,12 @@ fn known_seed(name: &str) -> Option<u64> {
 }
 
 /// Returns success if all bugs were found.
-pub(crate) fn run(only: Option<&str>, limit: u64, jobs: usize) -> Result<ExitCode> {
-    let (_, escaped) = table(only, limit, jobs)?;
+pub(crate) fn run(
+    only: Option<&str>,
+    kind: Option<HistoryKind>,
+    limit: u64,
+    jobs: usize,
+) -> Result<ExitCode> {
+    let (_, escaped) = table(only, kind, limit, jobs)?;
     Ok(if escaped == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{GateFacts, HostFacts, gated_grains, release_limit};
+use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::plan_node::{
+    GateFacts, HostFacts, gated_grains, release_limit, sync_copy_after_stop,
+};
 use scrap_schema::command::AssignCause;
-use scrap_schema::id::GrainId;
+use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::BootTime;
 
@@ -130,6 +132,30 @@ impl Sim {
         }
     }
 
+    /// Checks that a copy has every acknowledged write when it gets the role of the synchronous one.
+    pub(super) fn judge_sync_copy(&mut self, grain: GrainId, node: NodeId) {
+        let copy = self.machine_of(node).and_then(|at| self.machines[at].datasets.get(&grain));
+        let lacks =
+            copy.zip(self.judge.acknowledged.get(&grain)).map(|(it, all)| all.without(&it.head));
+        if lacks.is_some_and(|lacks| !lacks.is_empty()) && self.disk_failed_at.is_none() {
+            let name = self.name(grain);
+            self.report_violation(format!(
+                "the new synchronous copy of grain {name} lacks acknowledged writes"
+            ));
+        }
+    }
+
+    /// Returns whether a node has applied the stop of a grain. Until then, its reports can lack later rounds.
+    fn has_seen_stop(&self, cluster: &Cluster, grain: &Grain, node: NodeId) -> bool {
+        let machine = self.machine_of(node).map(|at| &self.machines[at]);
+        let Some(applied) = machine.filter(|it| it.daemon).map(|it| &it.cluster) else {
+            return true;
+        };
+        let seen =
+            applied.grains.get(&grain.id).and_then(|it| sync_copy_after_stop(applied, it, node));
+        seen.is_some() && seen == sync_copy_after_stop(cluster, grain, node)
+    }
+
     /// Forgets the acknowledged writes that the data of a grain lacks for a known reason, such as a restore.
     pub(super) fn continue_with(&mut self, grain: GrainId, content: &Content) {
         let acknowledged = self.judge.acknowledged.entry(grain).or_default();
@@ -146,11 +172,23 @@ impl Sim {
     ) {
         let lost = self.judge.acknowledged.get(&grain).map_or(0, |it| it.without(content).len());
         self.continue_with(grain, content);
+        let after = self.committed.grains.get(&grain);
+        if after.is_some_and(|it| it.owner.is_some_and(|owner| it.sync.requires(owner))) {
+            let name = self.name(grain);
+            self.report_violation(format!("the owner of grain {name} is its own synchronous copy"));
+        }
         let (AssignCause::Failover { loss }, Some(old)) = (cause, before.grains.get(&grain)) else {
             return;
         };
         let is_reported = loss.as_ref().is_some_and(|loss| loss.keeps_acknowledged);
         self.trace.tally.lossless_failovers += u64::from(is_reported);
+        let copy = old.sync.copy.filter(|_| is_reported);
+        if copy.is_some_and(|copy| !self.has_seen_stop(before, old, copy)) {
+            let name = self.name(grain);
+            self.report_violation(format!(
+                "grain {name} fails over before its synchronous copy knows that it has stopped"
+            ));
+        }
         let is_promised = old.sync.copy.is_some() && old.operation.is_none();
         if lost > 0 && (is_reported || is_promised) {
             let name = self.name(grain);

@@ -7,7 +7,7 @@ use scrap_decide::apply::Applied;
 use scrap_decide::cluster::{Cluster, Key, Outcome};
 use scrap_decide::plan_node::{DatasetRole, HostAction};
 use scrap_decide::refusal::Refusal;
-use scrap_schema::command::{AssignCause, Command, Proposal};
+use scrap_schema::command::{AssignCause, Command, Proposal, SyncStep};
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::operation::Loss;
 use scrap_schema::snapshot::Snapshot;
@@ -307,6 +307,9 @@ impl Sim {
             Command::FenceNode { node, .. }
             | Command::LeaveNode { node, .. }
             | Command::ConfirmNodeStopped { node, .. } => self.judge_fence(*node),
+            Command::AdvanceSync { grain, step: SyncStep::Confirm { node }, .. } => {
+                self.judge_sync_copy(*grain, *node);
+            }
             Command::ConfirmNodeOff { node, .. } => self.judge_off(*node),
             Command::AssignGrain { grain, to, base: Some(base), cause, .. } => {
                 if let Some(before) = before {
@@ -314,18 +317,7 @@ impl Sim {
                 }
             }
             Command::GrainLeaseEnabled { grain, .. } => {
-                let unarmed = self.machines.iter().find(|machine| {
-                    machine.up
-                        && machine.instances.get(grain).is_some_and(|it| it.deadline.is_none())
-                });
-                if let Some(machine) = unarmed {
-                    let violation = format!(
-                        "the lease of grain {} is enabled, but it runs on node {} without a deadline",
-                        self.name(*grain),
-                        machine.name
-                    );
-                    self.report_violation(violation);
-                }
+                self.judge_lease_enabled(*grain);
             }
             Command::GrainStopped { grain, .. } | Command::GrainReleased { grain, .. } => {
                 let name = self.name(*grain);
@@ -340,6 +332,21 @@ impl Sim {
                 }
             }
             _ => (),
+        }
+    }
+
+    /// Checks that a grain whose lease is enabled runs nowhere without a deadline.
+    fn judge_lease_enabled(&mut self, grain: GrainId) {
+        let unarmed = self.machines.iter().find(|machine| {
+            machine.up && machine.instances.get(&grain).is_some_and(|it| it.deadline.is_none())
+        });
+        if let Some(machine) = unarmed {
+            let violation = format!(
+                "the lease of grain {} is enabled, but it runs on node {} without a deadline",
+                self.name(grain),
+                machine.name
+            );
+            self.report_violation(violation);
         }
     }
 
