@@ -271,7 +271,7 @@ pub struct RenewalAnswer {
     /// back, so that the next leader receives them, too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub confirmed: BTreeMap<GrainId, Confirmation>,
-    /// The longest time for which the leader has not heard from an online node. It limits when an outage has begun.
+    /// The longest time without contact between the leader and an online node. It limits when an outage has begun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Span>,
 }

@@ -1,7 +1,7 @@
 //! Finds the beginning of outages that began while the cluster had no leader.
 //!
 //! A new leader counts the silence of a node from its own beginning, but the node may have been off for hours. The last
-//! contact of this leader with an earlier one limits that time: the earlier leader had heard from the node just before.
+//! contact of this leader with an earlier one limits that time: the earlier leader had contact with the node just before.
 
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::Command;
@@ -47,7 +47,7 @@ impl ContactTracker {
     }
 }
 
-/// Returns the longest time for which the leader has not heard from an online node.
+/// Returns the longest time without contact between the leader and an online node.
 #[must_use]
 pub fn longest_silence(cluster: &Cluster, observed: &Observed, now: BootTime) -> Option<Span> {
     let online = cluster.nodes.values().filter(|node| node.liveness.is_online());

@@ -9,6 +9,6 @@ use serde::{Deserialize, Serialize};
 pub struct LeaderContact {
     /// When this node sent a renewal that the leader has granted.
     pub at: Timestamp,
-    /// The longest time for which the leader had not heard from an online node, if it is known.
+    /// The longest time without contact between the leader and an online node, if it is known.
     pub silence: Option<Span>,
 }
