@@ -38,7 +38,8 @@ impl Validate for Availability {
             ("/resolution", self.resolution, Span::from_secs(3600)),
         ];
         let fault = |(pointer, value, most): (&str, Span, Span)| {
-            let error = FieldError::new(pointer, format!("{value} is too short or too long"));
+            let word = if value > most { "long" } else { "short" };
+            let error = FieldError::new(pointer, format!("{value} is too {word}"));
             let fits = (Span::from_secs(1)..=most).contains(&value);
             (!fits).then(|| error.with_hint(format!("use 1s to {most}")))
         };

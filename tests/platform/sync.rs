@@ -178,6 +178,26 @@ async fn grain_without_a_copy_is_silent_or_continues_as_its_policy_says() -> any
 
 #[tokio::test]
 #[ignore = "needs lab"]
+async fn slow_round_is_reported_and_does_not_suspend_the_promise() -> anyhow::Result<()> {
+    let spec = LabSpec::default().option("--witness", "cleo");
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 1).await?;
+    let mut book = Book::launch(&lab, "timeout: 4s", 1).await?;
+    lab.apply(
+        "{apiVersion: scrap/v1, kind: Node, metadata: {name: ben}, spec: {streams: {maxRate: 32KiB}}}",
+    )
+    .await?;
+    let write = ["exec", "web", "--", "dd", "if=/dev/urandom", "of=/large", "bs=1k", "count=800"];
+    let reported = lab.wait_for_output(&["status"], "grain web has not answered for");
+    tokio::try_join!(lab.ctl(&write), reported)?;
+    book.write().await?;
+    lab.wait_for_output(&["availability", "web"], "no-copy").await?;
+    let events = lab.ctl(&["events"]).await?;
+    assert!(!events.contains("answers without a synchronous copy"), "{events}");
+    lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
 async fn postfix_and_postgresql_keep_what_they_have_acknowledged() -> anyhow::Result<()> {
     let faults = sync::FAULTS.map(|(name, ..)| name.to_owned()).into();
     let (policy, timing) = ("lossless".to_owned(), "fast".to_owned());

@@ -24,6 +24,9 @@ pub struct SyncView {
     pub rounds_per_minute: u32,
     /// Median time that these transfers have added to an answer.
     pub delay_ms: u64,
+    /// For how long the oldest answer has waited, if this is longer than `replicate.timeout`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub waiting_ms: Option<u64>,
 }
 
 /// State of the synchronous replication of a grain.

@@ -76,6 +76,7 @@ code_list! {
             Disarmed: "Automatic failover is switched off.",
             QuorumAtRisk: "The cluster cannot lose another voter." => "scrapctl node ls",
             PolicyNotMet: "Copies of grains are missing or too old." => "scrapctl info {}",
+            SyncSlow: "The answers of a grain wait for a long transfer to its synchronous copy." => "wait for its end, or raise the limits in `streams` of the nodes: scrapctl info {}",
             SyncSuspended: "A grain answers without a synchronous copy." => "scrapctl info {}",
             DowntimeBudgetLow: "A grain has used 80 % of its downtime budget in this month." => "scrapctl availability {}",
             DowntimeBudgetExceeded: "A grain was down for longer than its budget in this month." => "scrapctl availability {}",

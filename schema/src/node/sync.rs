@@ -15,4 +15,6 @@ pub struct SyncReport {
     pub rounds_per_minute: u32,
     /// For the owner: the median of the longest wait in these rounds.
     pub delay_ms: u64,
+    /// For the owner: for how long the oldest answer has waited.
+    pub waiting_secs: u64,
 }

@@ -257,7 +257,8 @@ impl Validate for Policy {
             FailoverMode::Auto => self.replicate.copies > 0,
             FailoverMode::Manual => false,
         };
-        if promotes && loss < every {
+        // The limit does not apply to a synchronous copy.
+        if promotes && loss < every && !self.replicate.is_sync() {
             let detail = format!(
                 "copies are made every {every}, so after a failure of the owner the newest copy is usually older than {loss}, and the grain does not fail over"
             );

@@ -357,7 +357,9 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             field("reserved", &format!("{} cores, {memory} memory, {disk} disk", resources.cpu));
         }
     }
-    if let Some(lag) = status.lag_ms {
+    // The copy lacks only writes for which no client has an answer.
+    let has_sync_copy = status.copies.iter().any(|copy| sync::is_copy(status, copy));
+    if let Some(lag) = status.lag_ms.filter(|_| !has_sync_copy) {
         let event = match status.state {
             GrainState::Lost => "it started from a copy",
             _ => "the node failed now",

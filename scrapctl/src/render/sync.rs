@@ -3,7 +3,7 @@
 use scrap_schema::api::{CopyView, GrainStatus, SyncStatus, SyncView};
 use scrap_schema::spec::Replicate;
 
-use super::text::{LocalClock, clean, count};
+use super::text::{LocalClock, clean, count, span};
 
 /// Returns whether a copy is the synchronous one.
 pub(super) fn is_copy(status: &GrainStatus, copy: &CopyView) -> bool {
@@ -16,6 +16,12 @@ pub(super) fn state(view: &SyncView, clock: &LocalClock) -> String {
     let why = clean(view.why.as_deref().unwrap_or_default());
     match view.state {
         SyncStatus::Starting => "starting: answers wait for the first copy".to_owned(),
+        SyncStatus::Active if let Some(waited) = view.waiting_ms => {
+            format!(
+                "active; answers have waited for {}, because a transfer takes long",
+                span(waited)
+            )
+        }
         SyncStatus::Active if view.rounds_per_minute == 0 => {
             "active; no answer has waited in the last minute".to_owned()
         }

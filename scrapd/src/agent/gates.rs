@@ -42,7 +42,7 @@ pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentStat
         let streams =
             required.filter_map(|node| state.streams.get(&(grain, node))?.sending.as_ref());
         let input = GateInput {
-            sent: streams.map(|stream| stream.bytes.load(Ordering::Relaxed)).sum(),
+            sent: streams.map(|stream| stream.on_wire.load(Ordering::Relaxed)).sum(),
             limit: release_limit(cluster, &state.facts, grain, now),
             is_enforced: local.host.net.holds(grain),
         };
@@ -51,7 +51,11 @@ pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentStat
             Default::default()
         });
         facts.problem.clone_from(&state.gate_problem);
+        let waited_since = facts.waiting_since;
         state.gates.update(grain, input, facts);
+        if let Some(since) = waited_since.filter(|since| facts.waiting_since != Some(*since)) {
+            state.outages.record_wait(cluster, grain, now.boot.since(since), now.wall);
+        }
     }
 }
 

@@ -155,6 +155,8 @@ pub struct CopyStreams {
 pub struct SendProgress {
     /// Bytes sent so far.
     pub bytes: AtomicU64,
+    /// Bytes that have left. On a slow link, this changes much more often than `bytes`.
+    pub on_wire: AtomicU64,
     /// Estimated total bytes.
     pub total: AtomicU64,
 }

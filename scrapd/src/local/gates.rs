@@ -273,17 +273,21 @@ impl Gates {
         gate.progress.0 = input.sent;
         (facts.awaited, facts.released) = (gate.awaited, gate.released);
         facts.stalled_since = gate.held.front().map(|(_, since, _)| gate.progress.1.max(*since));
+        facts.waiting_since = gate.held.front().map(|(_, since, _)| *since);
     }
 
     /// Returns the measurements of a gate, if there is one.
     pub(crate) fn report(&self, grain: GrainId) -> Option<SyncReport> {
         let state = lock(&self.state);
-        let mut waits: Vec<Span> = state.gates.get(&grain)?.rounds.iter().map(|it| it.1).collect();
+        let gate = state.gates.get(&grain)?;
+        let waiting = gate.held.front().map(|(_, since, _)| clock::boot_time().since(*since));
+        let mut waits: Vec<Span> = gate.rounds.iter().map(|it| it.1).collect();
         waits.sort_unstable();
         Some(SyncReport {
             after_stop: None,
             rounds_per_minute: u32::try_from(waits.len()).unwrap_or(u32::MAX),
             delay_ms: waits.get(waits.len() / 2).map_or(0, |wait| wait.ms()),
+            waiting_secs: waiting.map_or(0, |wait| wait.ms() / 1000),
         })
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn faults(replicate: &Replicate) -> Vec<FieldError> {
         (
             "/timeout",
             is_sync && timeout.is_some_and(|timeout| timeout < TIMEOUT_MIN),
-            ("a copy that works can need this long", "use at least 1s"),
+            ("it is so short that ordinary transfers would exceed it", "use at least 1s"),
         ),
     ];
     let broken = rules.into_iter().filter(|(_, is_broken, _)| *is_broken);

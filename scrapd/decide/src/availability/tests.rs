@@ -244,6 +244,17 @@ fn restart_needs_no_report() {
 }
 
 #[test]
+fn answer_that_waits_longer_than_the_timeout_is_an_outage() {
+    let mut world = World::new();
+    for (waited, until) in [(4, 10), (6, 30)] {
+        let waited = Span::from_secs(waited);
+        world.tracker.record_wait(&world.state.cluster, WEB, waited, at(until));
+        world.round(until);
+    }
+    assert_eq!(world.outages(), ["no-copy 24-30"]);
+}
+
+#[test]
 fn new_leader_counts_a_silent_node_from_its_last_contact_with_the_earlier_leader() {
     for (silence, has_reported, expected) in [
         (Some(Span::from_secs(1)), false, "node-unresponsive 9-"),

@@ -175,6 +175,18 @@ impl OutageTracker {
         }
     }
 
+    /// Records that an answer has waited for the synchronous copy until now. Health checks do not notice this.
+    pub fn record_wait(&mut self, cluster: &Cluster, id: GrainId, waited: Span, now: Timestamp) {
+        let Some((grain, watch)) = cluster.grains.get(&id).zip(self.grains.get(&id)) else {
+            return;
+        };
+        let timeout = cluster.policy_of(grain).replicate.sync_timeout();
+        if waited >= resolution(cluster, grain).map_or(timeout, |it| it.min(timeout)) {
+            let (epoch, begin, cause) = (watch.epoch, now - waited, OutageCause::NoCopy);
+            self.add_ended(OutageReport { grain: id, epoch, begin, end: Some(now), cause });
+        }
+    }
+
     /// Follows the replicated state, about once a second. `is_current`: this daemon is registered in this state.
     pub fn advance(&mut self, me: NodeId, cluster: &Cluster, is_current: bool, now: Timestamp) {
         let begin = std::mem::replace(&mut self.alive, now);

@@ -70,7 +70,7 @@ fn unknown_preferred_node(before: &Cluster, definition: &GrainDefinition) -> Opt
 
 /// Describes a policy under which a grain with copies on schedule may not fail over automatically.
 fn low_loss_limit(before: &Cluster, name: &Name, policy: &Policy) -> Option<String> {
-    let needed = needed_loss_limit(before, policy)?;
+    let needed = needed_loss_limit(before, policy).filter(|_| !policy.replicate.is_sync())?;
     Some(format!(
         "policy {name} allows a loss of {}, but a node that is cut off writes until its lease has expired, so a failover can wait for you even if the copies are on schedule; set `maxDataLoss` to at least {needed}",
         policy.failover.max_data_loss

@@ -113,7 +113,7 @@ fn is_responding(grain: &Grain, state: GrainState) -> bool {
 
 fn worst_lag(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<(Span, Name)> {
     let lags = grains.iter().filter_map(|(grain, _)| {
-        let lag = input.best_lag(grain).filter(|_| !input.has_sync_copy(grain))?;
+        let lag = if input.has_sync_copy(grain) { Span::ZERO } else { input.best_lag(grain)? };
         Some((lag, grain.name.clone()))
     });
     lags.max_by_key(|(lag, _)| *lag)

@@ -2,6 +2,8 @@
 
 use scrap_schema::api::{GrainState, SyncStatus, SyncView};
 use scrap_schema::codes::{Finding, FindingCode};
+use scrap_schema::node::SyncReport;
+use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
 use super::text::subjects;
@@ -11,7 +13,7 @@ use crate::refusal::Refusal;
 /// Returns the view of the synchronous replication of a grain, if it has one.
 #[must_use]
 pub fn sync_view(input: &ViewInput<'_>, grain: &Grain) -> Option<SyncView> {
-    let report = input.owner_report(grain).and_then(|report| report.sync.as_ref());
+    let report = owner_report(input, grain);
     let interruption = grain.sync.interruption.as_ref();
     Some(SyncView {
         state: input.cluster.sync_status(grain)?,
@@ -20,12 +22,33 @@ pub fn sync_view(input: &ViewInput<'_>, grain: &Grain) -> Option<SyncView> {
         why: interruption.map(|it| it.why.clone()),
         rounds_per_minute: report.map_or(0, |report| report.rounds_per_minute),
         delay_ms: report.map_or(0, |report| report.delay_ms),
+        waiting_ms: long_wait(input, grain).map(Span::ms),
     })
 }
 
-/// Reports a grain that runs and cannot reach a synchronous copy.
+fn owner_report<'a>(input: &'a ViewInput<'_>, grain: &Grain) -> Option<&'a SyncReport> {
+    grain.owner.filter(|owner| input.is_online(*owner))?;
+    input.owner_report(grain)?.sync.as_ref()
+}
+
+/// Returns for how long an answer has waited, if this is longer than the timeout of the policy.
+fn long_wait(input: &ViewInput<'_>, grain: &Grain) -> Option<Span> {
+    let waited = Span::from_secs(owner_report(input, grain)?.waiting_secs);
+    (waited > input.cluster.policy_of(grain).replicate.sync_timeout()).then_some(waited)
+}
+
+/// Reports a grain that runs and cannot reach a synchronous copy, or only very slowly.
 pub(super) fn reason(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
     let runs = grain.should_run() && state != GrainState::Lost;
+    if let Some(waited) =
+        long_wait(input, grain).filter(|_| runs && grain.sync.interruption.is_none())
+    {
+        let (name, waited) = (&grain.name, waited.rounded());
+        let message = format!(
+            "grain {name} has not answered for {waited}, because its writes are still on their way to its synchronous copy"
+        );
+        return Some(Finding::new(FindingCode::SyncSlow, subjects("grains", [name]), message));
+    }
     let since = grain.sync.interruption.as_ref().filter(|_| runs)?.since;
     let code = match input.cluster.sync_status(grain)? {
         SyncStatus::Suspended => FindingCode::SyncSuspended,

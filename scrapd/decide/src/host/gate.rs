@@ -20,6 +20,8 @@ pub struct GateFacts {
     pub tickets: BTreeMap<Guid, u64>,
     /// Since when answers wait without any progress of a stream to their copy.
     pub stalled_since: Option<BootTime>,
+    /// Since when the oldest answer waits.
+    pub waiting_since: Option<BootTime>,
     /// Why this node cannot hold answers.
     pub problem: Option<String>,
 }

@@ -58,7 +58,12 @@ pub(super) fn hold_exit(api: Api, grain: GrainId, response: Response) -> Respons
                 if frame.as_ref().is_ok_and(|frame| is_end_frame(frame))
                     && let Err(error) = wait_for_copy(&api, grain, true).await
                 {
-                    return Ok(end_frame(None, Some(error.problem.detail.clone())));
+                    let (detail, hint) = (&error.problem.detail, error.problem.hint.as_deref());
+                    let text = format!(
+                        "the program has ended, and {detail}; {}",
+                        hint.unwrap_or_default()
+                    );
+                    return Ok(end_frame(None, Some(text)));
                 }
                 frame
             }
