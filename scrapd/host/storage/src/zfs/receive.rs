@@ -72,7 +72,10 @@ impl ZfsBackend {
         stream.set_registration(orders.clone());
         let (stream, held) = match copy_to_pool(&mut reader, &mut stream, &mut orders).await {
             Ok(held) => (stream, held),
-            Err(problem) => return Err(self.failure_cause(stream, problem).await),
+            Err(problem) => {
+                let cause = self.failure_cause(stream, problem).await;
+                return Err(self.explain_early_rejection(id, &received, cause).await);
+            }
         };
         let mut lock = tokio::select! {
             lock = self.lock(id) => lock,

@@ -3,6 +3,9 @@
 //! Such snapshots are normally harmless: the pool accepts an increment as long as the copy has not changed since the
 //! base of the stream. Two cases remain. A snapshot that is taken during a receive makes its last step fail. A copy
 //! that was changed by hand must not be overwritten, and the snapshot can contain the change.
+//!
+//! Old pools replace the files of a copy in one transaction, and create its snapshot in another. After a power cut
+//! between them the copy counts as changed, so it is rolled back.
 
 use scrap_schema::snapshot::Guid;
 
@@ -44,7 +47,21 @@ fn explain(found: Option<&ZfsDataset>, stream: &ReceivedStream, cause: Cause, ro
 }
 
 impl ZfsBackend {
-    /// Returns the reason why the pool has rejected the last piece of a stream.
+    /// Returns the reason why a receive has ended before its last piece. The pool rejects a long stream there.
+    pub(super) async fn explain_early_rejection(
+        &self,
+        id: DatasetId,
+        stream: &ReceivedStream,
+        cause: Cause,
+    ) -> Cause {
+        if !matches!(cause, Cause::Diverged { .. }) {
+            return cause;
+        }
+        let _lock = self.lock(id).await;
+        self.explain_rejection(id, stream, cause).await
+    }
+
+    /// Returns the reason why the pool has rejected a stream. The caller holds the lock of the dataset.
     pub(super) async fn explain_rejection(
         &self,
         id: DatasetId,
@@ -59,7 +76,25 @@ impl ZfsBackend {
                 tracing::warn!(dataset = %id, %cause, "cannot discard a received part");
             }
         }
-        cause
+        match (&cause, &found) {
+            (Cause::Diverged { newest, from }, Some(found)) if newest == from => {
+                self.undo_half_receive(found).await.unwrap_or(cause)
+            }
+            _ => cause,
+        }
+    }
+
+    /// Rolls a changed copy back if only a receive can have changed it: a change by hand needs other properties.
+    /// Returns the result for the rejected stream.
+    async fn undo_half_receive(&self, found: &ZfsDataset) -> Option<Cause> {
+        let is_untouched =
+            found.has_property("readonly", "on") && found.has_property("mountpoint", "none");
+        // Pools that can resume a receive also end it in one transaction.
+        let newest = found.newest().filter(|_| is_untouched && !self.capabilities.resume)?;
+        Some(match self.tools.zfs(&["rollback", &newest.full]).await {
+            Ok(_) => Cause::Busy("an interrupted receive had to be undone first".to_owned()),
+            Err(cause) => cause,
+        })
     }
 }
 

@@ -128,6 +128,29 @@ async fn modified_copy_is_not_overwritten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs, zfs-fuse"]
+async fn copy_continues_after_a_power_cut_in_the_last_step_of_a_receive() {
+    // The pool rejects the short stream at its end, and the long one before.
+    for size in [3, 8 << 20] {
+        let content: Vec<u8> =
+            (0..size).map(|it: u32| it.wrapping_mul(it).to_be_bytes()[1]).collect();
+        let (_a, b, one, bytes) = pools_with_increment::<ZfsBench>(&content).await;
+        let (dataset, at) = (b.name(&format!("grains/{WEB}")), b.settings.mount_root.join("half"));
+        // The same state: new files without their snapshot, in a copy with the properties of a copy.
+        zfs(&["set", "readonly=off", &dataset]);
+        zfs(&["set", &format!("mountpoint={}", at.display()), &dataset]);
+        zfs(&["mount", &dataset]);
+        fs::write(at.join("new"), b"received").unwrap();
+        zfs(&["unmount", &dataset]);
+        zfs(&["set", "readonly=on", &dataset]);
+        zfs(&["set", "mountpoint=none", &dataset]);
+        assert_cause!(receive(&b.datasets, Some(one), &bytes).await, Cause::Busy(_));
+        receive(&b.datasets, Some(one), &bytes).await.unwrap();
+        assert_eq!(b.datasets.get(ID).await.unwrap().unwrap().snapshots.len(), 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs zfs"]
 async fn open_head_remounts_dataset_and_reports_missing_one() {
     let (a, _b, _one, _bytes) = two_pools().await;
