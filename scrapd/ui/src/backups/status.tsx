@@ -1,0 +1,60 @@
+// Describes the state of backups.
+import type { Backup, BackupStatus, Schemas } from '../api/types';
+import { State } from '../parts/icon';
+import { Sentence } from '../parts/text';
+import { ago, capital, day, highest } from '../text/format';
+
+export function backupProblem(status: BackupStatus): { word: string; why: string } | undefined {
+  const { damage, failure, testFailure, overdue, warning, lastGood } = status;
+  if (damage) return { word: 'damaged', why: damage.what };
+  if (failure) return { word: 'failed', why: failure.error.what };
+  if (testFailure) return { word: 'test failed', why: testFailure.error.what };
+  if (overdue) {
+    return { word: 'overdue', why: lastGood ? `the last good backup is from ${lastGood}` : 'there is no good backup' };
+  }
+  return warning ? { word: 'incomplete', why: warning } : undefined;
+}
+
+export function needsAttention(status: BackupStatus): boolean {
+  return backupProblem(status) !== undefined;
+}
+
+export function newestProof(statuses: BackupStatus[]): Schemas['RestoreTest'] | undefined {
+  return highest(statuses.flatMap((it) => it.lastTest ?? []), (it) => Date.parse(it.at));
+}
+
+/** States when a restore was last tested, unless the backups have a problem. */
+export function Proof({ statuses }: { statuses: BackupStatus[] }) {
+  const [problem, proof] = [statuses.map(backupProblem).find(Boolean), newestProof(statuses)];
+  if (problem) return <State tone="warn">{problem.word}</State>;
+  if (proof) return <State tone="ok">{ago(proof.at)}</State>;
+  return <State tone="dim">{statuses.some((it) => it.lastGood) ? 'not tested' : 'no backup'}</State>;
+}
+
+export function BackupState({ status }: { status: BackupStatus }) {
+  const problem = backupProblem(status);
+  if (problem) return <State tone="warn">{capital(problem.word)}: <Sentence text={problem.why} /></State>;
+  if (status.pending) return <State tone="plan">A job is requested</State>;
+  if (status.removed) return <span class="dim">The grain was removed</span>;
+  return status.lastTest
+    ? <State tone="ok">Restore tested {ago(status.lastTest.at)}</State>
+    : <State tone="dim">Not tested</State>;
+}
+
+/** Shows the days for which a backup exists. An empty day is no failure: its backup may have been pruned. */
+export function Calendar({ backups, days }: { backups: Backup[]; days: number }) {
+  const dateOf = (it: Backup) => new Date(it.time).toDateString();
+  const [any, good] = [new Set(backups.map(dateOf)), new Set(backups.filter((it) => !it.warning).map(dateOf))];
+  const dates = Array.from({ length: days }, (_, at) => {
+    const date = new Date();
+    date.setDate(date.getDate() - (days - 1 - at));
+    return date;
+  });
+  const kindOf = (date: string) => (good.has(date) ? '' : any.has(date) ? 'flawed' : 'none');
+  const covered = dates.filter((it) => good.has(it.toDateString())).length;
+  return (
+    <span class="days" role="img" aria-label={`Backups of ${covered} of the last ${days} days`}>
+      {dates.map((it, at) => <i key={at} class={kindOf(it.toDateString())} title={day(it.getTime())} />)}
+    </span>
+  );
+}

@@ -1,0 +1,76 @@
+// The backup targets.
+import { Action, done } from '../actions/action';
+import { api, body, named } from '../api/client';
+import type { Target } from '../api/types';
+import { nodes } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
+import { ActionButton } from '../parts/dialog';
+import { State } from '../parts/icon';
+import { Secret, Sentence } from '../parts/text';
+import { Objects } from '../settings/objects';
+import { scrapctl } from '../text/command';
+import { ago, count } from '../text/format';
+
+function placeOf({ spec: { restic, zfs, removable } }: Target): string {
+  if (restic) return `restic: ${restic.repository}`;
+  if (zfs) return `ZFS: ${zfs.host}, ${zfs.dataset}`;
+  return `Removable disks: ${removable?.disks.map((it) => it.name).join(', ') ?? ''}`;
+}
+
+function TargetState({ target: { status } }: { target: Target }) {
+  const { verifications = [], failure, failing, busy, job, disk, lastBackup } = status;
+  const damage = verifications.find((it) => it.damage)?.damage;
+  const error = damage ?? failure?.error ?? verifications.find((it) => it.failure)?.failure?.error;
+  const hint = error?.hint && <>. <Sentence text={error.hint} /></>;
+  if (error) return <State tone={damage ? 'bad' : 'warn'}><Sentence text={error.what} />{hint}</State>;
+  if (failing.length > 0) return <State tone="warn">The backups of {count(failing.length, 'grain')} fail</State>;
+  if (busy) return <State tone="plan"><Sentence text={job ?? 'busy'} />{disk && `. Do not unplug ${disk}`}</State>;
+  return lastBackup ? <State tone="ok">Last backup {ago(lastBackup)}</State> : <State tone="dim">No backup yet</State>;
+}
+
+function Verify({ name }: { name: string }) {
+  const run = async () => {
+    await api.POST('/v1/targets/{name}/verify', named(name));
+    return done('The verification is requested. The list of targets shows its result.');
+  };
+  return (
+    <Action title={`Verify ${name}`} button="Verify now" command={scrapctl('target', 'verify', name)} run={run}>
+      <p>All data on the target are read, and compared with their checksums.</p>
+    </Action>
+  );
+}
+
+function RecoveryKey() {
+  const run = async () => {
+    const { key } = await body(api.GET('/v1/recovery-key'));
+    return { content: <div class="fields"><Secret label="recovery key" text={key} /></div> };
+  };
+  return (
+    <Action title="Recovery key" button="Show the key" command={scrapctl('backup', 'key')} run={run}>
+      <p>Keep this key outside of the cluster. Without it, nothing can be restored after all nodes are lost.</p>
+    </Action>
+  );
+}
+
+export function Targets() {
+  const targets = useRead((query) => body(api.GET('/v1/targets', { params: { query } })), []);
+  const node = useResource(nodes).data?.[0]?.metadata.name;
+  const verified = ({ status }: Target) => {
+    const last = status.verifications?.flatMap((it) => it.at ?? []).sort().at(-1);
+    return last ? ago(last) : 'never';
+  };
+  const verify = ({ metadata: { name } }: Target) => (
+    <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<Verify name={name} />}>Verify…</ActionButton>
+  );
+  return (
+    <Objects kind="target" from={targets} buttons={verify}
+      example={{ restic: { repository: '/mnt/backup/scrap' }, node }}
+      aside={<ActionButton needs="readRecoveryKey" dialog={<RecoveryKey />}>Recovery key…</ActionButton>}
+      columns={[
+        { head: 'Place', class: 'wide text', cell: (it) => <bdi>{placeOf(it)}</bdi> },
+        { head: 'Backups', class: 'wide num', cell: (it) => it.status.backups },
+        { head: 'Verified', class: 'wide', cell: verified },
+        { head: 'State', class: 'text', cell: (it) => <TargetState target={it} /> },
+      ]} />
+  );
+}

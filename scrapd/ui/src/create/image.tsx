@@ -1,0 +1,96 @@
+// The form for an application from one image.
+import { useSignal } from '@preact/signals';
+import { architecturesOf, pinImages } from '../actions/images';
+import { send } from '../api/client';
+import type { GrainManifest, Labels, Schemas } from '../api/types';
+import { nodes } from '../live/lists';
+import { useResource } from '../live/resource';
+import { openDialog } from '../parts/dialog';
+import { NameField, onSubmit, TextField } from '../parts/fields';
+import { Loaded } from '../parts/layout';
+import { Sentence } from '../parts/text';
+import { linesIn, option, pairsIn, scrapctl } from '../text/command';
+import { LaunchDialog } from './launch';
+import { CONTAINER_RESOURCES, launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
+
+const PORT = '[0-9]{1,5}(:[0-9]{1,5})?(/(tcp|udp))?';
+const DISK = '20GiB';
+const NO_RUNTIME = 'no node can run images. Set `runtime = "lxc"` under `[host]` on a Linux node, and install crun.';
+
+function portOf(text: string): Schemas['PublishedPort'] {
+  const [numbers = '', protocol] = text.split('/');
+  const [port, target = port] = numbers.split(':');
+  return { port: Number(port), target: Number(target), protocol: protocol === 'udp' ? 'udp' : 'tcp' };
+}
+
+function volumeOf(path: string): Schemas['ServiceMount'] {
+  return { kind: 'volume', source: path.replace(/^\/+|\/+$/g, ''), target: path.replace(/\/+$/, '') };
+}
+
+/** Pulls the images of a manifest. The variables go into a secret, because viewers can read manifests. */
+export async function completed(manifest: GrainManifest, variables: Labels, report: (progress: string) => void) {
+  if (!manifest.spec.app) return manifest;
+  const app = await pinImages(manifest.spec.app, report);
+  if (Object.keys(variables).length > 0) {
+    app.secret = `${manifest.metadata.name.slice(0, 40).replace(/-+$/, '')}-${crypto.randomUUID().slice(-12)}`;
+    const headers = { 'content-type': 'application/octet-stream' };
+    await send(new Request(`/v1/secrets/${app.secret}`, {
+      method: 'PUT', body: JSON.stringify({ variables }), headers,
+    }));
+  }
+  return { ...manifest, spec: { ...manifest.spec, app } };
+}
+
+function Form() {
+  const settings = useSettings();
+  const [image, portText, volumeText] = [useSignal(''), useSignal(''), useSignal('')];
+  const network = useNetwork(settings);
+
+  const review = () => {
+    const name = settings.name.value;
+    const [published, volumes] = [portText.value.split(' ').filter(Boolean), linesIn(volumeText.value)];
+    const [ports, variables] = [published.map(portOf), pairsIn(settings.env.value)];
+    const env = Object.fromEntries(Object.keys(variables).map((key) => [key, `\${${key}}`]));
+    const manifest = manifestWith(settings, {
+      app: { services: { [name]: { image: image.value.trim(), env, ports, mounts: volumes.map(volumeOf) } } },
+      network: network ? { name: network } : undefined,
+      ingress: network ? ports.map(({ port, protocol }) => ({ port, protocol })) : undefined,
+      resources: { ...CONTAINER_RESOURCES, disk: DISK },
+    });
+    const options = [
+      option('--network', network), published.map((it) => ['--publish', it]), volumes.map((it) => ['--volume', it]),
+    ];
+    const command = scrapctl('launch', '--image', image.value.trim(), name, launchOptions(settings), options);
+    const notes = network ? [] : ['the cluster has no network, so only `scrapctl forward` reaches the application'];
+    openDialog(
+      <LaunchDialog {...{ manifest, command, notes }} prepare={(report) => completed(manifest, variables, report)} />,
+    );
+  };
+
+  return (
+    <form class="card form" onSubmit={onSubmit(review)}>
+      <div class="fields">
+        <div class="row">
+          <NameField value={settings.name} />
+          <TextField label="Image" value={image} required help="Such as nginx:stable" />
+        </div>
+        <div class="row">
+          <TextField label="Ports" value={portText} pattern={`${PORT}( +${PORT})* *`}
+            help="Such as 80, or 80:8080 53/udp" />
+          <TextField label="Volumes" value={volumeText} rows={1}
+            help="One path in each line, besides those of the image" />
+        </div>
+        <SettingsFields settings={settings} isContainer />
+      </div>
+      <footer><button class="btn main">Review…</button></footer>
+    </form>
+  );
+}
+
+export function ImageForm() {
+  return (
+    <Loaded from={useResource(nodes)}>
+      {(all) => (architecturesOf(all).length > 0 ? <Form /> : <p class="card empty"><Sentence text={NO_RUNTIME} /></p>)}
+    </Loaded>
+  );
+}

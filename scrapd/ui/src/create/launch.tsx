@@ -1,0 +1,52 @@
+// Shows the manifest of a new grain with the nodes that could run it, and creates the grain.
+import { useLocation } from 'preact-iso';
+import { Action, started } from '../actions/action';
+import { api, body } from '../api/client';
+import { may } from '../api/roles';
+import type { DryRun, GrainManifest } from '../api/types';
+import { grains } from '../live/lists';
+import { Sentence } from '../parts/text';
+import { manifestOf } from '../text/manifest';
+
+interface Props {
+  manifest: GrainManifest;
+  command: string;
+  notes?: string[];
+  /** Completes the manifest before it is sent, for example with the digests of its images. */
+  prepare?: (report: (progress: string) => void) => Promise<GrainManifest>;
+}
+
+async function planOf(manifest: GrainManifest, isComplete: boolean): Promise<DryRun> {
+  const { name } = manifest.metadata;
+  if (grains.reading.peek().data?.some((it) => it.metadata.name === name)) {
+    return { steps: [], refused: `grain ${name} exists already`, hint: 'choose another name' };
+  }
+  if (!isComplete) return { steps: ['pull its images', 'create it on the best node, and start it'] };
+  if (!may('readPlacement')) return { steps: ['create it on the best node, and start it'] };
+  const { nodes } = await body(api.POST('/v1/place', { body: manifest }));
+  if (nodes[0]?.score != null) {
+    return { steps: [`create it on the best node, which is ${nodes[0].node} now, and start it`] };
+  }
+  return {
+    steps: [],
+    refused: 'no node can run it',
+    hint: nodes.map((it) => `${it.node}: ${it.reasons.join(', ')}`).join('; '),
+  };
+}
+
+export function LaunchDialog({ manifest, command, notes, prepare }: Props) {
+  const { route } = useLocation();
+  const { name } = manifest.metadata;
+  const run = async (report: (progress: string) => void) => {
+    const outcome = await started(api.POST('/v1/grains', { body: (await prepare?.(report)) ?? manifest }));
+    route(`/ui/grains/${name}`);
+    return outcome;
+  };
+  return (
+    <Action title={`Create ${name}`} button="Create now" command={command} plan={() => planOf(manifest, !prepare)}
+      run={run}>
+      <pre dir="ltr">{manifestOf(manifest)}</pre>
+      {notes?.map((text) => <p key={text}><Sentence text={text} /></p>)}
+    </Action>
+  );
+}

@@ -1,0 +1,76 @@
+// The answers at the top of the page of a grain.
+import { may } from '../api/roles';
+import type { Failure, Grain, Schemas } from '../api/types';
+import { backupProblem, newestProof } from '../backups/status';
+import { isLive } from '../live/connection';
+import type { Reading } from '../live/resource';
+import { backIn, failureId, OUTCOMES } from '../overview/failures';
+import type { Answer } from '../parts/layout';
+import { Sentence } from '../parts/text';
+import { ago, budgetMonth, capital, span, spanAtMost } from '../text/format';
+import { budgetTone } from './status';
+
+function failureAnswer(label: string, grain: Grain, failure: Failure | undefined): Answer {
+  const effect = failure?.grains.find((it) => it.name === grain.metadata.name);
+  if (!failure || !effect) {
+    return { label, tone: 'dim', title: 'No forecast', detail: 'Only running grains on online nodes have one' };
+  }
+  const href = `/ui/?fail=${encodeURIComponent(failureId(failure))}`;
+  if (!effect.start) {
+    const title = capital(OUTCOMES[effect.outcome]);
+    return { label, href, tone: 'warn', title, detail: effect.reason && <Sentence text={effect.reason} /> };
+  }
+  const detail = `Would start on ${effect.start.node} and lose up to ${spanAtMost(effect.start.lossMs)} of writes`;
+  return { label, href, tone: effect.breaksPolicy ? 'warn' : 'ok', title: `Back in ${backIn(effect.start)}`, detail };
+}
+
+function forecastAnswers(grain: Grain, { data, problem }: Reading<Schemas['ForecastView']>): Answer[] {
+  const { node } = grain.status;
+  const label = `If ${node ?? 'its node'} fails`;
+  if (!isLive.value || problem) {
+    return [{ label, tone: 'dim', title: 'Unknown', detail: 'The leader sends no forecast' }];
+  }
+  if (!data) return [{ label, title: '…', detail: 'Loading' }];
+  const own = data.failures.filter((it) => it.nodes.includes(node ?? ''));
+  const zone = own.find((it) => it.zone);
+  return [
+    failureAnswer(label, grain, own.find((it) => !it.zone)),
+    ...(zone ? [failureAnswer(`If zone ${zone.zone ?? ''} fails`, grain, zone)] : []),
+  ];
+}
+
+function backupAnswer({ status }: Grain): Answer {
+  const [label, statuses] = ['Backup', status.backups ?? []];
+  const problem = statuses.map(backupProblem).find(Boolean);
+  const proof = newestProof(statuses);
+  if (problem) return { label, tone: 'warn', title: capital(problem.word), detail: <Sentence text={problem.why} /> };
+  if (proof) {
+    const detail = `The restore took ${span(proof.durationMs)}${proof.started ? '' : '; the copy was not started'}`;
+    return { label, tone: 'ok', title: `Proven ${ago(proof.at)}`, detail };
+  }
+  if (statuses.some((it) => it.lastGood)) {
+    return { label, tone: 'dim', title: 'Not proven', detail: 'No restore was tested yet' };
+  }
+  return {
+    label,
+    tone: 'dim',
+    title: 'None',
+    detail: statuses.length > 0 ? 'The first one is due' : 'Its policy makes no backups',
+  };
+}
+
+function budgetAnswer(grain: Grain): Answer {
+  const [label, { downtime }] = ['Downtime budget', grain.status];
+  if (!downtime) return { label, tone: 'dim', title: 'No record', detail: 'It begins when the grain first answers' };
+  const used = span(downtime.usedMs);
+  if (downtime.budgetMs == null) {
+    return { label, tone: 'dim', title: 'None', detail: `Down for ${used} in ${budgetMonth()}` };
+  }
+  const tone = budgetTone(grain);
+  const detail = `${used} of ${span(downtime.budgetMs)} used in ${budgetMonth()}`;
+  return { label, tone, title: tone === 'bad' ? 'Exceeded' : 'Kept', detail };
+}
+
+export function grainAnswers(grain: Grain, forecast: Reading<Schemas['ForecastView']>): Answer[] {
+  return [...(may('readForecast') ? forecastAnswers(grain, forecast) : []), backupAnswer(grain), budgetAnswer(grain)];
+}

@@ -1,0 +1,79 @@
+// The list of grains with its search, the orphans and the trash.
+import { useLocation } from 'preact-iso';
+import { Remove, Undelete } from '../actions/grain';
+import { api, body, withQuery } from '../api/client';
+import { may } from '../api/roles';
+import type { Grain } from '../api/types';
+import { grains, orphans } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
+import { ActionButton } from '../parts/dialog';
+import { Search } from '../parts/fields';
+import { Card, Head, Loaded } from '../parts/layout';
+import { Table } from '../parts/table';
+import { count, dayAndClock } from '../text/format';
+import { Orphans } from './orphans';
+import { GrainTable } from './table';
+
+/** Returns whether a grain has every word of a search. `KEY=VALUE` must be one of its labels exactly. */
+function matches({ metadata, status }: Grain, search: string): boolean {
+  const labels = Object.entries(metadata.labels ?? {}).map(([key, value]) => `${key}=${value}`);
+  const text = [metadata.name, status.state, status.node, status.address, ...labels].join('\n').toLowerCase();
+  const has = (word: string) => (/.=./.test(word) ? labels.includes(word) : text.includes(word.toLowerCase()));
+  return labels.includes(search) || search.split(/\s+/).every(has);
+}
+
+function Trash() {
+  const { data } = useRead(
+    (query) => body(api.GET('/v1/grains', { params: { query: { ...query, trashed: true } } })),
+    [], { everyMs: 30_000 },
+  );
+  const rows = data?.filter((it) => it.status.state === 'trashed') ?? [];
+  if (rows.length === 0) return null;
+  const buttons = (it: Grain) => (
+    <>
+      <ActionButton needs="undelete" kind="small" about={it.metadata.name} dialog={<Undelete grain={it} />}>
+        Restore…
+      </ActionButton>
+      <ActionButton needs="remove" kind="small" about={it.metadata.name} dialog={<Remove grain={it} />}>
+        Delete…
+      </ActionButton>
+    </>
+  );
+  return (
+    <Card title="Trash">
+      <Table rows={rows} id={(it) => it.metadata.id ?? it.metadata.name} empty="" columns={[
+        { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
+        {
+          head: 'Kept until',
+          class: 'wide',
+          cell: ({ status }) => status.trashedUntil && dayAndClock(status.trashedUntil),
+        },
+        may('remove') && { head: 'Actions', class: 'buttons', cell: buttons },
+      ]} />
+    </Card>
+  );
+}
+
+export function GrainsPage() {
+  const { query, route } = useLocation();
+  const search = query.q ?? '';
+  const all = useResource(grains);
+  const found = all.data?.filter((it) => matches(it, search)) ?? [];
+  const onInput = (q: string) => route(withQuery('/ui/grains', { q }), true);
+  return (
+    <>
+      <Head title="Grains">{may('create') && <a class="btn main" href="/ui/new">New grain</a>}</Head>
+      <section class="card">
+        <header>
+          <Search label="Search by name, label, node or state" value={search} onInput={onInput} />
+          <div class="aside" role="status">{all.data && count(found.length, 'grain')}</div>
+        </header>
+        <Loaded from={all}>
+          {() => <GrainTable rows={found} isFull empty={search ? 'No grain matches.' : 'There are no grains yet.'} />}
+        </Loaded>
+      </section>
+      <Orphans rows={useResource(orphans).data ?? []} />
+      <Trash />
+    </>
+  );
+}

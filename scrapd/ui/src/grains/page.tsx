@@ -1,0 +1,127 @@
+// The page of a grain: its heading with the actions, and its tabs.
+import { RestoreSnapshot } from '../actions/data';
+import { Clone, FailOver, Move, Remove, Restart, Start, Stop } from '../actions/grain';
+import { OperationDialog } from '../actions/progress';
+import { Update } from '../actions/update';
+import { Events } from '../activity/events';
+import { api, body } from '../api/client';
+import { may } from '../api/roles';
+import type { Grain } from '../api/types';
+import { ManifestEditor } from '../create/editor';
+import { useRead } from '../live/resource';
+import { ActionButton, openDialog } from '../parts/dialog';
+import { Badge, Mark } from '../parts/icon';
+import { Head, Loaded, Tabs } from '../parts/layout';
+import { LabelList, Name, Sentence } from '../parts/text';
+import { age, ago } from '../text/format';
+import { manifestOf } from '../text/manifest';
+import { Log } from './log';
+import { SnapshotsAndBackups } from './snapshots';
+import { GRAIN_TONES } from './status';
+import { Summary } from './summary';
+import { TerminalTab } from './terminal';
+
+function Actions({ grain }: { grain: Grain }) {
+  const { metadata: { name }, spec, status } = grain;
+  const before = status.updates?.before;
+  if (status.state === 'trashed') return null;
+  return (
+    <>
+      <ActionButton needs="remove" dialog={<Remove grain={grain} />}>Remove…</ActionButton>
+      <ActionButton needs="clone" dialog={<Clone name={name} />}>Clone…</ActionButton>
+      {before && (
+        <ActionButton needs="restore" dialog={<RestoreSnapshot grain={name} snapshot={before} isUndo />}>
+          Undo update…
+        </ActionButton>
+      )}
+      {spec.app && <ActionButton needs="pull" dialog={<Update name={name} />}>Update…</ActionButton>}
+      {spec.running === false ? <ActionButton needs="start" dialog={<Start name={name} />}>Start…</ActionButton> : (
+        <>
+          <ActionButton needs="stop" dialog={<Stop name={name} />}>Stop…</ActionButton>
+          <ActionButton needs="restart" dialog={<Restart name={name} />}>Restart…</ActionButton>
+        </>
+      )}
+      {status.state === 'lost'
+        ? <ActionButton needs="failOver" kind="main" dialog={<FailOver grain={grain} />}>Fail over…</ActionButton>
+        : <ActionButton needs="move" kind="main" dialog={<Move grain={grain} />}>Move…</ActionButton>}
+    </>
+  );
+}
+
+function HeadFacts({ grain: { metadata, spec, status } }: { grain: Grain }) {
+  const { node, started, state, movingTo } = status;
+  return (
+    <>
+      {node && (
+        <span>
+          On {may('readNodes') ? <Name kind="nodes" name={node} /> : node}
+          {state === 'running' && started && ` for ${age(started)}`}{movingTo && `, moving to ${movingTo}`}
+        </span>
+      )}
+      {[status.address, status.address6].map((it) => it && <span key={it}>{it}</span>)}
+      <span>Policy {spec.protect}</span>
+      <span>{spec.app ? 'Application' : `Template ${spec.template ?? ''}`}</span>
+      <LabelList labels={metadata.labels} />
+    </>
+  );
+}
+
+function Notes({ grain: { metadata, status: { waiting, operation, updates } } }: { grain: Grain }) {
+  const show = (id: string) => openDialog(<OperationDialog id={id} title={`Operation on ${metadata.name}`} />);
+  return (
+    <>
+      {waiting && (
+        <div class="note warn">
+          <Mark tone="warn" />
+          <div><b><Sentence text={waiting.reason} /></b>{waiting.hint && <p><Sentence text={waiting.hint} /></p>}</div>
+        </div>
+      )}
+      {updates?.undone && (
+        <div class="note warn">
+          <Mark tone="warn" />
+          <div><b>An update was undone {ago(updates.undone.at)}.</b><p><Sentence text={updates.undone.why} /></p></div>
+        </div>
+      )}
+      {operation && may('readEvents') && (
+        <div class="note">
+          <Mark tone="plan" /><div><b>An operation is in progress.</b></div>
+          <button type="button" class="btn small" onClick={() => show(operation)}>Show progress</button>
+        </div>
+      )}
+    </>
+  );
+}
+
+function Content({ grain }: { grain: Grain }) {
+  const { metadata: { name }, status: { state } } = grain;
+  const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(grain)} canEdit={may('apply')} />;
+  return (
+    <>
+      <Head title={name} badge={<Badge tone={GRAIN_TONES[state]}>{state}</Badge>} facts={<HeadFacts grain={grain} />}>
+        <Actions grain={grain} />
+      </Head>
+      <Notes grain={grain} />
+      <Tabs base={`/ui/grains/${name}`} label="Grain" tabs={[
+        { id: '', title: 'Summary', content: () => <Summary grain={grain} /> },
+        { id: 'logs', title: 'Logs', isShown: may('readLogs'), content: () => <Log kind="grains" name={name} /> },
+        { id: 'terminal', title: 'Terminal', isShown: may('exec'), content: () => <TerminalTab grain={grain} /> },
+        {
+          id: 'snapshots', title: 'Snapshots and backups', isShown: may('readSnapshots'),
+          content: () => <SnapshotsAndBackups grain={grain} />,
+        },
+        { id: 'manifest', title: 'Manifest', content: manifest },
+        { id: 'history', title: 'History', isShown: may('readEvents'), content: () => <Events grain={name} /> },
+      ]} />
+    </>
+  );
+}
+
+export function GrainPage({ name }: { name: string }) {
+  const grain = useRead((query) => body(api.GET('/v1/grains/{name}', { params: { path: { name }, query } })), [name]);
+  return (
+    <>
+      {!grain.data && <Head title={name} />}
+      <Loaded from={grain}>{(data) => <Content grain={data} />}</Loaded>
+    </>
+  );
+}

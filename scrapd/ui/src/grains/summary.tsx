@@ -1,0 +1,150 @@
+// The first tab of a grain: its answers, the places of its data, its conditions, services, usage and downtime.
+import type { ComponentChildren } from 'preact';
+import { Action, finished } from '../actions/action';
+import { api, body, named } from '../api/client';
+import { may } from '../api/roles';
+import type { Grain, Schemas } from '../api/types';
+import { BackupState } from '../backups/status';
+import { forecast, nodes, zoneOf } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
+import { UsageCharts } from '../parts/charts';
+import { ActionButton } from '../parts/dialog';
+import { Icon, type IconName, SEVERITY_TONES, State, type Tone } from '../parts/icon';
+import { Answers, Card, Check, Loaded } from '../parts/layout';
+import { Table } from '../parts/table';
+import { Sentence } from '../parts/text';
+import { scrapctl } from '../text/command';
+import { age, bytesOf, size, span } from '../text/format';
+import { grainAnswers } from './answers';
+import { Downtime } from './downtime';
+import { LatestOutput } from './log';
+import { Orphans } from './orphans';
+
+interface PlaceProps {
+  icon: IconName;
+  name: string;
+  what: string;
+  age: ComponentChildren;
+  children?: ComponentChildren;
+}
+
+function Place({ icon, name, what, age, children }: PlaceProps) {
+  return (
+    <li><Icon name={icon} tone="dim" /><div><b>{name}</b><p>{what}</p></div><div>{children}</div><span>{age}</span></li>
+  );
+}
+
+function CopyNote({ copy }: { copy: Schemas['CopyView'] }) {
+  if (!copy.reachable) return <State tone="warn">Not reachable</State>;
+  if (copy.trouble) return <State tone="warn"><Sentence text={copy.trouble} /></State>;
+  if (copy.storesOnly) return <span class="dim">Only stores it: the node {copy.storesOnly}</span>;
+  return bytesOf(copy.pending) > 0 ? <span class="dim">{size(copy.pending)} to send</span> : null;
+}
+
+function Places({ grain: { status } }: { grain: Grain }) {
+  const allNodes = useResource(nodes).data;
+  const inZone = (name: string) => {
+    const zone = zoneOf(allNodes?.find((it) => it.metadata.name === name));
+    return zone ? ` in zone ${zone}` : '';
+  };
+  const old = (text: string | false) => (text ? <><b>{text}</b> old</> : <span class="dim">unknown</span>);
+  return (
+    <Card title="Where the data are" aside={status.usage && `${size(status.usage.disk)} of files`}>
+      <ul class="places">
+        {status.node && (
+          <Place icon="grain" name={status.node} what={`The grain${inZone(status.node)}`} age={<b>original</b>}>
+            {status.state === 'lost' && <State tone="bad">Not online</State>}
+          </Place>
+        )}
+        {status.copies.map((it) => (
+          <Place key={it.node} icon="node" name={it.node} what={`Copy${inZone(it.node)}`}
+            age={old(it.lagMs != null && span(it.lagMs))}><CopyNote copy={it} /></Place>
+        ))}
+        {status.backups?.map((it) => (
+          <Place key={it.target} icon="shield" name={it.target} what="Backup"
+            age={it.lastGood ? old(age(it.lastGood)) : <span class="dim">none</span>}>
+            <BackupState status={it} />
+          </Place>
+        ))}
+      </ul>
+    </Card>
+  );
+}
+
+function Conditions({ grain: { status } }: { grain: Grain }) {
+  const toneOf = (it: Schemas['Condition']) =>
+    (it.severity ?? 'info') === 'info' && it.status ? 'ok' : SEVERITY_TONES[it.severity ?? 'info'];
+  return (
+    <Card title="Conditions">
+      <ul class="checks">
+        {status.conditions.map((it) => (
+          <Check key={it.type} tone={toneOf(it)} title={it.status === false ? `Not ${it.type.toLowerCase()}` : it.type}>
+            <Sentence text={it.message} />{it.hint && <>. <Sentence text={it.hint} /></>}
+          </Check>
+        ))}
+        {status.limitsError && <Check tone="dim" title="Without limits"><Sentence text={status.limitsError} /></Check>}
+      </ul>
+    </Card>
+  );
+}
+
+const SERVICE_TONES: Record<Schemas['ServiceActivity'], Tone> = {
+  active: 'ok', changing: 'plan', inactive: 'dim', failed: 'bad',
+};
+
+function Services({ name }: { name: string }) {
+  const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
+  const restart = (service: string) => (
+    <Action title={`Restart ${service} in ${name}`} button="Restart now"
+      command={scrapctl('restart', name, '--service', service)}
+      run={() => finished(api.POST('/v1/grains/{name}/services/restart', {
+        params: { path: { name }, query: { service } },
+      }))} />
+  );
+  return (
+    <Card title="Services">
+      <Loaded from={read}>
+        {({ services }) => (
+          <Table rows={services} id={(it) => it.name} pageRows={10} empty="No service is listed." columns={[
+            { head: 'Name', class: 'text', cell: (it) => <b><bdi>{it.name}</bdi></b> },
+            {
+              head: 'State',
+              class: 'text',
+              cell: (it) => <State tone={SERVICE_TONES[it.activity]}><bdi>{it.words}</bdi></State>,
+            },
+            {
+              head: 'Restarts',
+              class: 'wide text',
+              cell: ({ restarts: it }) => it && <bdi>{it.count}, last: {it.reason}</bdi>,
+            },
+            may('restartService') && {
+              head: 'Actions', class: 'buttons',
+              cell: (it) => (
+                <ActionButton needs="restartService" kind="small" about={it.name} dialog={restart(it.name)}>
+                  Restart…
+                </ActionButton>
+              ),
+            },
+          ]} />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Summary({ grain }: { grain: Grain }) {
+  const { metadata: { name }, spec: { resources, template }, status } = grain;
+  const hasServices = template !== 'process' && ['running', 'unhealthy'].includes(status.state);
+  const isReachable = Boolean(status.node) && status.state !== 'lost';
+  const limits = { cpu: resources?.cpu, memory: resources?.memory, disk: resources?.disk };
+  return (
+    <>
+      <Answers answers={grainAnswers(grain, useResource(forecast))} />
+      <Orphans rows={status.orphans ?? []} />
+      <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
+      {hasServices && may('readServices') && <Services name={name} />}
+      <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />
+      <div class="two">{may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} /></div>
+    </>
+  );
+}

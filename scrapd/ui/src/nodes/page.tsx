@@ -1,0 +1,106 @@
+// The page of a node.
+import { ConfirmOff, Drain, RemoveNode, SwitchNode } from '../actions/node';
+import { may } from '../api/roles';
+import type { Node } from '../api/types';
+import { ManifestEditor } from '../create/editor';
+import { Log } from '../grains/log';
+import { GrainTable } from '../grains/table';
+import { grains, nodes } from '../live/lists';
+import { useResource } from '../live/resource';
+import { UsageCharts } from '../parts/charts';
+import { ActionButton } from '../parts/dialog';
+import { Badge, Mark } from '../parts/icon';
+import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
+import { LabelList, Sentence } from '../parts/text';
+import { ago, count, size, span } from '../text/format';
+import { manifestOf } from '../text/manifest';
+import { NODE_TONES, Pool } from './list';
+
+function Actions({ node: { metadata: { name }, spec, status } }: { node: Node }) {
+  const switchButton = (verb: 'cordon' | 'uncordon' | 'undrain', text: string) => (
+    <ActionButton needs="manageNodes" dialog={<SwitchNode name={name} verb={verb} />}>{text}</ActionButton>
+  );
+  const isOnline = status.state === 'online';
+  return (
+    <>
+      {status.grains.length === 0 && (
+        <ActionButton needs="manageNodes" dialog={<RemoveNode name={name} />}>Remove…</ActionButton>
+      )}
+      {spec.cordoned ? switchButton('uncordon', 'Uncordon…') : switchButton('cordon', 'Cordon…')}
+      {status.draining && switchButton('undrain', 'Undrain…')}
+      {isOnline && !status.draining && (
+        <ActionButton needs="manageNodes" kind="main" dialog={<Drain name={name} />}>Drain…</ActionButton>
+      )}
+      {!isOnline && !status.off && (
+        <ActionButton needs="manageNodes" kind="main" dialog={<ConfirmOff name={name} />}>
+          Confirm that it is off…
+        </ActionButton>
+      )}
+    </>
+  );
+}
+
+function Summary({ node }: { node: Node }) {
+  const { metadata: { name }, status } = node;
+  const { facts, reserved, pool, battery } = status;
+  const own = useResource(grains).data?.filter((it) => it.status.node === name) ?? [];
+  return (
+    <>
+      {status.state === 'online' && <UsageCharts kind="nodes" name={name} now={status.usage} limits={facts} />}
+      <Card title="Grains" aside={`It keeps copies of ${count(status.copies.length, 'other grain')}`}>
+        <GrainTable rows={own} empty="The node owns no grain." />
+      </Card>
+      <Card title="Machine">
+        <Facts facts={[
+          ['Pool', <Pool node={node} />],
+          ['Free storage', pool?.free && size(pool.free)],
+          ['Reserved', `${reserved.cpu} of ${facts.cpu} cores, ${size(reserved.memory)} of ${size(facts.memory)}`],
+          ['Battery', battery && `In use since ${ago(battery.since)}${battery.low ? ', low' : ''}`],
+          ['System', `${facts.os} on ${facts.arch}`],
+          ['Runtimes', facts.runtimes?.join(', ')],
+          ['Version', facts.version],
+          ['API', status.addresses.api],
+          ['Between nodes', status.addresses.peer],
+        ]} />
+      </Card>
+    </>
+  );
+}
+
+function Content({ node }: { node: Node }) {
+  const { metadata: { name, labels }, spec, status } = node;
+  const facts = (
+    <>
+      <span>Role {status.role}, {status.raft}</span>
+      {status.state !== 'online' && status.silentMs != null && <span>Last answer {span(status.silentMs)} ago</span>}
+      {status.off && <span>Confirmed off</span>}
+      {status.draining && <span>Drained</span>}
+      {spec.cordoned && <span>Cordoned</span>}
+      <LabelList labels={labels} />
+    </>
+  );
+  const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(node)} canEdit={may('manageNodes')} />;
+  return (
+    <>
+      <Head title={name} badge={<Badge tone={NODE_TONES[status.state]}>{status.state}</Badge>} facts={facts}>
+        <Actions node={node} />
+      </Head>
+      {[status.runtime, ...(status.network ?? [])].map((text) => text && (
+        <div key={text} class="note warn"><Mark tone="warn" /><div><b><Sentence text={text} /></b></div></div>
+      ))}
+      <Tabs base={`/ui/nodes/${name}`} label="Node" tabs={[
+        { id: '', title: 'Summary', content: () => <Summary node={node} /> },
+        { id: 'logs', title: 'Log', isShown: may('readNodeLogs'), content: () => <Log kind="nodes" name={name} /> },
+        { id: 'manifest', title: 'Manifest', content: manifest },
+      ]} />
+    </>
+  );
+}
+
+export function NodePage({ name }: { name: string }) {
+  const show = (all: Node[]) => {
+    const node = all.find((it) => it.metadata.name === name);
+    return node ? <Content node={node} /> : <Head title={name} facts="The cluster has no node with this name." />;
+  };
+  return <Loaded from={useResource(nodes)}>{show}</Loaded>;
+}

@@ -1,0 +1,47 @@
+// What to do in a cluster without grains.
+import { AddNode } from '../actions/node';
+import { may } from '../api/roles';
+import type { Cluster } from '../api/types';
+import { ActionButton } from '../parts/dialog';
+import { Icon } from '../parts/icon';
+import { Card } from '../parts/layout';
+import { count } from '../text/format';
+
+const VOTERS_FOR_FAILOVER = 3;
+
+export function NextSteps({ view }: { view: Cluster }) {
+  return (
+    <Card title="Next steps">
+      <ul class="reasons">
+        <li class="note">
+          <Icon name="grain" />
+          <div>
+            <b>Run your first grain</b><p>A grain is a service with its data. The cluster copies and moves both.</p>
+          </div>
+          {may('create') && <span class="actions"><a class="btn main" href="/ui/new">New grain</a></span>}
+        </li>
+        {view.voters.length < VOTERS_FOR_FAILOVER && (
+          <li class="note">
+            <Icon name="node" />
+            <div>
+              <b>Add nodes</b>
+              <p>Automatic failover needs three voters. The cluster has {count(view.voters.length, 'voter')}.</p>
+            </div>
+            <span class="actions">
+              <ActionButton needs="manageNodes" dialog={<AddNode />}>Add a node…</ActionButton>
+            </span>
+          </li>
+        )}
+        {may('readBackups') && (
+          <li class="note">
+            <Icon name="shield" />
+            <div>
+              <b>Plan your backups</b><p>A backup is outside of the cluster, so it survives the loss of all nodes.</p>
+            </div>
+            <span class="actions"><a class="btn" href="/ui/backups">Show backups</a></span>
+          </li>
+        )}
+      </ul>
+    </Card>
+  );
+}

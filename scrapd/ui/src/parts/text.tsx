@@ -1,0 +1,79 @@
+// Shows text of the API and of users. It always stays text, and cannot change the direction of the text around it.
+import { useState } from 'preact/hooks';
+import type { ShownProblem } from '../api/client';
+import type { Labels } from '../api/types';
+import { knownNames } from '../live/lists';
+import { capital, dayAndClock } from '../text/format';
+import { Icon, Mark } from './icon';
+
+const TIMESTAMP = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g;
+
+/** Shows a sentence of the API, with local times. Text in backticks becomes code, and stays as it is. */
+export function Sentence({ text }: { text: string }) {
+  const beginsWithName = text.startsWith('scrap') || knownNames.peek().has(/^[\w-]*/.exec(text)?.[0] ?? '');
+  const local = (time: string) => (Number.isNaN(Date.parse(time)) ? time : dayAndClock(time));
+  const parts = (beginsWithName ? text : capital(text)).split(/`([^`]*)`|(\bscrapctl [^`;,]*$)/);
+  const show = (part: string | undefined, at: number) =>
+    part && (at % 3 === 0 ? part.replace(TIMESTAMP, local) : <code><bdi>{part}</bdi></code>);
+  return <bdi dir="ltr">{parts.map(show)}</bdi>;
+}
+
+export function Name({ kind, name }: { kind: 'grains' | 'nodes'; name: string }) {
+  return <a class="name" href={`/ui/${kind}/${name}`} title={name}>{name}</a>;
+}
+
+export function LabelList({ labels, href }: { labels?: Labels; href?: (pair: string) => string }) {
+  return (
+    <span class="chips">
+      {Object.entries(labels ?? {}).map(([key, value]) => {
+        const text = <>{key}=<bdi>{value}</bdi></>;
+        const pair = `${key}=${value}`;
+        return href
+          ? <a key={key} href={href(pair)} title={pair}>{text}</a>
+          : <span key={key} title={pair}>{text}</span>;
+      })}
+    </span>
+  );
+}
+
+export function CopyButton({ text, label }: { text: string; label: string }) {
+  const [copied, setCopied] = useState<string>();
+  const copy = () => void navigator.clipboard.writeText(text).then(() => setCopied(text), () => undefined);
+  return (
+    <button type="button" class="icon" aria-label={copied === text ? 'Copied' : label} title={label} onClick={copy}>
+      {copied === text ? <Mark tone="ok" /> : <Icon name="copy" />}
+    </button>
+  );
+}
+
+/** Shows a command. Of a command with input, it shows the first line and copies all. */
+export function Command({ text }: { text: string }) {
+  return (
+    <span class="command" data-command={text}>
+      <code><bdi dir="ltr">{text.replace(/( <<'EOF_*')\n.*/s, '$1 …')}</bdi></code>
+      <CopyButton text={text} label="Copy the command" />
+    </span>
+  );
+}
+
+/** Shows a value that the cluster returns only once. */
+export function Secret({ text, label }: { text: string; label: string }) {
+  return <div class="secret"><code>{text}</code><CopyButton text={text} label={`Copy the ${label}`} /></div>;
+}
+
+export function ProblemNote({ problem }: { problem: ShownProblem }) {
+  const details = [
+    ...(problem.errors ?? []).filter((it) => it.detail !== problem.detail).map((it) => it.detail),
+    ...(problem.candidates ?? []).map((it) => `${it.node}: ${it.reasons.join('; ')}`),
+    ...(problem.hint ? [problem.hint] : []),
+  ];
+  return (
+    <div class="note bad" role="alert">
+      <Mark tone="bad" />
+      <div>
+        <b><Sentence text={problem.detail} /></b>
+        {details.map((text) => <p key={text}><Sentence text={text} /></p>)}
+      </div>
+    </div>
+  );
+}
