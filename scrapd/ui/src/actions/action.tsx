@@ -66,7 +66,7 @@ function Plan({ plan }: { plan: DryRun }) {
   return (
     <>
       {plan.refused && (
-        <ul class="checks" role="list">
+        <ul class="checks">
           <Check tone={plan.waits ? 'warn' : 'bad'} title={<Sentence text={plan.refused} />}>
             {plan.waits && 'The operation would wait until this is solved. '}
             {plan.hint && <Sentence text={plan.hint} />}

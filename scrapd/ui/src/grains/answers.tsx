@@ -61,6 +61,7 @@ function backupAnswer({ status }: Grain): Answer {
 
 function budgetAnswer(grain: Grain): Answer {
   const [label, { downtime }] = ['Downtime budget', grain.status];
+  if (!isLive.value) return { label, tone: 'dim', title: 'Unknown', detail: 'An outage may be in progress' };
   if (!downtime) return { label, tone: 'dim', title: 'No record', detail: 'It begins when the grain first answers' };
   const used = span(downtime.usedMs);
   if (downtime.budgetMs == null) {

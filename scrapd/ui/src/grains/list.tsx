@@ -19,7 +19,7 @@ function matches({ metadata, status }: Grain, search: string): boolean {
   const labels = Object.entries(metadata.labels ?? {}).map(([key, value]) => `${key}=${value}`);
   const text = [metadata.name, status.state, status.node, status.address, ...labels].join('\n').toLowerCase();
   const has = (word: string) => (/.=./.test(word) ? labels.includes(word) : text.includes(word.toLowerCase()));
-  return labels.includes(search) || search.split(/\s+/).every(has);
+  return search.split(/\s+/).every(has);
 }
 
 function Trash() {
@@ -65,7 +65,7 @@ export function GrainsPage() {
       <Head title="Grains">{may('create') && <a class="btn main" href="/ui/new">New grain</a>}</Head>
       <section class="card">
         <header>
-          <Search label="Search by name, label, node or state" value={search} onInput={onInput} />
+          <Search label="Name, label, node or state" value={search} onInput={onInput} />
           <div class="aside" role="status">{all.data && count(found.length, 'grain')}</div>
         </header>
         <Loaded from={all}>

@@ -106,7 +106,7 @@ function Content({ grain }: { grain: Grain }) {
         { id: 'logs', title: 'Logs', isShown: may('readLogs'), content: () => <Log kind="grains" name={name} /> },
         { id: 'terminal', title: 'Terminal', isShown: may('exec'), content: () => <TerminalTab grain={grain} /> },
         {
-          id: 'snapshots', title: 'Snapshots and backups', isShown: may('readSnapshots'),
+          id: 'snapshots', title: <>Snapshots<span class="wide"> and backups</span></>, isShown: may('readSnapshots'),
           content: () => <SnapshotsAndBackups grain={grain} />,
         },
         { id: 'manifest', title: 'Manifest', content: manifest },

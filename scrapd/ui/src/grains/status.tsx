@@ -1,7 +1,7 @@
 // Describes the state of a grain.
 import type { Grain, Schemas } from '../api/types';
 import { needsAttention } from '../backups/status';
-import { type Tone } from '../parts/icon';
+import type { Tone } from '../parts/icon';
 import { Meter } from '../parts/layout';
 import { span } from '../text/format';
 

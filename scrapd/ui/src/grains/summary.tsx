@@ -10,7 +10,7 @@ import { useRead, useResource } from '../live/resource';
 import { UsageCharts } from '../parts/charts';
 import { ActionButton } from '../parts/dialog';
 import { Icon, type IconName, SEVERITY_TONES, State, type Tone } from '../parts/icon';
-import { Answers, Card, Check, Loaded } from '../parts/layout';
+import { Answers, Card, Check, Facts, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
 import { Sentence } from '../parts/text';
 import { scrapctl } from '../text/command';
@@ -133,7 +133,8 @@ function Services({ name }: { name: string }) {
 }
 
 export function Summary({ grain }: { grain: Grain }) {
-  const { metadata: { name }, spec: { resources, template }, status } = grain;
+  const { metadata: { name, annotations }, spec: { resources, template }, status } = grain;
+  const notes = Object.entries(annotations ?? {});
   const hasServices = template !== 'process' && ['running', 'unhealthy'].includes(status.state);
   const isReachable = Boolean(status.node) && status.state !== 'lost';
   const limits = { cpu: resources?.cpu, memory: resources?.memory, disk: resources?.disk };
@@ -145,6 +146,9 @@ export function Summary({ grain }: { grain: Grain }) {
       {hasServices && may('readServices') && <Services name={name} />}
       <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />
       <div class="two">{may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} /></div>
+      {notes.length > 0 && (
+        <Card title="Annotations"><Facts facts={notes.map(([key, text]) => [key, <bdi>{text}</bdi>])} /></Card>
+      )}
     </>
   );
 }

@@ -83,6 +83,7 @@ function backupAnswer(all: Grain[]): Answer {
 
 function budgetAnswer(all: Grain[]): Answer {
   const label = 'Downtime budgets';
+  if (!isLive.value) return { label, tone: 'dim', title: 'Unknown', detail: 'An outage may be in progress' };
   const budgeted = all.filter((it) => it.status.downtime?.budgetMs != null);
   const closest = highest(budgeted, budgetShare);
   if (!closest?.status.downtime) return { label, tone: 'dim', title: 'None', detail: 'No grain has a downtime budget' };

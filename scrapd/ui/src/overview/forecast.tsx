@@ -11,7 +11,7 @@ import { count, spanAtMost } from '../text/format';
 import { backIn, failureId, failureTone, OUTCOMES, stuckIn, worstOf } from './failures';
 import { NodeMap } from './map';
 
-const LISTED_REASONS = 3;
+const [LISTED_REASONS, NAMED_GRAINS] = [3, 4];
 
 function verdict(failure: Failure): string {
   const [total, stuck] = [failure.grains.length, stuckIn(failure).length];
@@ -24,9 +24,19 @@ function verdict(failure: Failure): string {
   return `${without} ${total - stuck} of ${total} interrupted grains would return.`;
 }
 
+/** Returns each reason and note once, with the grains to which it applies. Reasons come first. */
+function remarksOf({ grains }: Failure): string[] {
+  const names = new Map<string, string[]>();
+  const add = (text: string, name: string) => names.set(text, [...(names.get(text) ?? []), name]);
+  grains.forEach(({ name, reason }) => reason && add(reason, name));
+  grains.forEach(({ name, notes }) => notes?.forEach((it) => add(it, name)));
+  return [
+    ...names,
+  ].map(([text, all]) => `${all.length > NAMED_GRAINS ? count(all.length, 'grain') : all.join(', ')}: ${text}`);
+}
+
 function Verdict({ failure }: { failure: Failure }) {
-  const remarks = failure.grains.flatMap(({ name, reason, notes }) =>
-    [...(reason ? [reason] : []), ...(notes ?? [])].map((text) => `${name}: ${text}`));
+  const remarks = remarksOf(failure);
   return (
     <div class="verdict">
       <Mark tone={failureTone(failure)} />

@@ -5,6 +5,8 @@ import { useResource } from '../live/resource';
 import { bytesOf, count, size } from '../text/format';
 
 const TILES = 7;
+/** With more nodes, the map names only the grains that the failure affects. */
+const DETAILED_NODES = 6;
 
 interface Tile {
   name: string;
@@ -12,13 +14,22 @@ interface Tile {
   kind: '' | 'in' | 'stuck';
 }
 
-function NodeBox({ node: { metadata, status }, isGone, tiles }: { node: Node; isGone: boolean; tiles: Tile[] }) {
+interface BoxProps {
+  node: Node;
+  isGone: boolean;
+  isBrief: boolean;
+  tiles: Tile[];
+}
+
+function NodeBox({ node: { metadata, status }, isGone, isBrief, tiles }: BoxProps) {
   const [capacity, reserved] = [bytesOf(status.facts.memory), bytesOf(status.reserved.memory)];
   const added = tiles.filter((it) => it.kind === 'in').reduce((sum, it) => sum + it.memory, 0);
   const width = (bytes: number) => ({ width: `${(bytes / capacity) * 100}%` });
-  const shown = tiles.length > TILES
-    ? tiles.toSorted((a, b) => Number(!a.kind) - Number(!b.kind)).slice(0, TILES - 1)
-    : tiles;
+  const listed = tiles.filter((it) => it.kind || isGone || !isBrief);
+  const shown = listed.length > TILES
+    ? listed.toSorted((a, b) => Number(!a.kind) - Number(!b.kind)).slice(0, TILES - 1)
+    : listed;
+  const hidden = tiles.length - shown.length;
   const memory = (
     <>{size(reserved)}{added > 0 && <> → <span class="plan">{size(reserved + added)}</span></>} of {size(capacity)}</>
   );
@@ -27,7 +38,7 @@ function NodeBox({ node: { metadata, status }, isGone, tiles }: { node: Node; is
       <h3>
         <span class="name">{metadata.name}</span>
         {isGone && <span class="label plan">if gone</span>}
-        {status.state !== 'online' && <span class="label">{status.state}</span>}
+        {status.state !== 'online' && <span class="label bad">{status.state}</span>}
       </h3>
       <div class="meter">
         {!isGone && reserved > 0 && <i style={width(reserved)} />}{added > 0 && <i class="plan" style={width(added)} />}
@@ -38,7 +49,7 @@ function NodeBox({ node: { metadata, status }, isGone, tiles }: { node: Node; is
           <span>{kind === 'in' && '+ '}{name}</span><small>{size(memory)}</small>
         </div>
       ))}
-      {tiles.length > shown.length && <p>and {tiles.length - shown.length} more</p>}
+      {hidden > 0 && <p class="wide">{shown.length > 0 ? `and ${hidden} more` : count(hidden, 'grain')}</p>}
     </div>
   );
 }
@@ -64,7 +75,9 @@ export function NodeMap({ failure, all }: { failure: Failure; all: Grain[] }) {
             <div>
               {members.map((node) => {
                 const { name } = node.metadata;
-                return <NodeBox key={name} node={node} isGone={failure.nodes.includes(name)} tiles={tilesOn(name)} />;
+                return <NodeBox key={name} node={node} isGone={failure.nodes.includes(
+                  name,
+                )} tiles={tilesOn(name)} isBrief={allNodes.length > DETAILED_NODES} />;
               })}
             </div>
           </div>

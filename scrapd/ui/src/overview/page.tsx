@@ -2,6 +2,7 @@
 import { EventFeed } from '../activity/events';
 import { may } from '../api/roles';
 import type { Cluster, Grain } from '../api/types';
+import { Orphans } from '../grains/orphans';
 import { urgency } from '../grains/status';
 import { GrainTable } from '../grains/table';
 import { isLive } from '../live/connection';
@@ -72,6 +73,7 @@ function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
         <Forecast failures={failures.data.failures} all={all} />
       )}
       <div class="two narrow">{all.length > 0 && <Grains all={all} />}{may('readEvents') && <EventFeed />}</div>
+      <Orphans rows={all.flatMap((it) => it.status.orphans ?? [])} />
       {may('readNodes') && <NodesCard />}
       {view && <Notices view={view} all={all} />}
     </>

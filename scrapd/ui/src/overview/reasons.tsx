@@ -31,7 +31,6 @@ function linkOf(finding: Finding): [string, string] | undefined {
   }
   if (code === 'grain-unhealthy' && grains[0] && may('readLogs')) return ['Show log', `grains/${grains[0]}/logs`];
   if (node && !code.startsWith('grain')) return [`Show ${node}`, `nodes/${node}`];
-  if (grains.length > 1) return ['Show grains', 'grains'];
   if (grains[0]) return [`Show ${grains[0]}`, `grains/${grains[0]}`];
   return code === 'quorum-at-risk' || code.startsWith('too-few') ? ['Show nodes', 'nodes'] : undefined;
 }
@@ -69,7 +68,7 @@ function Reason({ finding, all }: FindingProps) {
     <li class={`note ${tone}`}>
       {severity === 'info' ? <Icon name="info" tone="dim" /> : <Mark tone={tone} label={severity} />}
       <div>
-        <b><Sentence text={message} /></b>{since && <span class="since"> Began {ago(since)}.</span>}
+        <b><Sentence text={message} />{since && '.'}</b>{since && <span class="since"> Began {ago(since)}.</span>}
         {hint && !command && <p><Sentence text={hint} /></p>}
       </div>
       {command && <Command text={command} />}

@@ -1,6 +1,7 @@
 // The building blocks of a screen.
 import type { ComponentChildren } from 'preact';
 import { useLocation } from 'preact-iso';
+import { isLive } from '../live/connection';
 import type { Reading } from '../live/resource';
 import { Mark, type Tone } from './icon';
 import { ProblemNote } from './text';
@@ -38,11 +39,11 @@ export function Empty({ children }: Parent) {
   return <div class="empty">{children}</div>;
 }
 
-/** Shows a result, or why there is none. A result whose last read has failed is shown below the problem. */
+/** Shows a result, or why there is none. An old result comes with its problem, unless the frame reports one. */
 export function Loaded<T>({ from, children }: { from: Reading<T>; children: (data: T) => ComponentChildren }) {
   const { data, problem } = from;
   if (data === undefined) return problem ? <ProblemNote problem={problem} /> : <p class="empty loading">Loading…</p>;
-  return <>{problem && problem.status !== 0 && <ProblemNote problem={problem} />}{children(data)}</>;
+  return <>{problem && isLive.value && <ProblemNote problem={problem} />}{children(data)}</>;
 }
 
 export interface Answer {
@@ -76,7 +77,7 @@ export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
 export interface Tab {
   /** The last part of the path. It is empty for the first tab. */
   id: string;
-  title: string;
+  title: ComponentChildren;
   isShown?: boolean;
   content: () => ComponentChildren;
 }

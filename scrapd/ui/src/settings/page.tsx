@@ -52,7 +52,7 @@ function Policies() {
   const copies = ({ spec: { replicate: it } }: Policy) =>
     it?.copies ? `${it.copies}, ${it.mode === 'sync' ? 'synchronous' : `every ${it.every ?? ''}`}` : 'none';
   const failover = ({ spec: { failover: it } }: Policy) =>
-    it?.mode === 'auto' ? `after ${it.after ?? ''}, loses at most ${it.maxDataLoss ?? ''}` : 'manual';
+    it?.mode === 'auto' ? `after ${it.after ?? ''}, with a loss up to ${it.maxDataLoss ?? ''}` : 'manual';
   return (
     <Objects kind="policy" from={useResource(policies)} example={EXAMPLE_POLICY} columns={[
       { head: 'Copies', class: 'text', cell: copies },

@@ -38,9 +38,9 @@ function Navigation({ current }: { current: string }) {
 
 function Outdated() {
   const { kind, stateAt } = connection.value;
-  const node = info.value?.node ?? 'The node';
+  const node = info.value ? `Node ${info.value.node}` : 'The node';
   return (
-    <div class="note bad outdated-note">
+    <div class="note bad">
       <Mark tone="bad" />
       <div>
         <b role="alert">
