@@ -27,8 +27,10 @@ interface ActionProps {
   isDangerous?: boolean;
   /** Whether the form is complete. Until then, no plan is requested. */
   isReady?: boolean;
-  /** Requests a dry run. It is repeated when the command changes. */
+  /** Requests a dry run. It is repeated when the command changes, and every few seconds. */
   plan?: () => Promise<DryRun | Operation | undefined>;
+  /** Whether the dry run reads many files, so that it is repeated only for another command. */
+  isPlanCostly?: boolean;
   /** The downtime and the loss, unless the plan states them. */
   effects?: { downtime: Effect; loss: Effect };
   run: (report: (progress: string) => void) => Promise<Outcome | undefined>;
@@ -80,12 +82,13 @@ function Plan({ plan }: { plan: DryRun }) {
   );
 }
 
-function usePlan({ plan, command, isReady = true }: ActionProps, isWanted: boolean): Reading<DryRun | undefined> {
+function usePlan(props: ActionProps, isWanted: boolean): Reading<DryRun | undefined> {
+  const { plan, command, isReady = true, isPlanCostly } = props;
   const read = async () => {
     const result = isWanted && isReady ? await plan?.() : undefined;
     return result && 'steps' in result ? result : undefined;
   };
-  return useRead(read, [command, isReady, isWanted]);
+  return useRead(read, [command, isReady, isWanted], { once: isPlanCostly });
 }
 
 export function Action(props: ActionProps) {

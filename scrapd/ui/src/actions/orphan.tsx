@@ -34,7 +34,7 @@ export function CopyOrphan({ orphan: { id } }: Props) {
   return (
     <Action title="Copy the missing files into the grain" button="Copy now" command={scrapctl('orphan', 'copy', id)}
       effects={{ downtime: ['None', 'The grain is not stopped'], loss: ['None', 'No existing file is changed'] }}
-      plan={plan} run={run} />
+      plan={plan} isPlanCostly run={run} />
   );
 }
 

@@ -50,7 +50,7 @@ function Verdict({ failure }: { failure: Failure }) {
           <p>The command shows {count(remarks.length - LISTED_REASONS, 'more remark')}.</p>
         )}
       </div>
-      <span class="wide">
+      <span>
         <Command text={scrapctl('forecast', failure.zone ? ['--zone', failure.zone] : ['--node', failure.nodes[0]])} />
       </span>
     </div>
