@@ -2,7 +2,6 @@
 import { signal } from '@preact/signals';
 import createClient from 'openapi-fetch';
 import type { paths } from '../../generated/api';
-import type { PendingPaths } from './pending';
 import type { Problem } from './types';
 
 const READ_LIMIT_MS = 20_000;
@@ -39,7 +38,7 @@ export async function send(request: Request, limitMs?: number): Promise<Response
   });
 }
 
-export const api = createClient<paths & PendingPaths>({
+export const api = createClient<paths>({
   fetch: (request) => send(request, request.method === 'GET' ? READ_LIMIT_MS : undefined),
 });
 
@@ -54,6 +53,11 @@ export async function body<T>(call: Promise<{ data?: T }>): Promise<T> {
 /** Returns the options of a request about the object with this name. */
 export function named(name: string) {
   return { params: { path: { name } } };
+}
+
+export async function putSecret(name: string, value: string): Promise<void> {
+  const headers = { 'content-type': 'application/octet-stream' };
+  await send(new Request(`/v1/secrets/${name}`, { method: 'PUT', body: value, headers }));
 }
 
 /** Returns a path with a query. Parameters without a value are left out. */

@@ -19,6 +19,8 @@ const REQUIREMENTS = {
   readNetworks: ['GET /v1/networks', 'viewer', false],
   readTemplates: ['GET /v1/templates', 'viewer', false],
   readPlacement: ['GET /v1/grains/{name}/placement', 'viewer', false],
+  readUsage: ['GET /v1/grains/{name}/usage', 'viewer', true],
+  readNotifiers: ['GET /v1/notifiers', 'viewer', false],
   readServices: ['GET /v1/grains/{name}/services', 'viewer', true],
   readSnapshots: ['GET /v1/grains/{name}/snapshots', 'viewer', true],
   readLogs: ['GET /v1/grains/{name}/logs', 'owner', true],
@@ -51,6 +53,7 @@ const REQUIREMENTS = {
   managePolicies: ['PUT /v1/policies/{name}', 'admin', false],
   manageNetworks: ['PUT /v1/networks/{name}', 'admin', false],
   manageTargets: ['PUT /v1/targets/{name}', 'admin', false],
+  manageNotifiers: ['PUT /v1/notifiers/{name}', 'admin', false],
   manageTokens: ['POST /v1/tokens', 'admin', false],
   readRecoveryKey: ['GET /v1/recovery-key', 'admin', false],
   arm: ['POST /v1/cluster/arm', 'admin', false],
@@ -62,6 +65,6 @@ export function may(permission: Permission): boolean {
   const user = session.value?.user;
   if (!user) return false;
   const [, role, acceptsLimited] = REQUIREMENTS[permission];
-  const isLimited = Object.keys(user.grains ?? {}).length > 0;
+  const isLimited = Object.keys(user.grains).length > 0;
   return ROLES.indexOf(user.role) >= ROLES.indexOf(role) && (acceptsLimited || !isLimited);
 }

@@ -1,9 +1,9 @@
 // The session of this browser. The cookie is not visible to the page, and the page stores no token.
 import { signal } from '@preact/signals';
 import { api, body, problemOf, type ShownProblem } from './client';
-import type { Session } from './pending';
+import type { Schemas } from './types';
 
-export const session = signal<Session | undefined>(undefined);
+export const session = signal<Schemas['SessionView'] | undefined>(undefined);
 /** Why the link was rejected, or why the session cannot be read. */
 export const sessionProblem = signal<ShownProblem | undefined>(undefined);
 

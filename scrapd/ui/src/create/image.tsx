@@ -1,7 +1,7 @@
 // The form for an application from one image.
 import { useSignal } from '@preact/signals';
 import { architecturesOf, pinImages } from '../actions/images';
-import { send } from '../api/client';
+import { putSecret } from '../api/client';
 import type { GrainManifest, Labels, Schemas } from '../api/types';
 import { nodes } from '../live/lists';
 import { useResource } from '../live/resource';
@@ -28,15 +28,12 @@ function volumeOf(path: string): Schemas['ServiceMount'] {
 }
 
 /** Pulls the images of a manifest. The variables go into a secret, because viewers can read manifests. */
-export async function completed(manifest: GrainManifest, variables: Labels, report: (progress: string) => void) {
+async function completed(manifest: GrainManifest, variables: Labels, report: (progress: string) => void) {
   if (!manifest.spec.app) return manifest;
   const app = await pinImages(manifest.spec.app, report);
   if (Object.keys(variables).length > 0) {
     app.secret = `${manifest.metadata.name.slice(0, 40).replace(/-+$/, '')}-${crypto.randomUUID().slice(-12)}`;
-    const headers = { 'content-type': 'application/octet-stream' };
-    await send(new Request(`/v1/secrets/${app.secret}`, {
-      method: 'PUT', body: JSON.stringify({ variables }), headers,
-    }));
+    await putSecret(app.secret, JSON.stringify({ variables }));
   }
   return { ...manifest, spec: { ...manifest.spec, app } };
 }

@@ -144,7 +144,7 @@ export function Summary({ grain }: { grain: Grain }) {
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
       {hasServices && may('readServices') && <Services name={name} />}
-      <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />
+      {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />}
       <div class="two">{may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} /></div>
       {notes.length > 0 && (
         <Card title="Annotations"><Facts facts={notes.map(([key, text]) => [key, <bdi>{text}</bdi>])} /></Card>

@@ -46,7 +46,9 @@ function Summary({ node }: { node: Node }) {
   const own = useResource(grains).data?.filter((it) => it.status.node === name) ?? [];
   return (
     <>
-      {status.state === 'online' && <UsageCharts kind="nodes" name={name} now={status.usage} limits={facts} />}
+      {status.state === 'online' && may('readUsage') && (
+        <UsageCharts kind="nodes" name={name} now={status.usage} limits={facts} />
+      )}
       <Card title="Grains" aside={`It keeps copies of ${count(status.copies.length, 'other grain')}`}>
         <GrainTable rows={own} empty="The node owns no grain." />
       </Card>

@@ -41,6 +41,13 @@ export function NextSteps({ view }: { view: Cluster }) {
             <span class="actions"><a class="btn" href="/ui/backups">Show backups</a></span>
           </li>
         )}
+        {may('manageNotifiers') && (
+          <li class="note">
+            <Icon name="info" />
+            <div><b>Get a message when something breaks</b><p>A notifier sends it to your phone or by mail.</p></div>
+            <span class="actions"><a class="btn" href="/ui/settings/notifications">Show notifiers</a></span>
+          </li>
+        )}
       </ul>
     </Card>
   );

@@ -29,6 +29,7 @@ function linkOf(finding: Finding): [string, string] | undefined {
   if (/^(operation|migration|restore-running)/.test(code) && may('readEvents')) {
     return ['Show operations', 'activity/operations'];
   }
+  if (/^(notifier|no-ping)/.test(code) && may('readNotifiers')) return ['Show notifiers', 'settings/notifications'];
   if (code === 'grain-unhealthy' && grains[0] && may('readLogs')) return ['Show log', `grains/${grains[0]}/logs`];
   if (node && !code.startsWith('grain')) return [`Show ${node}`, `nodes/${node}`];
   if (grains[0]) return [`Show ${grains[0]}`, `grains/${grains[0]}`];

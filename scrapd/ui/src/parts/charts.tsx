@@ -1,7 +1,7 @@
 // The usage of a grain or a node over time.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { api, body } from '../api/client';
-import type { Usage } from '../api/pending';
+import type { Schemas } from '../api/types';
 import { useRead } from '../live/resource';
 import { isDark } from '../shell/theme';
 import { bytesOf, dayAndClock, size } from '../text/format';
@@ -19,7 +19,7 @@ interface Amounts {
 
 interface ChartProps {
   title: string;
-  usage: Usage;
+  usage: Schemas['UsageView'];
   values: (number | null)[];
   range: Range;
   now?: number;

@@ -48,9 +48,11 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
 
 /** Shows a command. Of a command with input, it shows the first line and copies all. */
 export function Command({ text }: { text: string }) {
+  // A line must not break at the hyphens of an option.
+  const words = text.replace(/( <<'EOF_*')\n.*/s, '$1 …').split(/( +)/);
   return (
     <span class="command" data-command={text}>
-      <code><bdi dir="ltr">{text.replace(/( <<'EOF_*')\n.*/s, '$1 …')}</bdi></code>
+      <code><bdi dir="ltr">{words.map((it) => (it.startsWith('-') ? <span>{it}</span> : it))}</bdi></code>
       <CopyButton text={text} label="Copy the command" />
     </span>
   );

@@ -23,12 +23,15 @@ export function PhoneLink() {
   const { request, options } = accessOf(access);
   const run = async () => {
     const { encode } = await import('uqr');
-    const { url, validUntil } = await body(api.POST('/v1/session/links', { body: request }));
+    const { url, validUntil, hasCertificate } = await body(api.POST('/v1/session/links', { body: request }));
     const content = (
       <div class="fields">
         <p>Scan the code with the phone. The link works once, until {dayAndClock(validUntil)}.</p>
         <QrCode modules={encode(url, { border: QUIET_ZONE }).data} />
         <Secret label="link" text={url} />
+        {!hasCertificate && (
+          <p class="warn">The phone will warn about the certificate, because none is configured for this address.</p>
+        )}
       </div>
     );
     return { content };

@@ -1,7 +1,7 @@
 // Lists, sets and removes secrets. The API never returns their values.
 import { useSignal } from '@preact/signals';
 import { Action, finished } from '../actions/action';
-import { api, body, named, send } from '../api/client';
+import { api, body, named, putSecret } from '../api/client';
 import { useRead } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { NameField, TextField } from '../parts/fields';
@@ -12,13 +12,10 @@ import { ago } from '../text/format';
 
 function SetSecret({ existing }: { existing?: string }) {
   const [name, value] = [useSignal(existing ?? ''), useSignal('')];
-  const headers = { 'content-type': 'application/octet-stream' };
   return (
     <Action title={existing ? `Change the secret ${existing}` : 'New secret'} button="Save"
       command={scrapctl('secret', 'set', name.value)}
-      run={() => finished(send(new Request(`/v1/secrets/${name.value}`, {
-        method: 'PUT', body: value.value, headers,
-      })))}>
+      run={() => finished(putSecret(name.value, value.value))}>
       {!existing && <NameField value={name} />}
       <TextField label="Value" value={value} rows={3} required help="Grains receive it when they start" />
     </Action>

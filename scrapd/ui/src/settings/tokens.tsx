@@ -17,8 +17,8 @@ const ROLES: [Role, string][] = [
   ['owner', 'Owner: uses the grains of one user'],
   ['operator', 'Operator: manages all grains'],
   ['admin', 'Admin: everything'],
-  ['integration', 'Integration: reads health and metrics'],
 ];
+const PROGRAM_ROLE: [Role, string] = ['integration', 'Integration: reads health and metrics'];
 
 interface Access {
   role: Signal<Role>;
@@ -40,10 +40,10 @@ export function accessOf({ role, owner, expires }: Access) {
   return { request: { role: role.value, grains, expires: expires.value }, options };
 }
 
-export function AccessFields({ role, owner, expires }: Access) {
+export function AccessFields({ role, owner, expires, isForPrograms }: Access & { isForPrograms?: boolean }) {
   return (
     <>
-      <SelectField label="Role" value={role} choices={ROLES} />
+      <SelectField label="Role" value={role} choices={isForPrograms ? [...ROLES, PROGRAM_ROLE] : ROLES} />
       {role.value === 'owner' && (
         <TextField label="User" value={owner} required help="The value of the label owner of the grains" />
       )}
@@ -70,7 +70,7 @@ function NewToken() {
   return (
     <Action title="New token" button="Create now" command={scrapctl('token', 'create', name.value, options)} run={run}>
       <NameField value={name} />
-      <AccessFields {...access} />
+      <AccessFields {...access} isForPrograms />
     </Action>
   );
 }

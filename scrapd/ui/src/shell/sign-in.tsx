@@ -61,7 +61,7 @@ export function SignIn() {
       {session.value?.provider && <Provider />}
       <Card title="From a terminal">
         <div class="fields">
-          <div><p>Open the dashboard on that computer, signed in:</p><Command text="scrapctl ui" /></div>
+          <div><p>Open the dashboard, already signed in:</p><Command text="scrapctl ui" /></div>
           <div><p>Or print a one-time link for a phone:</p><Command text="scrapctl ui --link" /></div>
         </div>
       </Card>

@@ -1,0 +1,153 @@
+// Lists, adds, tests and removes notifiers.
+import { useSignal } from '@preact/signals';
+import { Action, type Outcome } from '../actions/action';
+import { api, body, problemOf, putSecret, send, withQuery } from '../api/client';
+import { may } from '../api/roles';
+import type { Schemas } from '../api/types';
+import { useRead } from '../live/resource';
+import { ActionButton } from '../parts/dialog';
+import { NameField, SelectField, TextField } from '../parts/fields';
+import { State } from '../parts/icon';
+import { Card, Check, Loaded } from '../parts/layout';
+import { Table } from '../parts/table';
+import { Sentence } from '../parts/text';
+import { linesIn, option, scrapctl } from '../text/command';
+import { ago, count } from '../text/format';
+
+type Notifier = Schemas['NotifierView'];
+type Service = Schemas['NotifierService'];
+
+const URL_FORMS: Record<Service, string> = {
+  ntfy: 'https://ntfy.sh/TOPIC, with a topic that nobody can guess',
+  mail: 'smtps://USER:PASSWORD@HOST',
+  ping: 'The URL of a monitor that expects a call each minute',
+  gotify: 'https://HOST/message?token=TOKEN',
+  telegram: 'https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT',
+  discord: 'The URL of the webhook',
+  slack: 'The URL of the webhook',
+  matrix: 'https://HOST/_matrix/client/v3/rooms/ROOM/send/m.room.message',
+  webhook: 'It gets each message as JSON',
+};
+
+/** Returns the name of the secret with the URL. `scrapctl notify` uses the same one. */
+function secretOf(notifier: string): string {
+  return `notifier-${notifier}`;
+}
+
+async function testFrom(node: string, name: string): Promise<Schemas['NotifierTest']> {
+  try {
+    const response = await send(new Request(withQuery(`/v1/notifiers/${name}/test`, { node }), { method: 'POST' }));
+    return (await response.json()) as Schemas['NotifierTest'];
+  } catch (error) {
+    return { node, error: problemOf(error).detail };
+  }
+}
+
+async function testFromVoters(name: string, report: (progress: string) => void): Promise<Outcome> {
+  report('Every voter sends a test message');
+  const { voters } = await body(api.GET('/v1/cluster'));
+  const results = await Promise.all(voters.map((node) => testFrom(node, name)));
+  const show = ({ node, error }: Schemas['NotifierTest']) => (
+    <Check key={node} tone={error ? 'bad' : 'ok'} title={`${error ? 'Failed' : 'Accepted'} from ${node}`}>
+      {error && <Sentence text={error} />}
+    </Check>
+  );
+  return { content: <ul class="checks">{results.map(show)}</ul> };
+}
+
+function AddNotifier({ existing }: { existing: string[] }) {
+  const [name, service, url] = [useSignal(''), useSignal<Service>('ntfy'), useSignal('')];
+  const [headerText, toText, fromText] = [useSignal(''), useSignal(''), useSignal('')];
+  const isMail = service.value === 'mail';
+  const [headers, to] = isMail ? [[], linesIn(toText.value)] : [linesIn(headerText.value), []];
+  const from = isMail ? fromText.value.trim() || undefined : undefined;
+  const run = async (report: (progress: string) => void) => {
+    const spec = { service: service.value, secret: secretOf(name.value), to, from };
+    await api.PUT('/v1/notifiers/{name}', {
+      params: { path: { name: name.value }, query: { force: true } },
+      body: { apiVersion: 'scrap/v1', kind: 'Notifier', metadata: { name: name.value }, spec },
+    });
+    await putSecret(spec.secret, [url.value.trim(), ...headers].join('\n'));
+    return testFromVoters(name.value, report);
+  };
+  const options = [headers.map((it) => ['--header', it]), to.map((it) => ['--to', it]), option('--from', from)];
+  return (
+    <Action title="New notifier" button={existing.includes(name.value) ? 'Replace and test' : 'Add and test'} run={run}
+      command={scrapctl('notify', 'add', name.value, service.value, url.value.trim(), options)}>
+      <div class="row">
+        <NameField value={name} />
+        <SelectField label="Service" value={service} choices={Object.keys(URL_FORMS) as Service[]} />
+      </div>
+      <TextField label="URL" value={url} required pattern="\s*(https?|smtps?)://\S+\s*"
+        help={URL_FORMS[service.value]} />
+      {isMail ? (
+        <div class="row">
+          <TextField label="Recipients" value={toText} rows={2} required help="One address in each line" />
+          <TextField label="Sender" value={fromText} help="By default, the first recipient" />
+        </div>
+      ) : <TextField label="Headers" value={headerText} rows={2} help="Such as Authorization: Bearer TOKEN" />}
+    </Action>
+  );
+}
+
+function Buttons({ notifier: { metadata: { name }, spec: { secret } }, all }: { notifier: Notifier; all: Notifier[] }) {
+  const ownsSecret = secret === secretOf(name) && all.filter((it) => it.spec.secret === secret).length === 1;
+  const remove = async () => {
+    await api.DELETE('/v1/notifiers/{name}', { params: { path: { name }, query: { force: true } } });
+    if (!ownsSecret) return undefined;
+    await api.DELETE('/v1/secrets/{name}', { params: { path: { name: secret } } }).catch((error: unknown) => {
+      if (problemOf(error).code !== 'not-found') throw error;
+    });
+  };
+  const testDialog = (
+    <Action title={`Test ${name}`} button="Send now" command={scrapctl('notify', 'test', name)}
+      run={(report) => testFromVoters(name, report)}>
+      <p>Every voter sends a message, because each of them can become the leader.</p>
+    </Action>
+  );
+  const removeDialog = (
+    <Action title={`Remove the notifier ${name}`} button="Remove now" isDangerous run={remove}
+      command={scrapctl('notify', 'rm', name)}>
+      <p>Messages that it has not delivered are dropped.</p>
+    </Action>
+  );
+  return (
+    <>
+      <ActionButton needs="manageNotifiers" kind="small" about={name} dialog={testDialog}>Test…</ActionButton>
+      <ActionButton needs="manageNotifiers" kind="small" about={name} dialog={removeDialog}>Remove…</ActionButton>
+    </>
+  );
+}
+
+function Deliveries({ notifier: { spec, status: { error, outbox, delivered } } }: { notifier: Notifier }) {
+  const waiting = outbox.length > 0 && count(outbox.length, 'message waits', 'messages wait');
+  if (error) return <State tone="warn"><Sentence text={error} />{waiting && `. ${waiting}`}</State>;
+  if (waiting) return <State tone="plan">{waiting}</State>;
+  if (delivered) return <State tone="ok">Delivered {ago(delivered)}</State>;
+  return <State tone="dim">{spec.service === 'ping' ? 'No failure is reported' : 'No message yet'}</State>;
+}
+
+export function Notifiers() {
+  const notifiers = useRead((query) => body(api.GET('/v1/notifiers', { params: { query } })), []);
+  const add = <AddNotifier existing={notifiers.data?.map((it) => it.metadata.name) ?? []} />;
+  return (
+    <Card title="Notifiers" aside={<ActionButton needs="manageNotifiers" dialog={add}>New notifier…</ActionButton>}>
+      <Loaded from={notifiers}>
+        {(all) => (
+          <Table rows={all} id={(it) => it.metadata.name} empty="No message is sent when something breaks." columns={[
+            { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
+            {
+              head: 'Service',
+              class: 'wide text',
+              cell: ({ spec }) => <>{spec.service} <bdi>{spec.to?.join(', ')}</bdi></>,
+            },
+            { head: 'State', class: 'text', cell: (it) => <Deliveries notifier={it} /> },
+            may('manageNotifiers') && {
+              head: 'Actions', class: 'buttons', cell: (it) => <Buttons notifier={it} all={all} />,
+            },
+          ]} />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
