@@ -1,0 +1,121 @@
+// Signing in and out at a node, and what each role gets. A request that a role may not send fails these tests.
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync } from 'node:fs';
+import { gunzipSync } from 'node:zlib';
+import type { Node } from '../src/api/types';
+import {
+  checkAccessibility, click, confirm, dialog, field, inNewPage, loaded, open, page, scenario, see,
+} from './browser';
+import { createToken, read, scrapctl } from './cluster';
+
+const CONTENT_TYPES: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };
+
+/** Opens the page of a node. Its scripts come from `dist`, because the node may embed an older build. */
+async function openNode(): Promise<void> {
+  await page.route('**/ui/**', async (route) => {
+    const path = new URL(route.request().url()).pathname.replace('/ui', 'dist');
+    const file = existsSync(`${path}.gz`) ? path : 'dist/index.html';
+    const contentType = CONTENT_TYPES[file.replace(/.*\./, '')];
+    await route.fulfill({ contentType, body: gunzipSync(readFileSync(`${file}.gz`)) });
+  });
+  await page.goto(`https://${(await read<Node>('/v1/nodes/ada')).status.addresses.api}/ui/`);
+  await see('Sign in to SCRAP');
+}
+
+async function signIn(token: string): Promise<void> {
+  await field('Token').fill(token);
+  await page.keyboard.press('Enter');
+}
+
+/** Opens each link of a navigation, and returns their texts. */
+async function visitAll(label: string, inEach?: () => Promise<unknown>): Promise<string[]> {
+  const links = page.getByRole('navigation', { name: label }).getByRole('link');
+  const texts = await links.allInnerTexts();
+  for (const [at] of texts.entries()) {
+    await links.nth(at).click();
+    await loaded();
+    await inEach?.();
+  }
+  return texts.map((it) => it.replace(/\s*\d.*$/s, ''));
+}
+
+const ROLES = [
+  {
+    options: ['--owner', 'ana'],
+    sections: 'Overview Grains Activity Settings',
+    tabs: 'Summary Logs Terminal Snapshots and backups Manifest History',
+    buttons: 'Stop… Restart…',
+  },
+  {
+    options: ['--role', 'viewer'],
+    sections: 'Overview Grains Nodes Backups Activity Settings',
+    tabs: 'Summary Snapshots and backups Manifest History',
+    buttons: '',
+  },
+  {
+    options: ['--role', 'operator', '--grains', 'owner=ana'],
+    sections: 'Overview Grains Activity Settings',
+    tabs: 'Summary Logs Terminal Snapshots and backups Manifest History',
+    buttons: 'Remove… Stop… Restart… Move…',
+  },
+];
+
+for (const [at, { options, ...expected }] of ROLES.entries()) {
+  scenario(`role_gets_only_what_the_api_allows: ${options.join(' ')}`, () => inNewPage(async () => {
+    await openNode();
+    await signIn(await createToken(`user-${at}`, ...options));
+    await see('Live, from ada');
+    const sections = await visitAll('Main', () => visitAll('Settings').then(() => visitAll('Activity')));
+    await open('grains/wiki');
+    const buttons = await page.locator('.head button').allInnerTexts();
+    const tabs = await visitAll('Grain');
+    assert.deepEqual({ sections: sections.join(' '), tabs: tabs.join(' '), buttons: buttons.join(' ') }, expected);
+  }));
+}
+
+scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(async () => {
+  await openNode();
+  await signIn('scrap_wrong');
+  await page.getByRole('alert').waitFor();
+  await checkAccessibility();
+  await signIn(await createToken('brief', '--owner', 'ana'));
+  await see('1 grain runs');
+  assert.equal(await page.evaluate(() => document.cookie + Object.keys(localStorage).join()), '');
+  await scrapctl('token', 'revoke', 'brief');
+  await see('Your session has ended');
+}), /status of 40[01]/);
+
+scenario('link_for_a_phone_signs_in_once', async () => {
+  await open('settings');
+  await click('Sign in a phone');
+  await click('Create the link', dialog());
+  await dialog().getByRole('img', { name: 'QR code' }).waitFor();
+  await checkAccessibility();
+  const url = await dialog().locator('.secret code').innerText();
+  await confirm('Close');
+  await inNewPage(async () => {
+    await page.goto(url);
+    await click('Settings');
+    await see('viewer');
+    await click('Sign out');
+    await see('Sign in to SCRAP');
+    await page.goto(url);
+    await page.getByRole('alert').waitFor();
+  });
+}, /status of 4\d\d .*session/);
+
+// The demo has no identity provider, so this test replaces the responses of the login.
+scenario('device_flow_passes_its_token_to_the_session', () => inNewPage(async () => {
+  const bearer = await createToken('account', '--role', 'viewer');
+  let isApproved = false;
+  const begun = { ask: 'ask', code: 'ABCD-1234', url: 'https://localhost/device' };
+  await page.route('**/v1/session', (route) => route.fulfill({ json: { provider: true } }), { times: 1 });
+  await page.route('**/v1/login', (route) => route.fulfill({ json: begun }));
+  await page.route('**/v1/login/token', (route) =>
+    route.fulfill(isApproved ? { status: 201, json: { bearer } } : { status: 202 }));
+  await openNode();
+  await click('Sign in with the identity provider');
+  await see(begun.code);
+  isApproved = true;
+  await see('Live, from ada');
+}));

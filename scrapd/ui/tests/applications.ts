@@ -1,0 +1,107 @@
+// Applications from images. The nodes of a demo run no containers and reach no registry. So these tests replace the
+// responses about images, and let the cluster check each manifest of the page with a dry run.
+import assert from 'node:assert/strict';
+import type { Route } from 'playwright-core';
+import type { Grain, GrainManifest, Node, Operation, Schemas } from '../src/api/types';
+import { card, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, see } from './browser';
+import { grain, read } from './cluster';
+
+const digestOf = (digit: string) => `sha256:${digit.repeat(64)}`;
+let sent: GrainManifest | undefined;
+
+async function answer(path: string, json: unknown): Promise<void> {
+  await page.route((url) => url.pathname === path, (route) => route.fulfill({ json }));
+}
+
+async function endedOperation(): Promise<Operation | undefined> {
+  return (await read<Operation[]>('/v1/operations')).find((it) => it.state === 'succeeded');
+}
+
+async function pretendContainers(digest: string): Promise<void> {
+  const nodes = await read<Node[]>('/v1/nodes');
+  nodes.forEach((it) => it.status.facts.runtimes?.push('lxc'));
+  await answer('/v1/nodes', nodes);
+  const pulled: Schemas['ImageView'] = { digest, architecture: 'x86_64', architectures: ['x86_64'], size: '1MiB' };
+  const events: Schemas['PullEvent'][] = [{ layer: { digest, done: '1KiB', total: '1MiB' } }, { pulled }];
+  const body = events.map((it) => `data: ${JSON.stringify(it)}\n\n`).join('');
+  await page.route('**/v1/images/pull', (route) => route.fulfill({ contentType: 'text/event-stream', body }));
+}
+
+function keepManifest(json: unknown) {
+  return (route: Route) => {
+    if (route.request().method() !== 'POST') return route.fallback();
+    [sent] = [route.request().postDataJSON() as GrainManifest | GrainManifest[]].flat();
+    return route.fulfill({ json });
+  };
+}
+
+async function checkedSpec(): Promise<Schemas['GrainSpec']> {
+  assert(sent);
+  const status = await page.evaluate(async (body) => {
+    const init = { method: 'POST', body, headers: { 'content-type': 'application/json' } };
+    const response = await fetch('/v1/apply?dryRun=true', init);
+    return response.ok || (await response.text());
+  }, JSON.stringify({ ...sent, metadata: { name: 'checked' } }));
+  assert.equal(status, true);
+  return sent.spec;
+}
+
+scenario('console_shows_the_refusal_of_the_node', async () => {
+  const wiki = await grain('wiki');
+  await answer('/v1/grains/wiki', { ...wiki, spec: { ...wiki.spec, template: 'debian' } });
+  await open('grains/wiki/terminal');
+  await click('Open the console');
+  await see('does not support this', page.getByRole('alert'));
+  await page.unrouteAll();
+});
+
+scenario('image_form_explains_that_no_node_runs_containers', async () => {
+  await open('new/image');
+  await see('No node can run images');
+});
+
+scenario('image_form_pins_the_digest_and_keeps_variables_secret', async () => {
+  await pretendContainers(digestOf('a'));
+  await page.route('**/v1/grains', keepManifest(await endedOperation()));
+  await open('new/image');
+  await field('Name').fill('site');
+  await field('Image').fill('localhost:5000/nginx:1.27');
+  await field('Ports').fill('80:8080');
+  await field('Volumes').fill('/srv/data');
+  await field('Variables').fill(`PASSWORD=${HOSTILE}`);
+  await click('Review');
+  await confirm('Create now', 'Succeeded');
+  const { app } = await checkedSpec();
+  assert.deepEqual([app?.services.site?.digest, app?.services.site?.env], [digestOf('a'), { PASSWORD: '${PASSWORD}' }]);
+  await page.goto('about:blank');
+  await page.unrouteAll();
+}, /status of 404 .*grains\/site/);
+
+scenario('application_is_updated_and_restarts_a_service', async () => {
+  assert(sent);
+  const wiki = await grain('wiki');
+  const updates = { onTrial: false, before: wiki.status.snapshots.at(-1) };
+  const view: Grain = { ...wiki, spec: sent.spec, status: { ...wiki.status, updates } };
+  const newer: Schemas['NewerImagesView'] = {
+    service: 'site', image: 'localhost:5000/nginx:1.27', newerTags: ['1.28'],
+  };
+  const service: Schemas['ServiceView'] = { name: 'site', activity: 'failed', words: HOSTILE };
+  await pretendContainers(digestOf('b'));
+  await answer('/v1/grains/wiki', view);
+  await answer('/v1/grains/wiki/updates', [newer]);
+  await answer('/v1/grains/wiki/services', { services: [service] });
+  await answer('/v1/grains/wiki/services/restart', {});
+  await page.route('**/v1/apply?checkIndex=*', keepManifest({ items: [{ operation: (await endedOperation())?.id }] }));
+
+  await open('grains/wiki');
+  await click('Restart…', row(HOSTILE, card('Services')));
+  await confirm('Restart now');
+  await click('Update…');
+  await see('Until it is healthy', dialog());
+  await confirm('Update now', 'Succeeded');
+  const { image, digest } = (await checkedSpec()).app?.services.site ?? {};
+  assert.deepEqual([image, digest], ['localhost:5000/nginx:1.28', digestOf('b')]);
+  await click('Undo update');
+  await confirm('Undo now', 'Succeeded');
+  await page.unrouteAll();
+});

@@ -1,0 +1,9 @@
+// The browser tests share one cluster, and run in this order. Each file builds on the objects of the earlier ones.
+import './first-steps';
+import './overview';
+import './grains';
+import './data';
+import './applications';
+import './settings';
+import './access';
+import './failures';

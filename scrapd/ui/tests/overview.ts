@@ -1,0 +1,124 @@
+// The overview, the navigation, and the live data.
+import assert from 'node:assert/strict';
+import type { Grain, Node, Schemas } from '../src/api/types';
+import {
+  card, checkAccessibility, click, confirm, dialog, field, open, page, PHONE, row, scenario, screenshot, see,
+} from './browser';
+import { apply, grain, read, scrapctl, until } from './cluster';
+
+scenario('overview_answers_from_the_api', async () => {
+  await open('');
+  for (const text of ['All 3 grains run', 'All would return', '3 of 3 proven', '3 of 3 kept']) await see(text);
+  await until('the cluster is healthy', async () => (await page.locator('.hero .badge').textContent()) === 'healthy');
+  await checkAccessibility();
+  await screenshot('overview', 'light', { width: 1440, height: 1000 });
+  await screenshot('phone', 'dark', PHONE);
+});
+
+scenario('map_shows_the_forecast_of_the_chosen_node', async () => {
+  const node = (await grain('wiki')).status.node ?? '';
+  await page.getByRole('group', { name: 'Node or zone' }).getByRole('button', { name: node }).click();
+  await see(`Without ${node},`, card('What if this fails now?'));
+  await see('wiki', page.locator('.node.off'));
+  await see('+ wiki', page.locator('.node:not(.off)'));
+});
+
+scenario('overview_warns_of_a_zone_with_the_majority', async () => {
+  const setZone = (name: string, zone: string) => apply('Node', { name, labels: { zone } }, {});
+  for (const name of ['ada', 'ben']) await setZone(name, 'cellar');
+  await open('');
+  await see('Without zone cellar: no majority is left');
+  await see('No majority of the voters would remain');
+  await card('Notes').waitFor();
+  await checkAccessibility();
+  await setZone('ben', 'attic');
+});
+
+scenario('screens_stay_small_with_1000_grains_on_12_nodes', async () => {
+  const [one, node] = [await grain('wiki'), await read<Node>('/v1/nodes/ada')];
+  const nodes = Array.from({ length: 12 }, (_, at): Node => (
+    { ...node, metadata: { ...node.metadata, name: `node-${at}`, labels: { zone: `zone-${at % 3}` } } }));
+  const grains = Array.from({ length: 1000 }, (_, at): Grain => (
+    {
+      ...one, metadata: { ...one.metadata, name: `grain-${at}` }, status: { ...one.status, node: `node-${at % 12}` },
+    }));
+  const failures = nodes.map(({ metadata: { name } }, at): Schemas['FailureView'] => {
+    const start = { node: `node-${(at + 1) % 12}`, lossMs: 1, lossNowMs: 1, answersAfterMs: 1, isMeasured: true };
+    const effect = { node: name, outcome: 'starts', breaksPolicy: false, start } as const;
+    const own = grains.filter((it) => it.status.node === name).map((it) => ({ ...effect, name: it.metadata.name }));
+    return { nodes: [name], keepsQuorum: true, summary: '', grains: own };
+  });
+  for (const [path, json] of Object.entries({ grains, nodes, forecast: { failures } })) {
+    await page.route(`**/v1/${path}`, (route) => route.fulfill({ json }));
+  }
+  await open('');
+  await see('84 grains to place');
+  await checkAccessibility();
+  await click('All 1,000 grains');
+  await click('Show more');
+  assert.equal(await page.locator('tbody tr').count(), 150);
+  await page.unrouteAll();
+  await open('');
+});
+
+scenario('reason_appears_live_and_its_button_ends_it', async () => {
+  await scrapctl('cluster', 'disarm');
+  await click('Enable', page.getByRole('region', { name: 'Problems' }));
+  await confirm('Enable now');
+  assert(!(await read<Schemas['ClusterView']>('/v1/cluster')).disarmed?.length);
+});
+
+scenario('keyboard_reaches_a_grain_and_its_dialog', async () => {
+  await page.keyboard.press('Control+k');
+  await page.keyboard.type('wik');
+  await see('wiki', dialog());
+  await checkAccessibility();
+  await page.keyboard.press('Enter');
+  await see('Where the data are');
+  const stop = page.getByRole('button', { name: 'Stop…' });
+  const hasFocus = () => stop.evaluate((it) => it === document.activeElement);
+  await until('the button has the focus', () => page.keyboard.press('Tab').then(hasFocus));
+  await page.keyboard.press('Enter');
+  await see('Stop wiki', dialog());
+  await page.keyboard.press('Escape');
+  await until('the focus has returned', hasFocus);
+});
+
+scenario('theme_stays_after_a_reload', async () => {
+  await click('Switch between light and dark');
+  await open('');
+  assert.equal(await page.locator('html').getAttribute('data-theme'), 'dark');
+  await page.evaluate(() => localStorage.clear());
+});
+
+scenario('hidden_tab_closes_its_stream', async () => {
+  const setHidden = (value: boolean) => page.evaluate((value) => {
+    Object.defineProperty(document, 'hidden', { value, configurable: true });
+    document.dispatchEvent(new Event('visibilitychange'));
+  }, value);
+  const isStream = (it: { url(): string }) => it.url().endsWith('/v1/events');
+  await Promise.all([page.waitForResponse(isStream), open('grains')]);
+  await Promise.all([page.waitForEvent('requestfailed', isStream), setHidden(true)]);
+  await Promise.all([page.waitForResponse(isStream), setHidden(false)]);
+});
+
+scenario('page_reloads_after_an_upgrade', async () => {
+  const upgraded = { ...(await read<Schemas['ApiInfo']>('/v1')), version: '99.0.0' };
+  await page.route('**/v1', (route) => route.fulfill({ json: upgraded }), { times: 1 });
+  await page.waitForEvent('load');
+});
+
+scenario('activity_lists_events_operations_and_the_audit_log', async () => {
+  await open('activity');
+  await field('Search the last 500 events').fill('grain wiki');
+  await row('wiki was created').waitFor();
+  await checkAccessibility();
+  await click('Operations');
+  await checkAccessibility();
+  await click('Create wiki');
+  await see('Succeeded', dialog());
+  await click('Close', dialog());
+  await click('Audit');
+  await row('wiki').waitFor();
+  await checkAccessibility();
+});
