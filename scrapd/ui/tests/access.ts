@@ -73,6 +73,20 @@ for (const [at, { options, ...expected }] of ROLES.entries()) {
   }));
 }
 
+scenario('limited_operator_creates_a_grain_with_its_labels', () => inNewPage(async () => {
+  await openNode();
+  await signIn(await createToken('team', '--role', 'operator', '--grains', 'team=a'));
+  await click('Grains');
+  await click('New grain');
+  await field('Name').fill('job');
+  await field('Command').fill('exec sleep 9999');
+  await click('Review');
+  await confirm('Create now', 'Succeeded');
+  await see('team=a');
+  await open('settings');
+  await scrapctl('rm', 'job', '--purge', '--yes');
+}));
+
 scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(async () => {
   await openNode();
   await signIn('scrap_wrong');

@@ -46,10 +46,15 @@ scenario('folder_of_a_snapshot_is_put_back', async () => {
   assert.equal(await content(), 'first');
 });
 
-scenario('snapshot_is_restored_and_deleted', async () => {
+scenario('snapshot_is_cloned_restored_and_deleted', async () => {
   await write('fourth');
   await open('grains/wiki/snapshots');
   await field('Hide automatic ones').check();
+  await click('Clone…', row('monday'));
+  await field('Start the new grain').check();
+  await confirm('Clone now', 'Succeeded');
+  assert.equal((await scrapctl('pull', `wiki-copy:/pages/${FILE}`, '-')).trim(), 'first');
+  await scrapctl('rm', 'wiki-copy', '--purge', '--yes');
   await click('Restore…', row('monday'));
   await see('Newer writes', dialog());
   await confirm('Restore now', 'Succeeded');
@@ -97,6 +102,8 @@ scenario('backup_of_a_removed_grain_becomes_a_new_one', async () => {
 });
 
 scenario('target_is_verified_and_shows_the_recovery_key', async () => {
+  await click('Back up all');
+  await confirm('Back up now', '2 backups made');
   await click('Targets');
   await checkAccessibility();
   await click('Verify…');

@@ -68,6 +68,14 @@ scenario('reason_appears_live_and_its_button_ends_it', async () => {
   assert(!(await read<Schemas['ClusterView']>('/v1/cluster')).disarmed?.length);
 });
 
+scenario('reason_leads_to_the_log_of_a_failing_grain', async () => {
+  await scrapctl('launch', 'process', 'broken', '--no-wait', '--', 'sh', '-c', 'echo cannot open the database; exit 1');
+  await click('Show (log|broken)', page.getByRole('region', { name: 'Problems' }));
+  await see('cannot open the database');
+  await open('');
+  await scrapctl('rm', 'broken', '--purge', '--yes');
+});
+
 scenario('keyboard_reaches_a_grain_and_its_dialog', async () => {
   await page.keyboard.press('Control+k');
   await page.keyboard.type('wik');

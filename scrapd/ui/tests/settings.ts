@@ -40,11 +40,16 @@ scenario('editor_shows_the_difference_and_changes_a_policy', async () => {
 });
 
 scenario('dialog_shows_a_refusal', async () => {
-  await click('Remove…', row('home'));
-  await click('Remove now', dialog());
-  await see('wiki', dialog().getByRole('alert'));
-  await click('Cancel', dialog());
-}, /status of 409 .*policies\/home/);
+  for (const [path, name, user] of [
+    ['backups/targets', 'disk', 'home'], ['settings/policies', 'home', 'wiki'],
+  ] as const) {
+    await open(path);
+    await click('Remove…', row(name));
+    await click('Remove now', dialog());
+    await see(user, dialog().getByRole('alert'));
+    await confirm('Cancel');
+  }
+}, /status of 409 /);
 
 scenario('secret_is_set_changed_and_removed', async () => {
   await click('Secrets');
