@@ -107,7 +107,7 @@ pub(crate) async fn rounds(lab: &Lab, count: u32) -> anyhow::Result<Vec<f64>> {
     pipe(lab, &format!("zfs send {source}@a"), &target).await?;
     lab.sh("ben", &format!("zfs set canmount=off {target}")).await?;
     let listen = format!(
-        "socat TCP-LISTEN:{PORT},reuseaddr,fork,nodelay 'EXEC:zfs receive -u -F {target},pipes' >/dev/null 2>&1 </dev/null &"
+        "socat TCP-LISTEN:{PORT},reuseaddr,fork,nodelay 'EXEC:zfs receive -u -F {target},nofork' >/dev/null 2>&1 </dev/null &"
     );
     lab.sh("ben", &listen).await?;
     let script = format!(
