@@ -204,7 +204,11 @@ async fn cli_migrates_grains_and_shows_operations() -> anyhow::Result<()> {
     t.golden("events", &["events", "--topic", "grain", "--limit", "4"])?;
     t.golden("failover-refused", &["failover", "book", "--dry-run"])?;
     session.cluster.wait_for_copies("book", 2).await?;
-    t.golden("node-drain-dry-run", &["node", "drain", "bob", "--dry-run"])?;
+    // The nodes that the plan names depend on the measured load.
+    let plan = t.run(&["node", "drain", "bob", "--dry-run"], "")?.stdout;
+    for step in ["move grain book to node", "move grain copy to node", "no grains on node bob"] {
+        assert!(plan.contains(step), "{plan}");
+    }
     t.golden("node-drain", &["node", "drain", "bob", quiet])?;
     let state = session.cluster.api.grain("book").await?.status.state;
     assert_eq!(state, GrainState::Running);
