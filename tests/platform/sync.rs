@@ -188,7 +188,16 @@ async fn slow_round_is_reported_and_does_not_suspend_the_promise() -> anyhow::Re
     .await?;
     let write = ["exec", "web", "--", "dd", "if=/dev/urandom", "of=/large", "bs=1k", "count=800"];
     let reported = lab.wait_for_output(&["status"], "grain web has not answered for");
-    tokio::try_join!(lab.ctl(&write), reported)?;
+    let client = async {
+        loop {
+            // The client gives up on most pages, because their answers wait.
+            drop(book.try_write().await);
+        }
+    };
+    tokio::select! {
+        both = async { tokio::try_join!(lab.ctl(&write), reported) } => drop(both?),
+        () = client => (),
+    }
     book.write().await?;
     lab.wait_for_output(&["availability", "web"], "no-copy").await?;
     let events = lab.ctl(&["events"]).await?;
