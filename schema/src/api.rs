@@ -33,12 +33,14 @@ mod login;
 mod maintenance;
 mod power;
 mod quorum;
+mod session;
 mod snapshots;
 mod sync;
 mod systems;
 mod tokens;
 mod trash;
 mod upgrade;
+mod usage;
 
 pub use backups::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView,
@@ -71,6 +73,8 @@ pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginVie
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
 pub use power::{PowerBody, WakeBody, WakeView};
 pub use quorum::{MemberView, QuorumView};
+pub use session::{LinkBody, LinkView, SessionBody, SessionUser, SessionView};
+pub use usage::UsageView;
 
 pub use snapshots::{FileKind, FileView, FolderView, SnapshotPurpose, SnapshotView, SnapshotsView};
 

@@ -32,6 +32,7 @@ mod scrub;
 mod service_restarts;
 mod start_report;
 mod storage_scan;
+mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +67,7 @@ pub use guard::receive_confirmations as receive_guard_confirmations;
 pub use outages::{record_outages, resume_outages};
 pub use renew::{Renewer, renewals};
 pub use start_report::report_start;
+pub use usage::record_usage;
 
 /// Shortest pause after a round, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(2);

@@ -2,8 +2,8 @@
 //! each kind of object.
 //!
 //! `server` carries the requests. `access` identifies clients and checks their role (`docs/decisions/0036-roles.md`,
-//! `docs/decisions/0037-tokens.md`). The API makes no decisions about grains or nodes. Only `error` maps problems to
-//! HTTP statuses.
+//! `docs/decisions/0037-tokens.md`). `browser` serves the dashboard. The API makes no decisions about grains or nodes.
+//! Only `error` maps problems to HTTP statuses.
 //!
 //! **Invariant:** every endpoint states the role that it requires, or that it is public. The role is checked before the
 //! body is read and before the request is forwarded. A client that is limited to some grains sees no others. A change
@@ -16,6 +16,7 @@
 pub mod access;
 mod availability;
 mod backups;
+mod browser;
 mod changes;
 mod cluster;
 mod daemon;
@@ -41,6 +42,7 @@ pub(crate) mod server;
 mod snapshots;
 mod state;
 mod templates;
+mod usage;
 mod view;
 
 use std::sync::{Arc, OnceLock};
@@ -80,15 +82,16 @@ pub(crate) fn not_ready(consensus: &Consensus, why: &str) -> Router {
 
 /// Returns the router of the whole API.
 pub fn routes(daemon: Arc<Daemon>) -> Router {
-    let api = Api { daemon, forecasts: Arc::default() };
+    let api = Api { daemon, forecasts: Arc::default(), links: Arc::default() };
     let (router, _) = local_routes().merge(leader_routes()).split_for_parts();
-    router
+    let router = router
         .fallback(server::request_log::not_found)
         .method_not_allowed_fallback(server::request_log::method_not_allowed)
         .with_state(api.clone())
         .layer(Extension(api.clone()))
         .layer(from_fn_with_state(api, access::authorization::authenticate_layer))
-        .layer(from_fn(server::request_log::trace_request))
+        .layer(from_fn(server::request_log::trace_request));
+    Router::new().fallback_service(router).layer(from_fn(browser::translate))
 }
 
 const VIEWER: RequiredRole = RequiredRole::All(Role::Viewer);
@@ -139,6 +142,12 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::All(Role::Integration), routes!(metrics::metrics))
         .add(RequiredRole::Some(Role::Integration), routes!(cluster::info))
         .add(RequiredRole::Nothing, routes!(access::tokens::authority))
+        .add(
+            RequiredRole::Nothing,
+            routes!(browser::session::view, browser::session::sign_in, browser::session::sign_out),
+        )
+        .add(GRAIN_VIEWER, routes!(usage::of_grain))
+        .add(VIEWER, routes!(usage::of_node))
         .add(VIEWER, routes!(cluster::hash))
         .add(RequiredRole::Some(Role::Integration), routes!(openapi_document))
         .add(HANDLE, routes!(grains::logs::logs))
@@ -241,6 +250,7 @@ fn access_routes() -> OpenApiRouter<Api> {
     router
         .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
         .add(ADMIN, routes!(access::tokens::revoke))
+        .add(ADMIN, routes!(browser::session::create_link))
         .add(RequiredRole::Some(Role::Viewer), routes!(access::login::view))
         .add(RequiredRole::Nothing, routes!(access::login::begin))
         .add(RequiredRole::Nothing, routes!(access::login::end))

@@ -6,6 +6,7 @@
 //!
 //! **Never:** resolve a host name from the configuration, open a socket, or change a file.
 
+mod dashboard;
 mod fault;
 mod file;
 mod host;
@@ -24,8 +25,8 @@ pub use fault::{BadConfig, ConfigFault};
 pub(crate) use host::system_runtime;
 pub use limits::ApiLimits;
 pub use types::{
-    Config, DatasetsBackend, HostConfig, Listen, LoginConfig, NetworkConfig, OnShutdown,
-    RaftConfig, Reserve, RuntimeBackend, ZfsConfig,
+    Config, DashboardConfig, DatasetsBackend, HostConfig, Listen, LoginConfig, NetworkConfig,
+    OnShutdown, RaftConfig, Reserve, RuntimeBackend, ZfsConfig,
 };
 
 pub use crate::logging::{LogConfig, LogFormat};

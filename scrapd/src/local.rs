@@ -10,6 +10,7 @@ pub(crate) mod grain_network;
 pub(crate) mod host_alerts;
 pub(crate) mod restarts;
 pub mod stream_limiter;
+pub(crate) mod usage_history;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -188,7 +188,8 @@ fn spawn_records(
 ) -> tokio::task::JoinHandle<()> {
     let outages = agent::record_outages(local.clone(), config.data_dir.clone(), ends.clone());
     let start = agent::report_start(local.clone(), config.data_dir.clone(), ends.clone());
-    tokio::spawn(async { tokio::join!(start, outages).0 })
+    let usage = agent::record_usage(local.clone(), config.data_dir.clone(), ends.clone());
+    tokio::spawn(async { tokio::join!(start, outages, usage).0 })
 }
 
 /// Cancels `ready` when the leader has granted the first lease. Then this node is online and up to date, and the cluster
@@ -261,6 +262,9 @@ async fn assemble(
         state.disk = facts.disk;
         (state.previous_run_end, state.confirmed) = (last_run.ended, last_run.confirmed);
     });
+    if let Some(dashboard) = config.dashboard.clone() {
+        consensus.trust().add_browser_certificate(crate::trust::BrowserCertificate::new(dashboard));
+    }
     let daemon = Arc::new(Daemon {
         me: identity.node,
         name: identity.name.clone(),
@@ -276,6 +280,7 @@ async fn assemble(
         audit_buffer: listeners.audit_buffer.clone(),
         limits: ClientLimits::new(config.limits),
         login: config.login.clone().map(api::access::oidc::Login::new),
+        dashboard_name: config.dashboard.as_ref().map(|it| it.name.clone()),
         log_dir: config.log_dir(),
         started: clock::boot_time(),
         addresses: config.advertise.clone(),

@@ -10,6 +10,7 @@
 //! the log.
 
 mod authority;
+mod browser_certificate;
 mod caller;
 mod error;
 mod files;
@@ -20,6 +21,7 @@ mod tls;
 mod verifier;
 
 pub use authority::{Authority, CertificateSigningRequest, CertificateSubject, ip_addresses};
+pub use browser_certificate::BrowserCertificate;
 pub use caller::Caller;
 pub use error::TrustError;
 pub(crate) use files::AUTHORITY_KEY;

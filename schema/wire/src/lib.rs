@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod connection_string;
+pub mod dashboard;
 mod name;
 
 use std::sync::Arc;

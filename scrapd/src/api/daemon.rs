@@ -52,6 +52,8 @@ pub struct Daemon {
     pub limits: ClientLimits,
     /// The identity provider, if one is configured.
     pub login: Option<Login>,
+    /// The host name under which this node has a certificate for browsers.
+    pub dashboard_name: Option<String>,
     /// The folder with the log of the daemon.
     pub log_dir: PathBuf,
     /// When the daemon started.

@@ -260,6 +260,15 @@ impl ApiRequest {
         Ok(strict_json(&self.body)?)
     }
 
+    /// Returns the same request, to forward it.
+    pub(super) fn to_request(&self) -> Request {
+        let mut request = Request::new(Body::from(self.body.clone()));
+        (*request.method_mut(), *request.uri_mut()) = (self.method.clone(), self.uri.clone());
+        *request.headers_mut() = self.headers.clone();
+        request.extensions_mut().insert(self.principal.clone());
+        request
+    }
+
     /// Parses a JSON body. An empty body means the default value.
     pub(super) fn json_or_default<T: DeserializeOwned + Default>(&self) -> ApiResult<T> {
         if self.body.is_empty() { Ok(T::default()) } else { self.json() }

@@ -16,6 +16,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use serde::Serialize;
 
+use super::browser::session::Links;
 use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
 use super::forecast_cache::ForecastCache;
@@ -26,6 +27,7 @@ use super::view::{self, RaftStatus, ViewInput};
 pub(super) struct Api {
     pub(super) daemon: Arc<Daemon>,
     pub(super) forecasts: Arc<ForecastCache>,
+    pub(super) links: Arc<Links>,
 }
 
 impl FromRequestParts<Api> for Api {

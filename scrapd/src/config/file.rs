@@ -39,6 +39,7 @@ pub(super) struct ConfigFile {
     pub(super) reserve: Reserve,
     pub(super) limits: ApiLimits,
     pub(super) login: LoginSection,
+    pub(super) dashboard: DashboardSection,
     pub(super) log: LogConfig,
     pub(super) timing: TimingSection,
     pub(super) raft: RaftSection,
@@ -69,6 +70,14 @@ pub(super) struct HostSection {
 #[serde(deny_unknown_fields)]
 pub(super) struct NetworkSection {
     pub(super) uplink: Option<String>,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DashboardSection {
+    pub(super) name: Option<String>,
+    pub(super) certificate: Option<PathBuf>,
+    pub(super) key: Option<PathBuf>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]

@@ -88,6 +88,8 @@ fn minimal_configuration_needs_two_keys() {
 
         [login]
 
+        [dashboard]
+
         [log]
         format = "text"
         filter = "info,openraft=error"

@@ -53,6 +53,8 @@ pub struct Config {
     pub limits: ApiLimits,
     /// The identity provider. `None`: users need tokens.
     pub login: Option<LoginConfig>,
+    /// The certificate for browsers. `None`: they get the one of the node, and show a warning.
+    pub dashboard: Option<DashboardConfig>,
     /// The log of the daemon.
     pub log: LogConfig,
     /// The lease timeouts. Only `init` uses them, because they are fixed when the cluster is created.
@@ -201,4 +203,15 @@ impl Default for RaftConfig {
         // An election begins after four missing heartbeats.
         Self { heartbeat: Span::from_ms(500), election: Span::from_secs(2) }
     }
+}
+
+/// The certificate with which this node answers browsers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DashboardConfig {
+    /// The host name in the certificate.
+    pub name: String,
+    /// The file with the certificate and its chain, as PEM.
+    pub certificate: PathBuf,
+    /// The file with its key, as PEM.
+    pub key: PathBuf,
 }

@@ -15,7 +15,7 @@ use scrap_schema::unit::Span;
 use super::fault::{Faults, key_in};
 use super::file::{AddressSection, ConfigFile, RaftSection, TimingSection};
 use super::types::{Config, Listen, RaftConfig};
-use super::{host, login};
+use super::{dashboard, host, login};
 
 /// Maximum length of `run_dir`. The folder contains sockets, whose paths are limited to about 100 bytes.
 const RUN_DIR_MAX: usize = 70;
@@ -33,6 +33,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
     let (host, network) = (host::host(&mut file, faults), host::network(&file, faults));
     let registries = host::registries(&file, faults);
     let login = login::login(&mut file.login, faults);
+    let dashboard = dashboard::dashboard(&file.dashboard, faults);
     let (timing, raft) = (timing(&mut file.timing, faults), raft(&mut file.raft, faults));
     labels(&file.labels, faults);
     file.limits.check(faults);
@@ -59,6 +60,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
         on_shutdown: file.on_shutdown,
         limits: file.limits,
         login,
+        dashboard,
         log: file.log,
         timing,
         raft,

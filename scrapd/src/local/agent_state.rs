@@ -55,6 +55,8 @@ pub struct AgentState {
     pub reports: Option<BTreeMap<GrainId, GrainReport>>,
     /// Resources that the node uses.
     pub usage: NodeUsage,
+    /// The earlier usage of this machine and its grains.
+    pub(crate) usage_history: super::usage_history::UsageHistory,
     /// Disk space for grains and copies, as in the facts of the node.
     pub disk: Bytes,
     /// Streams to copies, in progress and completed.

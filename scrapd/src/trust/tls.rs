@@ -1,7 +1,7 @@
 //! TLS 1.3 for clients and servers, with the cluster's own root certificates.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -28,6 +28,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 
 use super::authority::CertificateSigningRequest;
+use super::browser_certificate::BrowserCertificate;
 use super::caller::Caller;
 use super::error::TrustError;
 use super::name::Identifier;
@@ -70,9 +71,17 @@ impl TimeProvider for CertificateClock {
 #[derive(Debug)]
 struct OwnCertificate(Arc<ArcSwap<CertifiedKey>>);
 
-impl ResolvesServerCert for OwnCertificate {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load_full())
+/// Provides the certificate for browsers to clients that ask for its name, and the one of this node to all others.
+#[derive(Debug)]
+struct ServerCertificates {
+    own: Arc<ArcSwap<CertifiedKey>>,
+    for_browsers: Arc<OnceLock<BrowserCertificate>>,
+}
+
+impl ResolvesServerCert for ServerCertificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let for_browser = || self.for_browsers.get()?.for_name(hello.server_name()?);
+        Some(for_browser().unwrap_or_else(|| self.own.load_full()))
     }
 }
 
@@ -178,6 +187,7 @@ fn parse_identifier(parsed: &X509Certificate<'_>) -> Option<Identifier> {
 pub struct Trust {
     roots: Arc<RootCertStore>,
     certified_key: Arc<ArcSwap<CertifiedKey>>,
+    for_browsers: Arc<OnceLock<BrowserCertificate>>,
     /// The last time that was recorded on this machine, since 1970.
     last_recorded: Duration,
 }
@@ -201,12 +211,22 @@ impl Trust {
             store.add(root).map_err(&fail)?;
         }
         let certified_key = Arc::new(ArcSwap::from_pointee(parse_certified_key(certificate, key)?));
-        Ok(Self { roots: Arc::new(store), certified_key, last_recorded: Duration::ZERO })
+        Ok(Self {
+            roots: Arc::new(store),
+            certified_key,
+            for_browsers: Arc::default(),
+            last_recorded: Duration::ZERO,
+        })
     }
 
     /// Uses another certificate from the next handshake on. Open connections are not affected.
     pub(super) fn use_certificate(&self, certified: CertifiedKey) {
         self.certified_key.store(Arc::new(certified));
+    }
+
+    /// Adds the certificate for browsers. Only the first call has an effect.
+    pub fn add_browser_certificate(&self, certificate: BrowserCertificate) {
+        drop(self.for_browsers.set(certificate));
     }
 
     /// Returns the times at which the validity of this node's certificate begins and ends, since 1970.
@@ -323,7 +343,10 @@ impl Trust {
             .with_protocol_versions(&[&version::TLS13])
             .map_err(tls_error("TLS 1.3 is not available"))?
             .with_client_cert_verifier(Arc::new(NodeVerifier::new(self.verifier()?)))
-            .with_cert_resolver(Arc::new(OwnCertificate(Arc::clone(&self.certified_key))));
+            .with_cert_resolver(Arc::new(ServerCertificates {
+                own: Arc::clone(&self.certified_key),
+                for_browsers: Arc::clone(&self.for_browsers),
+            }));
         Ok(ClusterTlsAcceptor {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             is_out: Arc::new(|_| false),

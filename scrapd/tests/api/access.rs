@@ -68,7 +68,8 @@ fn least_role(method: &str, path: &str) -> usize {
     let last = path.rsplit('/').next().unwrap_or_default();
     let of_a_grain = path.starts_with("/v1/grains/{name}/");
     match method {
-        _ if path.ends_with('z') || path == "/v1/authority" => 0,
+        _ if path.ends_with('z') || path == "/v1/authority" || path == "/v1/session" => 0,
+        _ if path == "/v1/session/links" => ADMIN,
         "POST" if path.starts_with("/v1/login") => 0,
         // Ends the login of the client itself.
         "DELETE" if path.starts_with("/v1/login") => 1,

@@ -26,6 +26,8 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/grains/{name}/logs"), ("GET", "/v1/grains/{name}/services"), ("POST", "/v1/grains/{name}/exec"), ("POST", "/v1/grains/{name}/console"),
     ("POST", "/v1/grains/{name}/forward"), ("POST", "/v1/grains/{name}/services/restart"),
     ("POST", "/v1/images"), ("POST", "/v1/images/pull"), ("POST", "/v1/images/prune"), ("GET", "/v1/grains/{name}/updates"),
+    ("GET", "/v1/session"), ("POST", "/v1/session"), ("DELETE", "/v1/session"), ("POST", "/v1/session/links"),
+    ("GET", "/v1/grains/{name}/usage"), ("GET", "/v1/nodes/{name}/usage"),
     ("GET", "/v1/login"), ("POST", "/v1/login"), ("POST", "/v1/login/token"), ("DELETE", "/v1/login/{name}"),
     ("GET", "/v1/networks"), ("GET", "/v1/networks/{name}"), ("PUT", "/v1/networks/{name}"), ("DELETE", "/v1/networks/{name}"),
     ("GET", "/v1/templates"), ("POST", "/v1/templates"), ("GET", "/v1/templates/{name}"), ("DELETE", "/v1/templates/{name}"),

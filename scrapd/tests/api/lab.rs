@@ -321,6 +321,7 @@ impl Node {
                 ..ApiLimits::default()
             }),
             login: None,
+            dashboard_name: None,
             log_dir: root.join(format!("{number}/log")),
             started: clock::boot_time(),
             addresses,

@@ -115,6 +115,15 @@ pub(crate) fn token_expiry(cluster: &Cluster, name: &Name, digest: &str) -> Opti
     found.filter(|found| !found.has_ended(now(cluster))).map(|found| found.grant.until)
 }
 
+/// Returns when the access of an identified client ends, or `None` if it has ended.
+pub(crate) fn access_expiry(cluster: &Cluster, principal: &Principal) -> Option<Timestamp> {
+    match &principal.source {
+        PrincipalSource::Token(name, digest) => token_expiry(cluster, name, digest),
+        PrincipalSource::User(_) | PrincipalSource::UserElsewhere(_) => Some(Timestamp(i64::MAX)),
+        PrincipalSource::Unknown(_) => None,
+    }
+}
+
 /// Returns whether the client may read why this node is not ready. Used while the node cannot handle other requests.
 pub(crate) fn may_read_status(consensus: &Consensus, caller: Caller, headers: &HeaderMap) -> bool {
     match caller {
@@ -134,7 +143,8 @@ pub(crate) fn may_read_status(consensus: &Consensus, caller: Caller, headers: &H
     }
 }
 
-async fn authenticate_token(api: &Api, text: &str) -> (Principal, Option<Name>) {
+/// Returns the client of a token, like [`authenticate`].
+pub(crate) async fn authenticate_token(api: &Api, text: &str) -> (Principal, Option<Name>) {
     match text.parse::<Token>() {
         Ok(token) => with_digest(api, &token.name, digest_of(&token)).await,
         Err(error) => (missing_token(&format!("invalid token: {error}")), None),

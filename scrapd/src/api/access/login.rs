@@ -147,9 +147,7 @@ fn token_name(person: &str) -> ApiResult<Name> {
     let character =
         |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
     let person: String = person.to_lowercase().chars().map(character).take(USER_NAME_MAX).collect();
-    let number = uuid::Uuid::now_v7().simple().to_string();
-    let number = number.get(24..).unwrap_or(&number);
-    Ok(format!("{LOGIN_PREFIX}{person}-{number}").parse()?)
+    tokens::unique_name(&format!("{LOGIN_PREFIX}{person}-"))
 }
 
 /// Logs out: revokes the token of this request.

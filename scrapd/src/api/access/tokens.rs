@@ -5,11 +5,12 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Node, TokenState};
 use scrap_host::os::clock;
-use scrap_schema::access::{Grant, Role};
+use scrap_schema::access::{Grant, Invited, Role};
 use scrap_schema::api::{TokenBody, TokenMade, TokenView};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
+use scrap_schema::spec::Labels;
 use scrap_schema::unit::Span;
 use scrap_wire::{ConnectionString, Token};
 
@@ -55,6 +56,16 @@ pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
 pub(crate) async fn create(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let TokenBody { name, role, grains, node, expires } = request.json()?;
+    create_token(&api, &request, name, checked_grant(role, grains, node, expires)?).await
+}
+
+/// Returns the permissions of a new token, if they are valid.
+pub(crate) fn checked_grant(
+    role: Role,
+    grains: Labels,
+    node: Option<Invited>,
+    expires: Option<Span>,
+) -> ApiResult<Grant> {
     let (usual, longest) = if role == Role::Join { (HOUR, DAY) } else { (YEAR, LONGEST) };
     let expires = expires.unwrap_or(usual);
     if expires > longest || expires == Span::ZERO {
@@ -66,16 +77,34 @@ pub(crate) async fn create(api: Api, request: ApiRequest) -> ApiResult {
     }
     let grant = Grant { role, grains, node, until: clock::wall() + expires };
     grant.check().map_err(|(why, hint)| ApiError::new(Code::BadRequest, why).hint(hint))?;
-    create_token(&api, &request, name, grant).await
+    Ok(grant)
 }
 
-/// Adds a new token to the cluster and returns it with its secret.
+/// Returns a new name for a token that begins with this text.
+pub(crate) fn unique_name(prefix: &str) -> ApiResult<Name> {
+    let number = uuid::Uuid::now_v7().simple().to_string();
+    Ok(format!("{prefix}{}", number.get(24..).unwrap_or(&number)).parse()?)
+}
+
+/// Adds a new token to the cluster and responds with its secret.
 pub(crate) async fn create_token(
     api: &Api,
     request: &ApiRequest,
     name: Name,
     grant: Grant,
 ) -> ApiResult {
+    let (index, created) = add_token(api, request, name, grant).await?;
+    let location = [(header::LOCATION, "/v1/tokens")];
+    Ok(no_store((StatusCode::CREATED, location, json_response(index, created)).into_response()))
+}
+
+/// Adds a new token to the cluster. Returns the log index, and the token with its secret.
+pub(crate) async fn add_token(
+    api: &Api,
+    request: &ApiRequest,
+    name: Name,
+    grant: Grant,
+) -> ApiResult<(u64, TokenMade)> {
     let no_luck =
         |error| ApiError::internal(format!("this machine provides no random numbers: {error}"));
     let token = Token::generate(grant.role, name.clone()).map_err(no_luck)?;
@@ -96,9 +125,7 @@ pub(crate) async fn create_token(
         return Err(ApiError::new(Code::Conflict, detail).hint(hint));
     };
     let pass = connection_string(api, Some(token.clone()))?.expose_secret();
-    let created = TokenMade { token: view, bearer: token.expose_secret(), pass };
-    let location = [(header::LOCATION, "/v1/tokens")];
-    Ok(no_store((StatusCode::CREATED, location, json_response(index, created)).into_response()))
+    Ok((index, TokenMade { token: view, bearer: token.expose_secret(), pass }))
 }
 
 /// Forbids proxies and browsers to store a response.

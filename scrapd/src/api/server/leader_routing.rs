@@ -32,12 +32,17 @@ pub(crate) async fn require_leader(
         }
         return Ok(next.run(request).await);
     }
+    forward(&api, request).await
+}
+
+/// Forwards a request to the leader, which is another node.
+pub(crate) async fn forward(api: &Api, request: Request) -> ApiResult {
     if request.headers().contains_key(HEADER_HOP) {
         let why = "the request was forwarded to a node that is not the leader";
         return Err(ApiError::no_leader(why));
     }
     match api.daemon.consensus.live_leader() {
-        Some(leader) => proxy::to_leader(&api, leader, request).await,
+        Some(leader) => proxy::to_leader(api, leader, request).await,
         None => Err(api.no_leader_error()),
     }
 }

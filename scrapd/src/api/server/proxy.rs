@@ -35,7 +35,7 @@ const REQUEST_HEADERS: [HeaderName; 10] = [
 ];
 
 /// Response headers that are returned.
-const RESPONSE_HEADERS: [HeaderName; 12] = [
+const RESPONSE_HEADERS: [HeaderName; 13] = [
     header::ALLOW,
     header::CACHE_CONTROL,
     header::CONTENT_LENGTH,
@@ -43,6 +43,7 @@ const RESPONSE_HEADERS: [HeaderName; 12] = [
     header::ETAG,
     header::LOCATION,
     header::RETRY_AFTER,
+    header::SET_COOKIE,
     HeaderName::from_static(scrap_schema::api::HEADER_INDEX),
     HeaderName::from_static(scrap_schema::api::HEADER_AGE),
     HeaderName::from_static(scrap_schema::api::HEADER_EPOCH),

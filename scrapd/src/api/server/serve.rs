@@ -114,8 +114,9 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
             from: arrival.from().map(ClientAddress),
             router: router.clone(),
             watcher: graceful.watcher(),
+            shutdown: shutdown.clone(),
         };
-        tokio::spawn(handle_connection(arrival, served, shutdown.clone()));
+        tokio::spawn(handle_connection(arrival, served));
     }
     drop(api_listener);
     if tokio::time::timeout(GRACE, graceful.shutdown()).await.is_err() {
@@ -152,14 +153,12 @@ struct Connection {
     slot: ConnectionSlot,
     from: Option<ClientAddress>,
     router: Router,
+    /// Lets the shutdown wait for this connection.
     watcher: Watcher,
+    shutdown: CancellationToken,
 }
 
-async fn handle_connection(
-    arrival: AcceptedStream,
-    mut served: Connection,
-    shutdown: CancellationToken,
-) {
+async fn handle_connection(arrival: AcceptedStream, mut served: Connection) {
     match arrival {
         AcceptedStream::Local(stream) => {
             let user = stream.peer_cred().map(|peer| (peer.uid(), peer.gid()));
@@ -181,7 +180,7 @@ async fn handle_connection(
             let accepted = tokio::select! {
                 accepted = tokio::time::timeout(HANDSHAKE, accept_tls(stream, acceptor)) => accepted,
                 () = served.slot.evicted() => return,
-                () = shutdown.cancelled() => return,
+                () = served.shutdown.cancelled() => return,
             };
             match accepted {
                 Ok(Ok(Handshake::Tls(stream, caller, is_ours))) => {
@@ -269,9 +268,20 @@ impl Connection {
             .timer(TokioTimer::new())
             .header_read_timeout(Duration::from_millis(self.connection_limits.head_within.ms()))
             .max_header_size(usize::try_from(self.connection_limits.head.0).unwrap_or(usize::MAX))
-            .serve_connection(TokioIo::new(stream), service);
+            .serve_connection(TokioIo::new(stream), service)
+            .with_upgrades();
         let served = async {
-            match self.watcher.watch(connection).await {
+            let mut connection = Box::pin(connection);
+            let result = match self.shutdown.run_until_cancelled(&mut connection).await {
+                Some(result) => result,
+                None => {
+                    connection.as_mut().graceful_shutdown();
+                    (&mut connection).await
+                }
+            };
+            drop((connection, self.watcher));
+            // After an upgrade, this waits for the end of the WebSocket, which so keeps its place among the connections.
+            match result {
                 Ok(()) => discard_input.await,
                 Err(error) => tracing::debug!(%error, "connection failed"),
             }

@@ -1,0 +1,196 @@
+//! `/v1/session`: signs a browser in and out, with a token or a one-time link.
+//!
+//! Only the memory of the leader contains the links. So a link works at most once, and ends if the leader changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
+use ring::rand::{SystemRandom, generate};
+use scrap_host::os::clock;
+use scrap_schema::access::{Grant, Role};
+use scrap_schema::api::{LinkBody, LinkView, SessionBody, SessionUser, SessionView, is_login};
+use scrap_schema::command::Command;
+use scrap_schema::id::Name;
+use scrap_schema::problem::Code;
+use scrap_schema::time::BootTime;
+use scrap_schema::unit::Span;
+use scrap_wire::dashboard::ROOT;
+
+use super::cookie;
+use crate::api::access::principal::{Principal, PrincipalSource};
+use crate::api::access::{authentication, tokens};
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::input::{ApiRequest, Head};
+use crate::api::server::leader_routing;
+use crate::api::state::Api;
+
+/// How long a link can be opened.
+const LINK_LIFETIME: Span = Span::from_secs(600);
+/// Maximum number of links that were not opened yet.
+const LINKS_MAX: usize = 100;
+/// How long a browser stays signed in by default.
+const MONTH: Span = Span::from_secs(30 * 24 * 3_600);
+/// Prefix of the names of tokens that a link has created.
+const LINK_PREFIX: &str = "link-";
+
+/// The links that were not opened yet, by the hash of their code.
+#[derive(Default)]
+pub(crate) struct Links(Mutex<BTreeMap<[u8; 32], Link>>);
+
+struct Link {
+    grant: Grant,
+    /// The admin who has created it.
+    creator: Principal,
+    ends: BootTime,
+}
+
+impl Links {
+    fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<[u8; 32], Link>) -> R) -> R {
+        let (mut links, now) =
+            (self.0.lock().unwrap_or_else(PoisonError::into_inner), clock::boot_time());
+        links.retain(|_, link| link.ends > now);
+        f(&mut links)
+    }
+}
+
+fn key_of(code: &str) -> [u8; 32] {
+    blake3::hash(code.as_bytes()).into()
+}
+
+/// Returns who the client is.
+#[utoipa::path(get, path = "/v1/session", operation_id = "get_session", tag = "tokens",
+    responses((status = 200, description = "The client, if it is signed in", body = SessionView)))]
+pub(crate) async fn view(
+    api: Api,
+    Extension(principal): Extension<Principal>,
+    head: Head,
+) -> ApiResult {
+    head.query(&[])?;
+    let Principal { role, grains, who, .. } = principal;
+    let user =
+        role.filter(|role| *role != Role::Join).map(|role| SessionUser { name: who, role, grains });
+    let session = SessionView { user, provider: api.daemon.login.is_some() };
+    Ok(tokens::no_store(Json(session).into_response()))
+}
+
+/// Signs a browser in: the response sets a cookie with a token.
+#[utoipa::path(post, path = "/v1/session", operation_id = "sign_in", tag = "tokens",
+    request_body = SessionBody,
+    responses((status = 204, description = "The browser is signed in")))]
+pub(crate) async fn sign_in(api: Api, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    match request.json()? {
+        SessionBody { token: Some(token), code: None } => with_token(&api, token.trim()).await,
+        SessionBody { token: None, code: Some(code) } => with_code(&api, request, &code).await,
+        SessionBody { .. } => {
+            Err(ApiError::new(Code::BadRequest, "the body needs either `token` or `code`")
+                .hint("`scrapctl ui --link` prints a link with a code"))
+        }
+    }
+}
+
+async fn with_token(api: &Api, token: &str) -> ApiResult {
+    let (principal, guessed) = authentication::authenticate_token(api, token).await;
+    if let Some(invitation) = guessed {
+        authentication::record_failed_invitation(api, invitation);
+    }
+    principal.authorize_for_some_grains(Role::Viewer)?;
+    let until = api.read(|cluster| authentication::access_expiry(cluster, &principal));
+    Ok(cookie::storing(token, until.map_or(Span::ZERO, |until| until.since(clock::wall()))))
+}
+
+async fn with_code(api: &Api, mut request: ApiRequest, code: &str) -> ApiResult {
+    if let Some(response) = forward_to_leader(api, &request).await? {
+        return Ok(response);
+    }
+    let link = api.links.with(|links| links.remove(&key_of(code)));
+    let is_granted = |link: &Link| {
+        api.read(|cluster| authentication::access_expiry(cluster, &link.creator)).is_some()
+    };
+    let Some(Link { grant, creator, .. }) = link.filter(is_granted) else {
+        let detail = "this link is not valid: it was opened already, is older than 10 minutes, or the leader has changed";
+        return Err(ApiError::new(Code::Unauthenticated, detail)
+            .hint("create a new one: `scrapctl ui --link`"));
+    };
+    request.principal = creator;
+    let lifetime = grant.until.since(clock::wall());
+    let name = tokens::unique_name(LINK_PREFIX)?;
+    let (_, created) = tokens::add_token(api, &request, name, grant).await?;
+    Ok(cookie::storing(&created.bearer, lifetime))
+}
+
+/// Returns the response of the leader, or `None` if this node leads.
+async fn forward_to_leader(api: &Api, request: &ApiRequest) -> ApiResult<Option<Response>> {
+    if api.daemon.consensus.leadership().borrow().is_leader {
+        return Ok(None);
+    }
+    leader_routing::forward(api, request.to_request()).await.map(Some)
+}
+
+/// Signs a browser out: the response removes the cookie. If a link or a login has created its token, and there is a
+/// leader, the token is revoked.
+#[utoipa::path(delete, path = "/v1/session", operation_id = "sign_out", tag = "tokens",
+    responses((status = 204, description = "The browser is signed out")))]
+pub(crate) async fn sign_out(api: Api, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    request.expect_no_body()?;
+    if let PrincipalSource::Token(name, _) = &request.principal.source
+        && (is_login(name) || name.as_str().starts_with(LINK_PREFIX))
+        && let Err(failure) = revoke(&api, &request, name).await
+    {
+        tracing::warn!(%name, detail = failure.problem.detail, "cannot revoke the token of a session");
+    }
+    Ok(cookie::storing("", Span::ZERO))
+}
+
+async fn revoke(api: &Api, request: &ApiRequest, name: &Name) -> ApiResult<()> {
+    if forward_to_leader(api, request).await?.is_none() {
+        api.propose(request, Command::RevokeToken { name: name.clone() }).await?;
+    }
+    Ok(())
+}
+
+/// Creates a link that signs one browser in. It can be opened for 10 minutes.
+#[utoipa::path(post, path = "/v1/session/links", operation_id = "create_link", tag = "tokens",
+    request_body = LinkBody,
+    responses((status = 201, description = "The link", body = LinkView)))]
+pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let LinkBody { role, grains, expires } = request.json()?;
+    if role < Role::Viewer {
+        return Err(ApiError::bad_value(
+            Code::BadRequest,
+            "/role",
+            &format!("the role {role} cannot use the dashboard"),
+        )
+        .hint("use viewer, owner, operator or admin"));
+    }
+    let grant = tokens::checked_grant(role, grains, None, expires.or(Some(MONTH)))?;
+    let random = generate::<[u8; 32]>(&SystemRandom::new());
+    let random =
+        random.map_err(|_| ApiError::internal("this machine provides no random numbers"))?;
+    let code: String = blake3::Hash::from(random.expose()).to_hex().chars().take(32).collect();
+    let link = Link { grant, creator: request.principal, ends: clock::boot_time() + LINK_LIFETIME };
+    let is_stored = api
+        .links
+        .with(|links| links.len() < LINKS_MAX && links.insert(key_of(&code), link).is_none());
+    if !is_stored {
+        return Err(ApiError::new(
+            Code::TooManyRequests,
+            format!("{LINKS_MAX} links were not opened yet"),
+        )
+        .hint("they expire after 10 minutes"));
+    }
+    let (own, name) = (&api.daemon.addresses.api, api.daemon.dashboard_name.as_deref());
+    let address = match (name, own.rsplit_once(':')) {
+        (Some(name), Some((_, port))) => format!("{name}:{port}"),
+        _ => own.clone(),
+    };
+    let (url, valid_until) =
+        (format!("https://{address}{ROOT}#code={code}"), clock::wall() + LINK_LIFETIME);
+    let view = LinkView { code, url, valid_until, has_certificate: name.is_some() };
+    Ok(tokens::no_store((StatusCode::CREATED, Json(view)).into_response()))
+}

@@ -1,0 +1,29 @@
+//! Checks the section `[dashboard]`.
+
+use rustls::pki_types::DnsName;
+
+use super::fault::Faults;
+use super::file::DashboardSection;
+use super::types::DashboardConfig;
+
+/// Returns the certificate for browsers, or `None` if the section is empty or invalid.
+pub(super) fn dashboard(
+    section: &DashboardSection,
+    faults: &mut Faults<'_>,
+) -> Option<DashboardConfig> {
+    if *section == DashboardSection::default() {
+        return None;
+    }
+    let hint = "the host name in the certificate, such as \"scrap.example.org\"";
+    let name = faults.require("/dashboard/name", section.name.clone(), hint);
+    if let Some(name) = name.as_deref().filter(|name| DnsName::try_from(*name).is_err()) {
+        faults.add("/dashboard/name", format!("`{name}` is not a host name"), hint);
+    }
+    let mut file = |key, path: &Option<_>| {
+        faults.require_absolute(key, path.as_ref());
+        faults.require(key, path.clone(), "the path of a PEM file")
+    };
+    let certificate = file("/dashboard/certificate", &section.certificate);
+    let key = file("/dashboard/key", &section.key);
+    Some(DashboardConfig { name: name?, certificate: certificate?, key: key? })
+}
