@@ -12,6 +12,7 @@ mod object;
 mod operation;
 mod orphan;
 mod systems;
+mod ui;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -32,6 +33,7 @@ pub(crate) use object::*;
 pub(crate) use operation::*;
 pub(crate) use orphan::*;
 pub(crate) use systems::*;
+pub(crate) use ui::*;
 
 /// Run your own services on a few machines: place, move, protect and recover grains
 #[derive(Debug, Parser)]
@@ -299,6 +301,8 @@ pub(crate) enum ScrapctlCommand {
     /// Manage orphans: diverged data that were kept instead of overwritten
     #[command(subcommand)]
     Orphan(OrphanCommand),
+    /// Open the dashboard in the browser, or print a link for a phone
+    Ui(UiArgs),
     /// Show the resource usage of nodes and grains, highest first
     Top(ListArgs),
     /// Show the downtime of grains in a month, and the rest of their budgets

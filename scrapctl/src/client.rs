@@ -4,6 +4,7 @@
 pub(crate) mod call;
 pub(crate) mod events;
 pub(crate) mod frames;
+pub(crate) mod relay;
 pub(crate) mod retry;
 pub(crate) mod sse;
 pub(crate) mod upload;

@@ -44,6 +44,7 @@ pub(crate) mod terminal;
 pub(crate) mod token;
 pub(crate) mod top;
 mod trash;
+mod ui;
 mod update;
 mod upgrade;
 pub(crate) mod wait;
@@ -225,6 +226,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Audit(args) => audit::audit(ctx, &args).await,
         ScrapctlCommand::Wait(args) => wait::wait(ctx, &args).await,
         ScrapctlCommand::Inventory(args) => inventory::inventory(ctx, &args).await,
+        ScrapctlCommand::Ui(args) => ui::ui(ctx, args).await,
         ScrapctlCommand::Login => login::login(ctx).await,
         ScrapctlCommand::Logout => login::logout(ctx).await,
         ScrapctlCommand::Context(command) => context::run(ctx, command).await,

@@ -1,0 +1,34 @@
+//! Arguments of `ui`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use scrap_schema::access::Role;
+use scrap_schema::unit::Span;
+
+/// Arguments of `ui`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  scrapctl ui\n  scrapctl ui --link --owner ana")]
+pub(crate) struct UiArgs {
+    /// Only print the link, and start no browser
+    #[arg(long)]
+    pub(crate) no_open: bool,
+    /// Port on this machine, such as for a tunnel of ssh; the default is any free one
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+    /// Serve the page from this folder instead of the nodes, for work on the dashboard
+    #[arg(long, value_name = "DIR")]
+    pub(crate) files: Option<PathBuf>,
+    /// Print a one-time link with a QR code for another device, such as a phone
+    #[arg(long, conflicts_with_all = ["no_open", "port", "files"])]
+    pub(crate) link: bool,
+    /// Role of this device: viewer (the default), operator or admin
+    #[arg(long, value_name = "ROLE", requires = "link", conflicts_with = "owner")]
+    pub(crate) role: Option<Role>,
+    /// Allow this device only to use the grains with the label `owner=USER`
+    #[arg(long, value_name = "USER", requires = "link")]
+    pub(crate) owner: Option<String>,
+    /// How long this device stays signed in; the default is 30d
+    #[arg(long, value_name = "TIME", requires = "link")]
+    pub(crate) expires: Option<Span>,
+}
