@@ -447,6 +447,8 @@ pub enum Command {
     PutObject { name: Name, if_index: Option<u64>, object: ObjectSpec },
     /// Removes an object. `kind` is the name of its kind in manifests.
     DeleteObject { kind: String, name: Name, if_index: Option<u64> },
+    /// Replaces what the leader records about an object, unless this has changed since the log index `after`.
+    SetObjectStatus { kind: String, name: Name, after: u64, status: crate::kind::ObjectStatus },
     // --- templates
     /// Adds a template that a node has imported and sealed.
     AddTemplate {

@@ -64,6 +64,7 @@ features! {
         Synchronous: "`replicate.mode: sync`",
         Availability: "downtime budgets and the records of outages",
         Objects: "the kinds of objects that were added after 0.1.5",
+        Notifiers: "notifications",
     }
 }
 

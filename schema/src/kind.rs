@@ -14,16 +14,21 @@ use crate::spec::needs::Needs;
 use crate::strict::Validate;
 
 mod built_in;
+mod notifier;
 mod object;
 
 pub use built_in::{Grains, Networks, Nodes, Policies, Targets};
-pub use object::ObjectSpec;
+pub use notifier::{
+    Notification, NotifierService, NotifierSpec, NotifierStatus, NotifierTest, NotifierView,
+    Notifiers,
+};
+pub use object::{ObjectSpec, ObjectStatus};
 
 /// Evaluates an expression for each kind, and returns an array: `for_each_kind!(|K| K::NAME)`.
 #[macro_export]
 macro_rules! for_each_kind {
     (|$k:ident| $body:expr) => {
-        $crate::for_each_kind!($k, $body, Grains Policies Nodes Networks Targets)
+        $crate::for_each_kind!($k, $body, Grains Policies Nodes Networks Targets Notifiers)
     };
     ($k:ident, $body:expr, $($kind:ident)+) => {
         [$({ type $k = $crate::kind::$kind; $body }),+]

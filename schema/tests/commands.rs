@@ -113,6 +113,7 @@ kinds! {
     DeleteNetwork "delete-network"
     PutObject "put-object"
     DeleteObject "delete-object"
+    SetObjectStatus "set-object-status"
     AddTemplate "add-template"
     TemplateReplicaAdded "template-held"
     TemplateReplicaRemoved "template-lost"

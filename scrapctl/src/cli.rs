@@ -8,6 +8,7 @@ mod cluster;
 mod context;
 mod forecast;
 mod grain;
+mod notify;
 mod object;
 mod operation;
 mod orphan;
@@ -29,6 +30,7 @@ pub(crate) use cluster::*;
 pub(crate) use context::*;
 pub(crate) use forecast::*;
 pub(crate) use grain::*;
+pub(crate) use notify::*;
 pub(crate) use object::*;
 pub(crate) use operation::*;
 pub(crate) use orphan::*;
@@ -295,6 +297,9 @@ pub(crate) enum ScrapctlCommand {
     /// Manage API tokens for access from other machines
     #[command(subcommand)]
     Token(TokenCommand),
+    /// Manage notifiers, which send a message when something breaks
+    #[command(subcommand, visible_alias = "notifier")]
+    Notify(NotifyCommand),
     /// List, watch and cancel operations
     #[command(subcommand)]
     Op(OpCommand),
@@ -350,6 +355,9 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
             | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
             | ScrapctlCommand::Network(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
+            | ScrapctlCommand::Notify(NotifyCommand::Object(
+                ObjectCommand::Ls(_) | ObjectCommand::Info(_)
+            ))
             | ScrapctlCommand::Image(ImageCommand::Ls(_))
             | ScrapctlCommand::Secret(SecretCommand::Ls(_))
             | ScrapctlCommand::Token(TokenCommand::Ls(_))

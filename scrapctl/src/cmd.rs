@@ -27,6 +27,7 @@ pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod names;
 pub(crate) mod node;
+mod notify;
 pub(crate) mod object;
 pub(crate) mod operation;
 pub(crate) mod orphan;
@@ -227,6 +228,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Wait(args) => wait::wait(ctx, &args).await,
         ScrapctlCommand::Inventory(args) => inventory::inventory(ctx, &args).await,
         ScrapctlCommand::Ui(args) => ui::ui(ctx, args).await,
+        ScrapctlCommand::Notify(command) => notify::run(ctx, command).await,
         ScrapctlCommand::Login => login::login(ctx).await,
         ScrapctlCommand::Logout => login::logout(ctx).await,
         ScrapctlCommand::Context(command) => context::run(ctx, command).await,

@@ -33,6 +33,7 @@ pub(crate) mod metrics;
 mod names;
 mod networks;
 mod nodes;
+mod notifiers;
 mod openapi;
 mod operations;
 mod orphans;
@@ -170,6 +171,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(images::import))
         .add(ADMIN, routes!(templates::import))
         .add(ADMIN, routes!(nodes::power::fence_test))
+        .add(ADMIN, routes!(notifiers::test))
         .add(OPERATOR, routes!(nodes::battery::wake))
         .add(OPERATOR, routes!(backups::files::files))
         .add(OPERATOR, routes!(backups::files::download))
@@ -229,6 +231,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
         .add_kind::<kind::Policies>(VIEWER, ADMIN)
         .add_kind::<kind::Networks>(VIEWER, ADMIN)
+        .add_kind::<kind::Notifiers>(VIEWER, ADMIN)
         .add(VIEWER, routes!(templates::list))
         .add(VIEWER, routes!(templates::get))
         .add(ADMIN, routes!(templates::delete))

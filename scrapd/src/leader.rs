@@ -11,6 +11,7 @@
 
 mod power;
 mod state;
+mod view_input;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

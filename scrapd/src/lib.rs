@@ -30,6 +30,7 @@ pub mod grains;
 pub mod leader;
 pub mod local;
 pub mod logging;
+pub mod notify;
 pub mod peer;
 pub mod peer_api;
 pub mod startup;

@@ -150,6 +150,7 @@ async fn run_node(
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
     let start = spawn_records(&local, &config, &stop.peers);
+    front.spawn(crate::notify::run(daemon.notifier(), stop.tasks.clone()));
     let routes = api::routes(daemon.clone());
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))

@@ -20,6 +20,7 @@ mod logs;
 mod many;
 mod members;
 mod migrate;
+mod notify;
 mod overload;
 mod power;
 mod recover;

@@ -100,6 +100,8 @@ code_list! {
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",
             NoOtherNodeCanRun: "The other nodes can only store the copies of grains." => "scrapctl info {}",
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
+            NotifierFailing: "A notifier cannot deliver its messages." => "scrapctl notify test {}",
+            NoPing: "No notifier can report that all nodes are off." => "scrapctl notify add alive ping URL",
         }
     }
 }

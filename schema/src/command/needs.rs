@@ -35,6 +35,7 @@ impl Needs for Command {
             Self::PutNetwork { name, if_index, network } => network.needs(),
             Self::PutObject { name, if_index, object } => object.needs(),
             Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
+            Self::SetObjectStatus { kind, name, after, status } => Some(Feature::Notifiers),
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
             Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),

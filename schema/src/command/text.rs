@@ -191,6 +191,9 @@ impl fmt::Display for Command {
             Self::DeleteObject { kind, name, .. } => {
                 write!(f, "delete {} {name}", words_of(kind).0)
             }
+            Self::SetObjectStatus { kind, name, .. } => {
+                write!(f, "set the status of {} {name}", words_of(kind).0)
+            }
             Self::AddTemplate { name, node, .. } => {
                 write!(f, "add template {name}, imported on node {node}")
             }

@@ -30,6 +30,23 @@ impl ObjectSpec {
     }
 }
 
+/// What the leader records about such an object. It is JSON for the same reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObjectStatus(Value);
+
+impl ObjectStatus {
+    /// Returns a status in this form.
+    pub fn new(status: &impl Serialize) -> Self {
+        Self(serde_json::to_value(status).unwrap_or_default())
+    }
+
+    /// Returns the status if it has this type.
+    #[must_use]
+    pub fn of<T: serde::de::DeserializeOwned>(&self) -> Option<T> {
+        T::deserialize(&self.0).ok()
+    }
+}
+
 impl Needs for ObjectSpec {
     fn needs(&self) -> Option<Feature> {
         let of_kind = kind_named(&self.kind).and_then(|kind| (kind.needs)(&self.spec));

@@ -209,7 +209,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "",
         expect![[r#"
             there is no kind ``
-              hint: use one of `grain`, `policy`, `node`, `network`, `backuptarget`"#]],
+              hint: use one of `grain`, `policy`, `node`, `network`, `backuptarget`, `notifier`"#]],
     );
 }
 

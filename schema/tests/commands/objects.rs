@@ -115,6 +115,7 @@ pub(crate) fn of_systems() -> Vec<Command> {
         Command::DeleteNetwork { name: network_name, if_index: None },
         Command::PutObject { name: name("first"), if_index: None, object: note() },
         Command::DeleteObject { kind: "Note".to_owned(), name: name("first"), if_index: Some(1) },
+        status_of_note(),
         Command::AddTemplate {
             template,
             name: name("debian-13"),
@@ -151,4 +152,9 @@ pub(crate) fn of_systems() -> Vec<Command> {
 
 fn note() -> ObjectSpec {
     ObjectSpec { kind: "Note".to_owned(), spec: serde_json::json!({"text": "a"}) }
+}
+
+fn status_of_note() -> Command {
+    let status = scrap_schema::kind::ObjectStatus::new(&note().spec);
+    Command::SetObjectStatus { kind: "Note".to_owned(), name: name("first"), after: 1, status }
 }

@@ -193,7 +193,7 @@ fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
 }
 
 /// Adds an indented line with a name and a value.
-pub(super) fn field(text: &mut String, name: &str, value: &str) {
+pub(crate) fn field(text: &mut String, name: &str, value: &str) {
     text.push_str(&format!("  {name:<12}{value}\n"));
 }
 

@@ -191,6 +191,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::DeleteObject { kind, name, if_index } => {
             objects::delete(change, kind, name, *if_index)
         }
+        Command::SetObjectStatus { kind, name, after, status } => {
+            objects::set_status(change, kind, name, *after, status)
+        }
         Command::CreateGrain { grain, operation, definition } => {
             grains::create(change, *grain, *operation, definition)
         }

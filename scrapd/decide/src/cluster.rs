@@ -57,7 +57,8 @@ pub use grain::{
 pub use key::Key;
 pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
 pub use objects::{
-    NetworkState, ObjectKey, ObjectState, PolicyState, SecretState, TemplateState, TokenState,
+    NetworkState, NotifierRecord, ObjectKey, ObjectState, PolicyState, SecretState, TemplateState,
+    TokenState,
 };
 pub use orphan::{Orphan, OrphanKey};
 #[cfg(test)]

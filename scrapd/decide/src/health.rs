@@ -22,6 +22,7 @@ mod input;
 mod limits;
 mod maintenance;
 mod node;
+mod notifiers;
 mod quorum;
 mod sync;
 mod text;

@@ -37,6 +37,7 @@ pub mod host_alerts;
 pub mod lease;
 pub mod migrate;
 pub mod mutant;
+pub mod notify;
 pub mod observed;
 pub mod pace;
 pub mod place;

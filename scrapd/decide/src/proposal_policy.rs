@@ -208,6 +208,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::DeleteNetwork { .. }
         | Command::PutObject { .. }
         | Command::DeleteObject { .. }
+        | Command::SetObjectStatus { .. }
         | Command::RemoveTemplate { .. }
         | Command::ConfirmNodeStopped { .. } => false,
     }

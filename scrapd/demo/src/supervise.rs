@@ -269,6 +269,7 @@ fn next_steps(layout: &Layout) -> String {
         "Three nodes are running. Commands to try:\n  \
          export SCRAP_SERVER={servers}\n  \
          {ctl} status\n  \
+         {ctl} ui\n  \
          {ctl} node ls\n  \
          {ctl} launch process hello --health-port 8080 -- python3 -m http.server 8080\n  \
          {ctl} migrate hello\n  \

@@ -1,11 +1,12 @@
 //! What a browser needs in front of the API: the files of the dashboard, a cookie instead of the header
-//! `Authorization`, WebSockets, and compression (`docs/decisions/0050-dashboard.md`).
+//! `Authorization`, WebSockets, and compression (`docs/decisions/0049-dashboard.md`).
 //!
 //! **Invariant:** it only translates requests. Each of them passes the same authentication and authorization as any
 //! other.
 
 mod cookie;
 mod files;
+mod header_text;
 pub(super) mod session;
 mod socket;
 
@@ -13,12 +14,13 @@ use std::io::Write as _;
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use self::header_text::text;
 use super::error::{ApiError, ApiResult};
 
 /// Sizes of the JSON responses that are compressed, in bytes.
@@ -45,11 +47,6 @@ pub(super) async fn translate(mut request: Request, next: Next) -> ApiResult {
         headers.insert(header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     }
     if accepts_gzip && is_compressible(&response) { compress(response).await } else { Ok(response) }
-}
-
-/// Returns the value of a header, if it is text.
-fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
-    headers.get(name)?.to_str().ok()
 }
 
 /// Returns whether a response is JSON of a suitable size. Those with secrets forbid caching, and their size must not

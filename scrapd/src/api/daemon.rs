@@ -79,6 +79,15 @@ impl Daemon {
         })
     }
 
+    /// Returns what notifiers need.
+    #[must_use]
+    pub fn notifier(&self) -> crate::notify::Sender {
+        crate::notify::Sender {
+            certificates: self.certificates.clone(),
+            leader: self.leader.clone(),
+        }
+    }
+
     /// Returns what the renewals of the lease need. `facts` are the facts about this machine.
     #[must_use]
     pub fn renewer(&self, facts: NodeFacts) -> Renewer {

@@ -7,6 +7,7 @@ mod cluster;
 mod exposition;
 mod forecast;
 mod node;
+mod notifiers;
 mod streams;
 mod sync;
 
@@ -36,6 +37,7 @@ pub(super) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
         if input.raft.leader == Some(api.daemon.me) {
             cluster::add(&mut metrics, input);
             forecast::add(&mut metrics, &forecasts);
+            notifiers::add(&mut metrics, input.cluster);
         }
     });
     let mut response = metrics.into_text().into_response();

@@ -9,18 +9,17 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::cluster::{Cluster, Grain};
-use scrap_host::os::clock;
 use scrap_schema::api::{HEADER_INDEX, TRASH_KEPT};
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use serde::Serialize;
 
-use super::browser::session::Links;
+use super::access::links::Links;
 use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
 use super::forecast_cache::ForecastCache;
-use super::view::{self, RaftStatus, ViewInput};
+use super::view::ViewInput;
 
 /// The state of every handler.
 #[derive(Clone)]
@@ -42,24 +41,8 @@ const ELECTION_LIMIT: Span = Span::from_secs(10);
 
 impl Api {
     /// Calls `f` with the complete input of views. `f` must be short, because it blocks changes.
-    ///
-    /// The replicated state is locked before the leader's data. Code that needs both locks must keep this order.
     pub(super) fn with_view_input<R>(&self, f: impl FnOnce(&ViewInput<'_>) -> R) -> R {
-        let consensus = &self.daemon.consensus;
-        let leadership = *consensus.leadership().borrow();
-        let raft = RaftStatus {
-            leads: leadership.is_leader,
-            leader: consensus.live_leader(),
-            voters: consensus.members().voters,
-            unreachable: consensus.unreachable_nodes(),
-        };
-        let now = clock::now();
-        consensus.read(|cluster| {
-            self.daemon.leader.with(|observed, waiting| {
-                let held = view::by_subject(waiting);
-                f(&ViewInput { cluster, observed, held: &held, raft: &raft, now })
-            })
-        })
+        self.daemon.leader.with_view_input(&self.daemon.consensus, f)
     }
 
     /// Returns a JSON response with the result of `f`, and the log index of its input. `f` must be short, too.

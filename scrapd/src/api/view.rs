@@ -17,7 +17,7 @@ pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};
 pub(crate) use quorum::{MembershipProgress, quorum};
 pub(crate) use records::{network, orphan, orphan_id, policy, target, template};
-pub(crate) use scrap_decide::health::{RaftStatus, ViewInput, by_subject};
+pub(crate) use scrap_decide::health::ViewInput;
 
 #[cfg(test)]
 mod tests;

@@ -56,6 +56,7 @@ const ADMINS: &[&str] = &[
     "/v1/nodes",
     "/v1/policies",
     "/v1/networks",
+    "/v1/notifiers",
     "/v1/templates",
     "/v1/images/prune",
     "/v1/cluster",

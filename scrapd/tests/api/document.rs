@@ -28,6 +28,8 @@ const CONTRACT: &[(&str, &str)] = &[
     ("POST", "/v1/images"), ("POST", "/v1/images/pull"), ("POST", "/v1/images/prune"), ("GET", "/v1/grains/{name}/updates"),
     ("GET", "/v1/session"), ("POST", "/v1/session"), ("DELETE", "/v1/session"), ("POST", "/v1/session/links"),
     ("GET", "/v1/grains/{name}/usage"), ("GET", "/v1/nodes/{name}/usage"),
+    ("GET", "/v1/notifiers"), ("GET", "/v1/notifiers/{name}"), ("PUT", "/v1/notifiers/{name}"), ("DELETE", "/v1/notifiers/{name}"),
+    ("POST", "/v1/notifiers/{name}/test"),
     ("GET", "/v1/login"), ("POST", "/v1/login"), ("POST", "/v1/login/token"), ("DELETE", "/v1/login/{name}"),
     ("GET", "/v1/networks"), ("GET", "/v1/networks/{name}"), ("PUT", "/v1/networks/{name}"), ("DELETE", "/v1/networks/{name}"),
     ("GET", "/v1/templates"), ("POST", "/v1/templates"), ("GET", "/v1/templates/{name}"), ("DELETE", "/v1/templates/{name}"),

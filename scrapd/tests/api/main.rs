@@ -4,6 +4,7 @@
 
 mod access;
 mod apply;
+mod browser;
 mod clones;
 mod contract;
 mod document;

@@ -201,7 +201,7 @@ impl<'a> Gateway<'a> {
 async fn read(body: Incoming, max: usize) -> Result<Bytes, Box<Problem>> {
     let detail = format!("the body of the request is incomplete or larger than {max} bytes");
     let failure = Problem::new(Code::PayloadTooLarge, 413, detail)
-        .with_hint("copy large files with `scrapctl cp`");
+        .with_hint("copy large files with scrapctl push");
     Ok(Limited::new(body, max).collect().await.map_err(|_| failure)?.to_bytes())
 }
 

@@ -176,6 +176,7 @@ fn quorum_report_shows_different_versions() {
             `replicate.mode: sync`
             downtime budgets and the records of outages
             the kinds of objects that were added after 0.1.5
+            notifications
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

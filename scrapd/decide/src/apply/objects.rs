@@ -2,7 +2,7 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::Name;
-use scrap_schema::kind::{ObjectSpec, words_of};
+use scrap_schema::kind::{ObjectSpec, ObjectStatus, words_of};
 
 use super::change::{EventSubject, StateChange, unchanged_since};
 use crate::cluster::{Key, ObjectKey, ObjectState, Outcome};
@@ -23,7 +23,8 @@ pub(super) fn put(
     }
     let verb = if before.is_some() { "changed" } else { "created" };
     let key = (object.kind.clone(), name.clone());
-    let state = ObjectState { object: object.clone(), modified: change.index };
+    let status = before.and_then(|before| before.status.clone());
+    let state = ObjectState { object: object.clone(), modified: change.index, status };
     change.cluster.objects.insert(key.clone(), state);
     Ok(record(change, key, EventCode::ObjectPut, verb))
 }
@@ -40,6 +41,24 @@ pub(super) fn delete(
     unchanged_since(word, name, state.modified, if_index)?;
     change.cluster.objects.remove(&key);
     Ok(record(change, key, EventCode::ObjectRemoved, "removed"))
+}
+
+pub(super) fn set_status(
+    change: &mut StateChange<'_>,
+    kind: &str,
+    name: &Name,
+    after: u64,
+    status: &ObjectStatus,
+) -> Result<Outcome, Refusal> {
+    let key = (kind.to_owned(), name.clone());
+    let state = change.cluster.objects.get_mut(&key);
+    let state = state.ok_or_else(|| Refusal::not_found(words_of(kind).0, name))?;
+    if state.status.as_ref().is_some_and(|(index, _)| *index > after) {
+        return Err(Refusal::out_of_date("the status has changed"));
+    }
+    state.status = Some((change.index, status.clone()));
+    change.touch(Key::Object(key));
+    Ok(Outcome::Done)
 }
 
 fn record(change: &mut StateChange<'_>, key: ObjectKey, code: EventCode, verb: &str) -> Outcome {
@@ -96,6 +115,24 @@ mod tests {
         assert_eq!(world.cluster.object("Note", &name()).unwrap().object, note("b"));
         world.apply_ok(delete("Note", None));
         assert!(world.cluster.objects.is_empty());
+    }
+
+    #[test]
+    fn status_survives_a_new_spec_and_is_replaced_only_in_the_version_that_was_read() {
+        let mut world = TestCluster::web(&[]);
+        world.apply_ok(put("a", None));
+        let set = |after, value: u8| Command::SetObjectStatus {
+            kind: "Note".to_owned(),
+            name: name(),
+            after,
+            status: ObjectStatus::new(&value),
+        };
+        let read = world.cluster.index;
+        world.apply_ok(set(read, 1));
+        world.apply_refused(set(read, 2));
+        world.apply_ok(put("b", None));
+        let (_, status) = world.cluster.object("Note", &name()).unwrap().status.clone().unwrap();
+        assert_eq!(status.of(), Some(1));
     }
 
     #[test]

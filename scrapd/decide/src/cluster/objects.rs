@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::access::Grant;
+use scrap_schema::codes::Finding;
 use scrap_schema::id::{Name, NodeId, TemplateId};
-use scrap_schema::kind::ObjectSpec;
+use scrap_schema::kind::{
+    Kind as _, NotifierSpec, NotifierStatus, Notifiers, ObjectSpec, ObjectStatus,
+};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{NetworkSpec, Policy};
 use scrap_schema::time::Timestamp;
@@ -41,6 +44,9 @@ pub struct ObjectState {
     pub object: ObjectSpec,
     /// Log index of its last change.
     pub modified: u64,
+    /// What the leader records about it, with the log index of this record. Its kind defines the format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status: Option<(u64, ObjectStatus)>,
 }
 
 impl Cluster {
@@ -117,4 +123,32 @@ pub struct SecretState {
     pub by: String,
     /// When it was set.
     pub set: Timestamp,
+}
+
+/// What a notifier has reported, and what it has to deliver.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NotifierRecord {
+    /// The events up to this log index are reported.
+    pub cursor: u64,
+    /// The problems whose begin is reported, and when each was reported last.
+    pub open: Vec<(Finding, Timestamp)>,
+    /// The deliveries.
+    pub status: NotifierStatus,
+}
+
+impl Cluster {
+    /// Returns a notifier. A new one reports no events from before its creation.
+    #[must_use]
+    pub fn notifier(&self, name: &Name) -> Option<(NotifierSpec, NotifierRecord)> {
+        let state = self.object(Notifiers::NAME, name)?;
+        let record = state.status.as_ref().and_then(|(_, status)| status.of());
+        let new = || NotifierRecord { cursor: state.modified, ..NotifierRecord::default() };
+        Some((state.object.of::<Notifiers>()?, record.unwrap_or_else(new)))
+    }
+
+    /// Returns the names of all notifiers.
+    pub fn notifier_names(&self) -> impl Iterator<Item = &Name> {
+        self.objects.keys().filter(|(kind, _)| kind == Notifiers::NAME).map(|(_, name)| name)
+    }
 }

@@ -7,7 +7,8 @@ use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use scrap_wire::dashboard::{Provenance, cookie};
 
-use super::{socket, text};
+use super::header_text::text;
+use super::socket;
 use crate::api::access::tokens::no_store;
 use crate::api::error::{ApiError, ApiResult};
 use crate::trust::Caller;

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use include_dir::{Dir, include_dir};
 use scrap_wire::dashboard::{ROOT, file_for};
 
-use super::text;
+use super::header_text::text;
 use crate::trust::Caller;
 
 /// The result of `make ui`.
@@ -15,7 +15,9 @@ static BUNDLE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/ui/dist");
 /// Returns the response to a request for the dashboard, or `None` for any other request.
 pub(super) fn respond(request: &Request) -> Option<Response> {
     let path = request.uri().path();
-    let is_entrance = path == "/" || path == "/ui";
+    let wants_page =
+        text(request.headers(), header::ACCEPT).is_some_and(|it| it.contains("text/html"));
+    let is_entrance = (path == "/" && wants_page) || path == "/ui";
     if !matches!(*request.method(), Method::GET | Method::HEAD)
         || !(is_entrance || path.starts_with(ROOT))
     {

@@ -1,25 +1,20 @@
 //! `/v1/session`: signs a browser in and out, with a token or a one-time link.
-//!
-//! Only the memory of the leader contains the links. So a link works at most once, and ends if the leader changes.
-
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Json};
 use ring::rand::{SystemRandom, generate};
 use scrap_host::os::clock;
-use scrap_schema::access::{Grant, Role};
+use scrap_schema::access::Role;
 use scrap_schema::api::{LinkBody, LinkView, SessionBody, SessionUser, SessionView, is_login};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
-use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 use scrap_wire::dashboard::ROOT;
 
 use super::cookie;
+use crate::api::access::links::{LINKS_MAX, Link};
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::access::{authentication, tokens};
 use crate::api::error::{ApiError, ApiResult};
@@ -29,36 +24,10 @@ use crate::api::state::Api;
 
 /// How long a link can be opened.
 const LINK_LIFETIME: Span = Span::from_secs(600);
-/// Maximum number of links that were not opened yet.
-const LINKS_MAX: usize = 100;
 /// How long a browser stays signed in by default.
 const MONTH: Span = Span::from_secs(30 * 24 * 3_600);
 /// Prefix of the names of tokens that a link has created.
 const LINK_PREFIX: &str = "link-";
-
-/// The links that were not opened yet, by the hash of their code.
-#[derive(Default)]
-pub(crate) struct Links(Mutex<BTreeMap<[u8; 32], Link>>);
-
-struct Link {
-    grant: Grant,
-    /// The admin who has created it.
-    creator: Principal,
-    ends: BootTime,
-}
-
-impl Links {
-    fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<[u8; 32], Link>) -> R) -> R {
-        let (mut links, now) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), clock::boot_time());
-        links.retain(|_, link| link.ends > now);
-        f(&mut links)
-    }
-}
-
-fn key_of(code: &str) -> [u8; 32] {
-    blake3::hash(code.as_bytes()).into()
-}
 
 /// Returns who the client is.
 #[utoipa::path(get, path = "/v1/session", operation_id = "get_session", tag = "tokens",
@@ -97,7 +66,8 @@ async fn with_token(api: &Api, token: &str) -> ApiResult {
     if let Some(invitation) = guessed {
         authentication::record_failed_invitation(api, invitation);
     }
-    principal.authorize_for_some_grains(Role::Viewer)?;
+    let hint = "paste the whole token `scrap_…` that `scrapctl token create NAME` prints, with the role viewer or a higher one";
+    principal.authorize_for_some_grains(Role::Viewer).map_err(|failure| failure.hint(hint))?;
     let until = api.read(|cluster| authentication::access_expiry(cluster, &principal));
     Ok(cookie::storing(token, until.map_or(Span::ZERO, |until| until.since(clock::wall()))))
 }
@@ -106,7 +76,7 @@ async fn with_code(api: &Api, mut request: ApiRequest, code: &str) -> ApiResult 
     if let Some(response) = forward_to_leader(api, &request).await? {
         return Ok(response);
     }
-    let link = api.links.with(|links| links.remove(&key_of(code)));
+    let link = api.links.take(code);
     let is_granted = |link: &Link| {
         api.read(|cluster| authentication::access_expiry(cluster, &link.creator)).is_some()
     };
@@ -174,10 +144,7 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
         random.map_err(|_| ApiError::internal("this machine provides no random numbers"))?;
     let code: String = blake3::Hash::from(random.expose()).to_hex().chars().take(32).collect();
     let link = Link { grant, creator: request.principal, ends: clock::boot_time() + LINK_LIFETIME };
-    let is_stored = api
-        .links
-        .with(|links| links.len() < LINKS_MAX && links.insert(key_of(&code), link).is_none());
-    if !is_stored {
+    if !api.links.add(&code, link) {
         return Err(ApiError::new(
             Code::TooManyRequests,
             format!("{LINKS_MAX} links were not opened yet"),

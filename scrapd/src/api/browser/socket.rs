@@ -16,7 +16,7 @@ use scrap_schema::problem::Code;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::text;
+use super::header_text::text;
 use crate::api::error::{ApiError, ApiResult};
 
 /// Ends of the paths that a WebSocket can carry.

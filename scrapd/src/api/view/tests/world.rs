@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_decide::apply::apply;
 use scrap_decide::cluster::{Cluster, Grain, Outcome};
+use scrap_decide::health::{RaftStatus, by_subject};
 use scrap_decide::observed::Observed;
 use scrap_decide::plan_cluster::Blocked;
 use scrap_schema::command::{AssignCause, Command, GrainDefinition, NewNode, Proposal};

@@ -1,0 +1,202 @@
+//! Implements the `notify` commands.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use reqwest::{Method, Url};
+use scrap_schema::api::{ClusterView, MetadataView};
+use scrap_schema::id::Name;
+use scrap_schema::kind::{
+    Kind as _, NotifierService, NotifierSpec, NotifierTest, NotifierView, Notifiers,
+};
+use scrap_schema::manifest::{Manifest, Metadata};
+use scrap_schema::strict::Validate as _;
+
+use super::kinds::{self, Managed, Object};
+use super::{Ctx, grain, show};
+use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::grains::field;
+use crate::render::grid::{Cell, Column, Grid};
+use crate::render::text::{Theme, Tone};
+
+/// Time that a node gets for a test.
+const TEST_LIMIT: Duration = Duration::from_secs(25);
+const COLUMNS: &[Column] = &[
+    Column::new("NAME", "name"),
+    Column::new("SERVICE", "service"),
+    Column::new("WAITING", "waiting").align_right(),
+    Column::new("ERROR", "error"),
+];
+
+/// Runs a `notify` command.
+pub(crate) async fn run(ctx: &Ctx, command: NotifyCommand) -> Result<(), CommandFailure> {
+    match command {
+        NotifyCommand::Add(args) => add(ctx, args).await,
+        NotifyCommand::Test { notifier: Some(name) } => {
+            let view: NotifierView = ctx.read_object(Notifiers::NOUN, &name, &[]).await?;
+            test(ctx, &[view]).await
+        }
+        NotifyCommand::Test { notifier: None } => {
+            test(ctx, &ctx.read::<Vec<NotifierView>>(ApiCall::get(&["notifiers"])).await?).await
+        }
+        NotifyCommand::Object(ObjectCommand::Rm(args)) => rm(ctx, &args.name).await,
+        NotifyCommand::Object(command) => kinds::run(ctx, command).await,
+    }
+}
+
+/// Returns the name of the secret that `add` creates for a notifier.
+fn secret_of(notifier: &Name) -> Result<Name, CommandFailure> {
+    let too_long = |_| {
+        CommandFailure::usage_with_hint(
+            format!("the name `{notifier}` is too long"),
+            "use a shorter one",
+        )
+    };
+    format!("notifier-{notifier}").parse().map_err(too_long)
+}
+
+async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<(), CommandFailure> {
+    let NotifyAddArgs { name, service, url, header, to, from, body } = args;
+    let spec = NotifierSpec { service, secret: secret_of(&name)?, to, from, body };
+    if let Some(fault) = spec.validate().into_iter().next() {
+        let option = fault.pointer.split('/').nth(1).unwrap_or_default();
+        return Err(CommandFailure::Usage {
+            message: format!("--{option}: {}", fault.detail),
+            hint: fault.hint,
+        });
+    }
+    let url = match url.as_str() {
+        "-" => std::io::read_to_string(std::io::stdin())
+            .map_err(|source| CommandFailure::unreadable("stdin", source))?,
+        _ => url,
+    };
+    if !url
+        .trim()
+        .lines()
+        .next()
+        .is_some_and(|line| Url::parse(line).is_ok_and(|url| url.has_host()))
+    {
+        return Err(CommandFailure::usage_with_hint(
+            "the URL is invalid",
+            format!("write it like {}", service.example()),
+        ));
+    }
+    let value = [vec![url], header].concat().join("\n").into_bytes();
+    let secret = ApiCall::new(Method::PUT, &["secrets", spec.secret.as_str()])
+        .bytes("application/octet-stream", value);
+    let metadata = Metadata {
+        name: name.clone(),
+        labels: Default::default(),
+        annotations: Default::default(),
+    };
+    let manifest = Manifest { metadata, kind: Notifiers::wrap(spec), line: 1 };
+    // First the notifier, so that a client that may only set secrets changes nothing.
+    let put = ApiCall::new(Method::PUT, &["notifiers", name.as_str()]).query("force", true);
+    let view: NotifierView = ctx.client.send_for_json(&put.json(&manifest)).await?;
+    ctx.client.send(&secret).await?;
+    ctx.print.note(&format!("notifier {name} is set"));
+    test(ctx, &[view]).await
+}
+
+async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let view: NotifierView = ctx.read_object(Notifiers::NOUN, name, &[]).await?;
+    kinds::rm::<Notifiers>(ctx, name, "").await?;
+    let (secret, others): (_, Vec<NotifierView>) =
+        (view.spec.secret, ctx.read(ApiCall::get(&["notifiers"])).await?);
+    if secret_of(name).is_ok_and(|own| own == secret)
+        && others.iter().all(|it| it.spec.secret != secret)
+    {
+        grain::accept_not_found(
+            ctx.client.send(&ApiCall::delete(&["secrets", secret.as_str()], None)).await,
+        )?;
+    }
+    Ok(())
+}
+
+/// Lets every voter send a message to each of these notifiers.
+async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<(), CommandFailure> {
+    if notifiers.is_empty() {
+        return Err(CommandFailure::usage_with_hint(
+            "there are no notifiers",
+            "scrapctl notify add phone ntfy https://ntfy.sh/TOPIC",
+        ));
+    }
+    let cluster: ClusterView = ctx.read(ApiCall::get(&["cluster"])).await?;
+    let pairs =
+        notifiers.iter().flat_map(|it| cluster.voters.iter().map(|node| (&it.metadata.name, node)));
+    let results = join_all(pairs.map(async |(name, node)| {
+        let call = ApiCall::post(&["notifiers", name.as_str(), "test"])
+            .query("node", node)
+            .query("index", cluster.index);
+        let result =
+            ctx.client.send_for_json(&call.with_total_limit(TEST_LIMIT).send_at_most_once()).await;
+        let error =
+            result.map_or_else(|failure| Some(failure.to_string()), |it: NotifierTest| it.error);
+        (name, node, error)
+    }))
+    .await;
+    let rows = results.iter().map(
+        |(name, node, error)| serde_json::json!({"notifier": name, "node": node, "error": error}),
+    );
+    let line = |(name, node, error): &(&Name, &Name, Option<String>)| {
+        format!("{name} from {node}: {}\n", error.as_deref().unwrap_or("accepted"))
+    };
+    show::text(ctx, &rows.collect::<Vec<_>>(), |_| results.iter().map(line).collect())?;
+    match results.iter().find(|(.., error)| error.is_some()) {
+        None => Ok(()),
+        Some((name, ..)) => Err(CommandFailure::Local {
+            message: format!("not every voter can send to notifier {name}"),
+            hint: Some(format!(
+                "add it again with another URL, or check the network of the node; then: scrapctl notify test {name}"
+            )),
+        }),
+    }
+}
+
+impl Object for Notifiers {
+    fn grid(all: &[NotifierView], theme: Theme) -> Grid {
+        let row = |it: &NotifierView| {
+            vec![
+                Cell::new(it.metadata.name.as_str()).tone(Tone::Strong),
+                Cell::new(it.spec.service.to_string()),
+                Cell::new(it.status.outbox.len().to_string()),
+                Cell::optional(it.status.error.as_ref(), theme),
+            ]
+        };
+        Grid::new(COLUMNS, all.iter().map(row).collect())
+    }
+
+    fn parts(view: &NotifierView) -> (&MetadataView, &NotifierSpec) {
+        (&view.metadata, &view.spec)
+    }
+}
+
+impl Managed for Notifiers {
+    const INFO_HELP: &str = "Show a notifier, and the messages that it has not delivered";
+    const RM_HELP: &str = "Remove a notifier, and the secret that `add` has created for it";
+    const NOTHING: &str = "there are no notifiers; add one with `scrapctl notify add phone ntfy https://ntfy.sh/TOPIC`";
+
+    fn info(ctx: &Ctx, view: &NotifierView, theme: Theme) -> String {
+        let (NotifierView { spec, status, .. }, clock) = (view, ctx.clock());
+        let mut text = theme.paint(Tone::Strong, view.metadata.name.as_str()) + "\n";
+        field(&mut text, "service", &spec.service.to_string());
+        field(&mut text, "secret", spec.secret.as_str());
+        spec.to.iter().for_each(|recipient| field(&mut text, "to", recipient));
+        if spec.service != NotifierService::Ping {
+            field(
+                &mut text,
+                "delivered",
+                &status
+                    .delivered
+                    .map_or_else(|| "no message yet".to_owned(), |at| clock.format_time(at)),
+            );
+        }
+        if let (Some(error), Some(since)) = (&status.error, status.failing_since) {
+            field(&mut text, "fails", &format!("since {}: {error}", clock.format_time(since)));
+        }
+        status.outbox.iter().for_each(|message| field(&mut text, "waiting", &message.title));
+        text
+    }
+}

@@ -1,0 +1,26 @@
+//! Notices about notifiers.
+
+use scrap_schema::codes::{Finding, FindingCode};
+use scrap_schema::kind::NotifierService;
+
+use super::input::ViewInput;
+use super::text::subjects;
+
+pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
+    let names = input.cluster.notifier_names();
+    let all: Vec<_> =
+        names.filter_map(|name| Some((name, input.cluster.notifier(name)?))).collect();
+    let failing = all.iter().filter_map(|(name, (_, record))| {
+        let text =
+            format!("notifier {name} fails, and is tried again: {}", record.status.error.as_ref()?);
+        let finding =
+            Finding::new(FindingCode::NotifierFailing, subjects("notifiers", [name]), text);
+        Some(finding.since(record.status.failing_since))
+    });
+    let has_ping = all.iter().any(|(_, (spec, _))| spec.service == NotifierService::Ping);
+    let no_ping = (!all.is_empty() && !has_ping).then(|| {
+        let text = "no message is sent if all nodes lose their power or their internet; a monitor elsewhere can report this (`scrapctl notify add alive ping URL`)";
+        Finding::new(FindingCode::NoPing, Vec::new(), text.to_owned())
+    });
+    failing.chain(no_ping).collect()
+}

@@ -1,0 +1,49 @@
+//! The one-time links that were not opened yet. Only the memory of the leader contains them. So a link works at most
+//! once, and ends if the leader changes.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use scrap_host::os::clock;
+use scrap_schema::access::Grant;
+use scrap_schema::time::BootTime;
+
+use super::principal::Principal;
+
+/// Maximum number of links.
+pub(crate) const LINKS_MAX: usize = 100;
+
+/// The links, by the hash of their code.
+#[derive(Default)]
+pub(crate) struct Links(Mutex<BTreeMap<[u8; 32], Link>>);
+
+/// A link that signs a browser in.
+pub(crate) struct Link {
+    pub(crate) grant: Grant,
+    /// The admin who has created it.
+    pub(crate) creator: Principal,
+    pub(crate) ends: BootTime,
+}
+
+impl Links {
+    /// Adds a link. Returns `false` if there are too many.
+    pub(crate) fn add(&self, code: &str, link: Link) -> bool {
+        self.with(|links| links.len() < LINKS_MAX && links.insert(key_of(code), link).is_none())
+    }
+
+    /// Removes and returns a link.
+    pub(crate) fn take(&self, code: &str) -> Option<Link> {
+        self.with(|links| links.remove(&key_of(code)))
+    }
+
+    fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<[u8; 32], Link>) -> R) -> R {
+        let (mut links, now) =
+            (self.0.lock().unwrap_or_else(PoisonError::into_inner), clock::boot_time());
+        links.retain(|_, link| link.ends > now);
+        f(&mut links)
+    }
+}
+
+fn key_of(code: &str) -> [u8; 32] {
+    blake3::hash(code.as_bytes()).into()
+}
