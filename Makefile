@@ -96,6 +96,10 @@ demo-stop: ## Stop the demo and remove its files
 	elif test -d $(DEMO_DIR); then echo "$(BIN_DIR)/scrap-demo does not exist: run 'make build' first"; exit 1; \
 	else echo "there is no demo"; fi
 
+ui: ## Build the bundle of the dashboard in scrapd/ui/dist, after a change of its sources
+	@./.ci/tools ui
+	@cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts && npm run build
+
 lab: build ## As root: start three nodes with real ZFS, LXC and networks on this machine
 	@./.ci/tools platform
 	@$(LAB) up --bin-dir $(BIN_DIR) $(LAB_UP)
@@ -105,7 +109,7 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
-	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule story host \
+	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule story host ui \
 		playbooks histories recipes freebsd-package freebsd-check
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
@@ -115,7 +119,7 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
-	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host cluster \
+	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host ui cluster \
 		sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
@@ -215,4 +219,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop lab lab-stop test lint test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
