@@ -10,22 +10,22 @@ use crate::cluster::{Cluster, Node};
 /// The streams of a node that share a limit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RateScope {
-    /// All of them.
-    Node,
+    /// Those from or to this node.
+    Node(NodeId),
     /// Those that enter or leave this zone.
     Zone(String),
 }
 
-/// Returns the limits in bytes per second that node `me` applies to its streams from and to `peer`. The peer applies
-/// its own ones.
+/// Returns the limits in bytes per second that node `me` applies to its streams from and to `peer`. They include the
+/// limit of the peer: otherwise a sender would fill the buffers of the connection, and then seem to make no progress.
 #[must_use]
 pub fn stream_rates(cluster: &Cluster, me: NodeId, peer: NodeId) -> Vec<(RateScope, Bytes)> {
-    let own = cluster.nodes.get(&me).and_then(|node| node.spec.streams?.max_rate);
+    let of_node = |id| Some((RateScope::Node(id), cluster.nodes.get(&id)?.spec.streams?.max_rate?));
     let [here, there] = [me, peer].map(|node| cluster.nodes.get(&node).and_then(zone_of));
     let crossed = here.into_iter().chain(there).filter(|_| here != there);
     let zones = crossed
         .filter_map(|zone| Some((RateScope::Zone(zone.to_owned()), zone_share(cluster, zone)?)));
-    own.map(|rate| (RateScope::Node, rate)).into_iter().chain(zones).collect()
+    [me, peer].into_iter().filter_map(of_node).chain(zones).collect()
 }
 
 /// Returns the part of a zone's limit that each node may use. Every stream has one end on each side of the border, and

@@ -150,11 +150,11 @@ fn limit_of_a_zone_is_divided_among_the_smaller_side() {
     for (layout, me, peer, expected) in [
         ("aab", 2, 3, zone(600)),
         ("aab", 3, 2, zone(600)),
-        ("aabb", 4, 1, zone(300)),
-        ("aa-", 3, 1, zone(600)),
-        ("aab", 2, 1, Vec::new()),
+        ("aabb", 4, 2, zone(300)),
+        ("aa-", 3, 2, zone(600)),
+        ("aab", 2, 1, vec![(RateScope::Node(NodeId(1)), Bytes(900))]),
         ("abc", 2, 3, Vec::new()),
-        ("aab", 1, 2, vec![(RateScope::Node, Bytes(900))]),
+        ("aab", 1, 2, vec![(RateScope::Node(NodeId(1)), Bytes(900))]),
     ] {
         let mut cluster = cluster_of(layout).cluster;
         let rates = StreamRates { max_rate: Some(Bytes(900)), max_zone_rate: Some(Bytes(600)) };
