@@ -101,7 +101,7 @@ impl ZfsBackend {
     fn counter(&self, found: &ZfsDataset) -> Option<(PathBuf, u64)> {
         let number: u64 = found.value("objsetid")?.parse().ok()?;
         // With `sync=disabled`, OpenZFS commits nothing.
-        found.value("sync").filter(|sync| *sync != "disabled")?;
+        ["standard", "always"].iter().find(|value| found.has_property("sync", value))?;
         let names = [format!("{}/objset-{number:#x}", self.names.pool()), "zil".to_owned()];
         let mut files = names.into_iter().map(|name| Path::new(STATISTICS).join(name));
         files.find_map(|file| commits(&file).map(|count| (file, count)))
