@@ -18,7 +18,7 @@ type Notifier = Schemas['NotifierView'];
 type Service = Schemas['NotifierService'];
 
 const URL_FORMS: Record<Service, string> = {
-  ntfy: 'https://ntfy.sh/TOPIC, with a topic that nobody can guess',
+  ntfy: 'https://ntfy.sh/TOPIC, with a long, random topic',
   mail: 'smtps://USER:PASSWORD@HOST',
   ping: 'The URL of a monitor that expects a call each minute',
   gotify: 'https://HOST/message?token=TOKEN',
