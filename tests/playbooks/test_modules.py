@@ -89,6 +89,42 @@ def test_apply_passes_variables_and_hides_them(scrapctl: Callable[[str], Scrapct
     assert "hush" not in json.dumps([result, fake.calls()])
 
 
+@pytest.mark.parametrize(
+    ("spec", "urls", "message"),
+    [
+        ({}, {"other": "https://example.org/hush"}, "has no Notifier other"),
+        ({"secret": "own"}, {"phone": "https://example.org/hush"}, "remove `spec.secret`"),
+        ({}, {"phone": "example.org/hush"}, "does not begin with a URL"),
+        ({}, {"phone": None}, "does not begin with a URL"),
+    ],
+)
+def test_apply_rejects_wrong_notifier_urls(
+    scrapctl: Callable[[str], Scrapctl], spec: dict[str, str], urls: dict[str, Any], message: str
+) -> None:
+    """The message does not contain the value."""
+    manifests = [{"kind": "Notifier", "metadata": {"name": "phone"}, "spec": spec}]
+    result = run("apply", scrapctl("exit 1"), manifests=manifests, notifier_urls=urls)
+    assert message in result["msg"]
+    assert "hush" not in json.dumps(result)
+
+
+def test_apply_removes_only_unused_secrets_of_its_notifier(
+    scrapctl: Callable[[str], Scrapctl],
+) -> None:
+    """Secrets of grains and of other notifiers stay, and no URL is an argument."""
+    old, of_grain, shared = (f"notifier-phone-{digit * 16}" for digit in "012")
+    names = [old, of_grain, shared, "notifier-phone", f"notifier-mail-{'3' * 16}"]
+    secrets = [{"name": name, "grains": ["web"] if name == of_grain else []} for name in names]
+    notifiers = [{"metadata": {"name": "tablet"}, "spec": {"secret": shared}}]
+    answers = {"secret ls": secrets, "notify ls": notifiers, "json apply": UNCHANGED}
+    cases = "".join(f'*"{words}"*) {prints(it)};;\n' for words, it in answers.items())
+    fake = scrapctl(f"cat >/dev/null\ncase $* in {cases}esac")
+    manifests = [{"kind": "Notifier", "metadata": {"name": "phone"}, "spec": {}}]
+    result = run("apply", fake, manifests=manifests, notifier_urls={"phone": "https://a/hush"})
+    assert [call.split()[-1] for call in fake.calls() if "secret rm" in call] == [old]
+    assert "hush" not in json.dumps([result, fake.calls()])
+
+
 def test_info_returns_a_critical_cluster(scrapctl: Callable[[str], Scrapctl]) -> None:
     """The exit status of `scrapctl status` is no failure of the module."""
     fake = scrapctl(prints({"health": "critical"}, 1))

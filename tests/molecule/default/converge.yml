@@ -6,6 +6,8 @@
     - name: Apply the manifests
       scrap.cluster.apply:
         src: manifests/
+    - name: Set up a notifier
+      ansible.builtin.import_tasks: notifier.yml
     - name: Read the inventory again
       ansible.builtin.meta: refresh_inventory
 

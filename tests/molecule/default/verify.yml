@@ -25,3 +25,36 @@
           - scrap.nodes | length == 3
           - preview is changed
           - "'A' not in scrap.grains[0].spec.env | default({})"
+
+- name: Change the token of the notifier
+  hosts: localhost
+  gather_facts: false
+  vars:
+    token: hush-second
+  tasks:
+    - name: Preview the change
+      ansible.builtin.import_tasks: notifier.yml
+      vars: {is_preview: true}
+    - name: Keep the preview
+      ansible.builtin.set_fact:
+        preview_of_notifier: "{{ notifier }}"
+    - name: Make the change
+      ansible.builtin.import_tasks: notifier.yml
+    - name: Receive the test messages
+      ansible.builtin.command:
+        argv: ["{{ ansible_playbook_python }}", "{{ playbook_dir }}/receive.py", "17829", scrapctl, notify, test]
+      changed_when: false
+      register: received
+    - name: List the secrets
+      ansible.builtin.command: scrapctl secret ls -o name
+      changed_when: false
+      register: secrets
+    - name: Compare the results
+      ansible.builtin.assert:
+        that:
+          - notifier is changed
+          - notifier['items'] | map(attribute='action') | list == ['updated', 'created', 'pruned']
+          - preview_of_notifier['items'] == notifier['items']
+          - received.stdout_lines | unique == ['/hush-path Bearer hush-second']
+          - secrets.stdout_lines | length == 1
+          - "'hush' not in [preview_of_notifier, notifier] | to_json"

@@ -34,6 +34,15 @@ options:
     type: dict
     default: {}
     version_added: 0.1.6
+  notifier_urls:
+    description:
+      - The URLs of notifiers in O(manifests), by their names. Further lines of a value are headers. Ansible hides these
+        values in the result.
+      - Leave out C(spec.secret) in these manifests. The module stores each value as the secret C(notifier-NAME-HASH),
+        and removes the secret of the previous value.
+      - Viewers can see the hash and test guesses against it, so use a long and random password or token.
+    type: dict
+    version_added: 0.1.6
   recursive:
     description: Whether to read subdirectories of O(src), too.
     type: bool
@@ -81,6 +90,16 @@ EXAMPLES = r"""
         spec:
           template: debian
           network: {name: grains}
+
+- name: Send notifications to a phone
+  scrap.cluster.apply:
+    manifests:
+      - apiVersion: scrap/v1
+        kind: Notifier
+        metadata: {name: phone}
+        spec: {service: ntfy}
+    notifier_urls:
+      phone: https://ntfy.sh/{{ vault_ntfy_topic }}
 """
 
 RETURN = r"""
@@ -105,11 +124,16 @@ notices:
   sample: ["compose.yaml:9: these keys have no effect: `tty`"]
 """
 
+import hashlib
 import json
+import re
 from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.scrap.cluster.plugins.module_utils import scrapctl
+
+#: Rounds of PBKDF2 for the name of a secret. They make it slow to guess the value from the name.
+NAME_ROUNDS = 100_000
 
 
 def arguments(params: dict[str, Any], *, check: bool) -> list[str]:
@@ -141,6 +165,73 @@ def environment(variables: dict[str, Any]) -> dict[str, str]:
     """Return variables as texts. Numbers and booleans are written as in YAML, and null is empty."""
     texts = {name: "" if value is None else value for name, value in variables.items()}
     return {name: it if isinstance(it, str) else json.dumps(it) for name, it in texts.items()}
+
+
+def secret_prefix(notifier: str) -> str:
+    """Return the beginning of the names of a notifier's secrets. A name has up to 63 characters."""
+    return f"notifier-{notifier[:37].rstrip('-')}-"
+
+
+def name_secrets(module: AnsibleModule) -> dict[str, str]:
+    """Set ``spec.secret`` in the notifiers that have a URL. Return the URLs by these names.
+
+    The cluster never returns a value. So the name contains a hash, and changes with the value.
+    """
+    specs = {
+        manifest["metadata"].get("name"): manifest["spec"]
+        for manifest in module.params["manifests"] or []
+        if manifest.get("kind") == "Notifier"
+        and all(isinstance(manifest.get(key), dict) for key in ("metadata", "spec"))
+    }
+    secrets = {}
+    for name, url in (module.params["notifier_urls"] or {}).items():
+        if name not in specs:
+            module.fail_json(msg=f"notifier_urls: `manifests` has no Notifier {name} with a spec")
+        if "secret" in specs[name]:
+            module.fail_json(msg=f"notifier_urls: remove `spec.secret` from notifier {name}")
+        if not isinstance(url, str) or not re.match(r"\s*[a-z]+://[^/\s]", url):
+            module.fail_json(msg=f"notifier_urls: the value of {name} does not begin with a URL")
+        value = url.strip()
+        digest = hashlib.pbkdf2_hmac("sha256", value.encode(), name.encode(), NAME_ROUNDS, 8)
+        specs[name]["secret"] = secret_prefix(name) + digest.hex()
+        secrets[specs[name]["secret"]] = value
+    return secrets
+
+
+def call(module: AnsibleModule, *words: str, data: str | None = None) -> Any:  # noqa: ANN401
+    """Return the parsed output of ``scrapctl``. The task fails if the command fails."""
+    status, output, errors = scrapctl.run(module, *words, data=data)
+    if status != 0:
+        module.fail_json(msg=errors, rc=status)
+    return output
+
+
+def store_secrets(module: AnsibleModule, secrets: dict[str, str]) -> list[dict[str, Any]]:
+    """Store the secrets that the cluster lacks, and return them as items of the result."""
+    stored = {secret["name"] for secret in call(module, "secret", "ls")}
+    missing = [name for name in secrets if name not in stored]
+    if not module.check_mode:
+        for name in missing:
+            call(module, "secret", "set", name, data=secrets[name])
+    return [{"kind": "Secret", "name": name, "action": "created"} for name in missing]
+
+
+def prune_secrets(module: AnsibleModule, secrets: dict[str, str]) -> list[dict[str, Any]]:
+    """Remove the unused secrets of previous URLs, and return them as items of the result."""
+    names = module.params["notifier_urls"]
+    # In check mode, the notifiers of this task still have their previous secrets.
+    others = [it for it in call(module, "notify", "ls") if it["metadata"]["name"] not in names]
+    used = {*secrets, *(notifier["spec"]["secret"] for notifier in others)}
+    own = "|".join(re.escape(secret_prefix(name)) + "[0-9a-f]{16}" for name in names)
+    unused = [
+        it["name"]
+        for it in call(module, "secret", "ls")
+        if re.fullmatch(own, it["name"]) and it["name"] not in used and not it["grains"]
+    ]
+    if not module.check_mode:
+        for name in unused:
+            call(module, "secret", "rm", name)
+    return [{"kind": "Secret", "name": name, "action": "pruned"} for name in unused]
 
 
 def differences(items: list[dict[str, Any]]) -> list[dict[str, str]]:
@@ -178,6 +269,7 @@ def main() -> None:
             "src": {"type": "list", "elements": "path"},
             "manifests": {"type": "list", "elements": "dict"},
             "variables": {"type": "dict", "default": {}, "no_log": True},
+            "notifier_urls": {"type": "dict", "no_log": True},
             "recursive": {"type": "bool", "default": False},
             "prune": {"type": "str"},
             "wait": {"type": "bool", "default": True},
@@ -189,6 +281,9 @@ def main() -> None:
         supports_check_mode=True,
     )
     module.run_command_environ_update = environment(module.params["variables"])
+    secrets = name_secrets(module)
+    # A notifier without its secret would fail, so the secret is stored first.
+    of_secrets = store_secrets(module, secrets) if secrets else []
     words = arguments(module.params, check=module.check_mode)
     status, applied, errors = scrapctl.run(
         module, *words, data=documents(module.params["manifests"])
@@ -196,11 +291,14 @@ def main() -> None:
     applied = applied or {"changed": False, "items": []}
     for note in applied.get("notes", []):
         module.warn(note)
+    if secrets and status == 0:
+        of_secrets += prune_secrets(module, secrets)
+    items = applied["items"] + of_secrets
     result = {
-        "changed": applied["changed"],
-        "items": applied["items"],
+        "changed": applied["changed"] or bool(of_secrets),
+        "items": items,
         "notices": applied.get("notices", []),
-        "diff": differences(applied["items"]),
+        "diff": differences(items),
     }
     if status != 0:
         # The manifests can be applied although a grain cannot run.
