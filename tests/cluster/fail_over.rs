@@ -18,6 +18,29 @@ use serde_json::json;
 
 use crate::migrate::epochs;
 
+/// The state on its disk still names it as the owner.
+#[tokio::test]
+async fn old_owner_sends_its_first_request_to_the_new_one() -> anyhow::Result<()> {
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
+    cluster.create_guestbook("bob", 2).await?;
+    cluster.node_mut("bob")?.kill9_with_grains()?;
+    cluster
+        .wait_for_grain("book", "has failed over", |grain| {
+            grain.status.last_failover.is_some() && grain.status.state == GrainState::Running
+        })
+        .await?;
+
+    cluster.node_mut("bob")?.start()?;
+    let server = cluster.node("bob")?.server();
+    let exec = ApiRequest::post("/v1/grains/book/exec", &json!({"command": ["echo", "reached"]}));
+    let first = wait_for(SOON, "node bob answers", async || {
+        cluster.api.send_to(&server, &exec).await.map(Some)
+    })
+    .await?;
+    assert!(first.status == 200 && first.body.contains("reached"), "{first:?}");
+    cluster.end().await
+}
+
 #[tokio::test]
 async fn failover_loses_no_more_than_reported_and_preserves_diverged_data() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;

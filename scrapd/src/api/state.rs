@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::FromRequestParts;
@@ -38,6 +39,10 @@ impl FromRequestParts<Api> for Api {
 
 /// If there is no leader for longer than this, a majority of the voters cannot be reached.
 const ELECTION_LIMIT: Span = Span::from_secs(10);
+/// A state of this age can lack a failover.
+const OUTDATED_AFTER: Span = Span::from_secs(3);
+/// How long a request waits for the entries that this node has missed, and the interval of its checks.
+const CATCH_UP: (Duration, Duration) = (Duration::from_secs(5), Duration::from_millis(20));
 
 impl Api {
     /// Calls `f` with the complete input of views. `f` must be short, because it blocks changes.
@@ -78,6 +83,20 @@ impl Api {
         node != self.daemon.me
             && (self.read(is_stopped)
                 || self.daemon.consensus.unreachable_nodes().contains_key(&node))
+    }
+
+    /// Waits a short time for the entries that this node has missed while it was off or cut off. Without a majority,
+    /// none will arrive.
+    pub(super) async fn catch_up(&self) {
+        let is_outdated = || self.daemon.consensus.staleness().is_none_or(|it| it > OUTDATED_AFTER);
+        let (limit, pause) = CATCH_UP;
+        let waiting = async {
+            while is_outdated() && !self.has_lost_majority() {
+                tokio::time::sleep(pause).await;
+            }
+        };
+        // Ignored: the local state is then the best that is known.
+        drop(tokio::time::timeout(limit, waiting).await);
     }
 
     /// Ensures that subsequent reads are not older than this call. Works only on the leader.

@@ -25,6 +25,7 @@ pub(crate) enum Routed {
 
 /// Finds the owner of a grain in the local state, and forwards the request if that is another node.
 pub(crate) async fn route_to_owner(api: &Api, name: &str, request: Request) -> ApiResult<Routed> {
+    api.catch_up().await;
     let (grain, name, owner) = api.read(|cluster| {
         let grain = find_grain(cluster, name)?;
         Ok::<_, ApiError>((grain.id, grain.name.to_string(), grain.owner))
