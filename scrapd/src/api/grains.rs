@@ -40,7 +40,7 @@ use super::orphans::discard_orphans;
 use super::server::stream_guard::StreamGuard;
 use super::snapshots::removal::removal_step;
 use super::state::{
-    Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation,
+    Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     json_response_with_etag, new_id,
 };
 use super::view;
@@ -64,7 +64,7 @@ pub(super) async fn list(
     let selector: Option<Selector> = query.parsed("selector", Code::BadRequest)?;
     let trashed = query.flag("trashed")?;
     query.flag("stale")?;
-    api.respond(|input| {
+    api.with_view_input(|input| {
         let mut grains: Vec<&Grain> = input
             .cluster
             .grains
@@ -74,8 +74,20 @@ pub(super) async fn list(
             .filter(|grain| selector.as_ref().is_none_or(|wanted| wanted.matches(&grain.labels)))
             .collect();
         grains.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
-        Ok(grains.into_iter().map(|grain| view::grain(input, grain)).collect::<Vec<_>>())
+        Ok(json_response(input.cluster.index, Views { input, grains }))
     })
+}
+
+/// A list that is written grain by grain, because the views of all grains together take much memory.
+struct Views<'a> {
+    input: &'a view::ViewInput<'a>,
+    grains: Vec<&'a Grain>,
+}
+
+impl serde::Serialize for Views<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.grains.iter().map(|grain| view::grain(self.input, grain)))
+    }
 }
 
 /// Creates a grain.
