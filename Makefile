@@ -86,10 +86,11 @@ packages-freebsd: build ## On Debian: build a .pkg and an archive for FreeBSD in
 			"$$(scrapd/package/cross freebsd-$$arch --programs)" target/packages || exit 1; \
 	done
 
-demo: tools ## Start three nodes on this machine, show a migration and a failover, keep the nodes running
+demo: tools ## Start three nodes on this machine, show a migration and a failover, and serve the dashboard
 	@$(CARGO) build $(CARGO_FLAGS) $(DEMO_PROGRAMS)
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) up
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) tour
+	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) ui
 
 demo-stop: ## Stop the demo and remove its files
 	@if test -x $(BIN_DIR)/scrap-demo; then $(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) stop --purge; \

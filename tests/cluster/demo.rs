@@ -1,10 +1,11 @@
 //! Tests that `scrap-demo` finds its nodes through every path of its directory, and only reports what has happened.
 
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use scrap_tests::cluster::ports::PortBlock;
 use scrap_tests::cluster::program;
 
@@ -12,13 +13,13 @@ use scrap_tests::cluster::program;
 struct Demo(tempfile::TempDir);
 
 impl Demo {
-    /// Runs a command, and returns its error if it fails.
-    fn run(&self, dir: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    /// Runs a command, and returns its output, or its error if it fails.
+    fn run(&self, dir: &str, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(program("scrap-demo")?);
         command.current_dir(self.0.path().join("work")).args(["--dir", dir]).args(arguments);
         let output = command.output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     fn ada_runs(&self) -> bool {
@@ -65,7 +66,13 @@ fn kill_ends_the_node_through_every_path_or_fails() -> anyhow::Result<()> {
         assert!(result.unwrap_err().to_string().contains("node `ada` runs, but"));
     }
 
+    let link = demo.run("link", &["ui"])?;
+    assert_eq!(demo.run("link", &["ui"])?, link, "the link is valid until it is opened");
+    let address = link.split("http://").nth(1).and_then(|it| it.split('/').next());
+    let address = address.context("no link")?;
+    TcpStream::connect(address)?;
+
     demo.run("link", &["stop", "--purge"])?;
-    assert!(!dir.exists());
+    assert!(!dir.exists() && TcpStream::connect(address).is_err());
     Ok(())
 }

@@ -39,6 +39,8 @@ pub(crate) enum DemoVerb {
     /// Show a migration and a failover of a web site under load, and compare the reports of the cluster with what a
     /// client measured
     Tour,
+    /// Serve the dashboard until the demo stops, and print a link to it
+    Ui,
 }
 
 /// Arguments of `scrap-demo stop`.

@@ -22,6 +22,8 @@ const STRIDE: u16 = 10;
 const GUESTBOOK: u16 = 28;
 /// Name of the file that marks the directory of a demo.
 const DEMO_FILE: &str = "demo.json";
+/// The output of `scrapctl ui`, and the record of its process.
+pub(super) const DASHBOARD_FILES: [&str; 2] = ["ui.log", "ui.pid"];
 /// Name of the configuration in the directory of a node.
 const CONFIG_FILE: &str = "scrapd.toml";
 /// Maximum length of `run_dir` in a configuration, in bytes. `scrapd` rejects longer ones.
@@ -132,6 +134,12 @@ impl Layout {
         Ok(())
     }
 
+    /// Returns the addresses of all nodes for `scrapctl`.
+    pub(super) fn servers(&self) -> String {
+        let sockets = self.nodes.iter().map(|it| format!("unix:{}", it.socket_path().display()));
+        sockets.collect::<Vec<String>>().join(",")
+    }
+
     /// Removes the files of the demo, and its directory if nothing else is in it.
     pub(super) fn purge(&self) -> anyhow::Result<()> {
         for node in &self.nodes {
@@ -144,7 +152,7 @@ impl Layout {
             remove_dir(&node.run_dir)?;
             remove_dir(&node.dir)?;
         }
-        for file in ["demo.log", "demo.pid", "lock", DEMO_FILE] {
+        for file in DASHBOARD_FILES.into_iter().chain(["demo.log", "demo.pid", "lock", DEMO_FILE]) {
             let path = self.dir.join(file);
             ignore_not_found(std::fs::remove_file(&path))
                 .with_context(|| format!("cannot remove `{}`", path.display()))?;

@@ -8,6 +8,7 @@
 
 mod api;
 mod args;
+mod dashboard;
 mod failure;
 mod layout;
 mod paths;
@@ -46,6 +47,7 @@ async fn run(args: DemoCli) -> anyhow::Result<()> {
         Some(DemoVerb::Restart(node)) => verbs::restart(&layout, &node.node).await,
         Some(DemoVerb::Status) => verbs::status(&layout).await,
         Some(DemoVerb::Tour) => tour::tour(&layout).await,
+        Some(DemoVerb::Ui) => verbs::ui(&layout).await,
     }
 }
 

@@ -263,13 +263,11 @@ pub(super) fn print_next_steps(layout: &Layout) {
 /// node or a context of another cluster.
 fn next_steps(layout: &Layout) -> String {
     let (ctl, demo) = (programs::typed_program("scrapctl"), layout.command());
-    let sockets = layout.nodes.iter().map(|node| format!("unix:{}", node.socket_path().display()));
-    let servers = programs::shell_quote(&sockets.collect::<Vec<String>>().join(","));
+    let servers = programs::shell_quote(&layout.servers());
     format!(
         "Three nodes are running. Commands to try:\n  \
          export SCRAP_SERVER={servers}\n  \
          {ctl} status\n  \
-         {ctl} ui\n  \
          {ctl} node ls\n  \
          {ctl} launch process hello --health-port 8080 -- python3 -m http.server 8080\n  \
          {ctl} migrate hello\n  \

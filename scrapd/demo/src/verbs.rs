@@ -18,7 +18,7 @@ use super::supervise::{
     stop_nodes, wait_until_ready,
 };
 use crate::failure::error_with_hint;
-use crate::{print_line, programs};
+use crate::{dashboard, print_line, programs};
 
 /// Time limit until the supervisor and all its nodes have stopped.
 const STOP: Duration = Duration::from_secs(120);
@@ -81,6 +81,7 @@ pub(super) async fn stop(layout: &Layout, purge: bool) -> anyhow::Result<()> {
             );
         }
     }
+    dashboard::stop(layout).await?;
     stop_nodes(layout).await?;
     if purge {
         layout.purge()?;
@@ -99,6 +100,12 @@ fn must_exist(layout: &Layout) -> anyhow::Result<()> {
     let hint =
         format!("name its directory with `--dir`, or start one with `{} up`", layout.command());
     Err(error_with_hint(message, hint))
+}
+
+/// Prints a link to the dashboard.
+pub(super) async fn ui(layout: &Layout) -> anyhow::Result<()> {
+    must_exist(layout)?;
+    dashboard::print_link(layout).await
 }
 
 /// Kills a node like a power cut.
