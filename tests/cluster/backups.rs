@@ -35,7 +35,7 @@ async fn assert_fails(cluster: &LocalCluster, line: &str, text: &str) -> anyhow:
 }
 
 /// Starts a cluster whose guestbook contains the entry `first`, and waits for its first backup.
-async fn start(
+pub(crate) async fn start(
     nodes: u32,
     folder: &Path,
     settings: &str,

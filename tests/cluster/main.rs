@@ -11,6 +11,7 @@ mod demo;
 mod fail_over;
 mod files;
 mod forecast;
+mod grafana;
 mod harness;
 mod idle;
 mod leader;
