@@ -11,12 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::codes::Finding;
 use crate::event::Event;
-use crate::fence::ConfirmedBy;
 use crate::id::{Epoch, GrainId, Name, OperationId};
-use crate::node::{Addresses, Battery, NodeFacts, NodeRole, NodeUsage, PoolFacts};
 use crate::operation::{OperationBlocker, OperationState, Phase, Summary};
 use crate::snapshot::{Guid, Snapshot};
-use crate::spec::{Labels, NodeSpec, Policy};
+use crate::spec::{Labels, Policy};
 use crate::text::display_as_serialized;
 use crate::time::Timestamp;
 use crate::unit::Bytes;
@@ -31,7 +29,9 @@ mod join;
 mod lease;
 mod login;
 mod maintenance;
+mod nodes;
 mod power;
+mod prepare;
 mod quorum;
 mod session;
 mod snapshots;
@@ -71,7 +71,9 @@ pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
+pub use nodes::{NodeState, NodeStatus, NodeView};
 pub use power::{PowerBody, WakeBody, WakeView};
+pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
 pub use quorum::{MemberView, QuorumView};
 pub use session::{LinkBody, LinkView, SessionBody, SessionUser, SessionView};
 pub use usage::UsageView;
@@ -254,89 +256,6 @@ impl MetadataView {
         let (name, labels, annotations) = (name.clone(), Labels::new(), Labels::new());
         Self { name, id: None, labels, annotations, created: None, modify_index, generation: None }
     }
-}
-
-/// A node, as the API returns it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NodeView {
-    /// `scrap/v1`.
-    pub api_version: String,
-    /// `Node`.
-    pub kind: String,
-    /// Name, id and labels.
-    pub metadata: MetadataView,
-    /// Desired state.
-    pub spec: NodeSpec,
-    /// Present state.
-    pub status: NodeStatus,
-}
-
-/// State of a node in one word. `scrapctl` shows `away` as `shut-down`.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum NodeState {
-    /// Its lease is renewed.
-    Online,
-    /// It is unresponsive, and the countdown is running.
-    Suspect,
-    /// It is fenced: no grain that needs the lease runs there any more.
-    Fenced,
-    /// It has shut down cleanly, or has never registered.
-    #[serde(rename = "away")]
-    ShutDown,
-}
-
-/// Present state of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct NodeStatus {
-    /// State in one word.
-    pub state: NodeState,
-    /// Role of the node.
-    pub role: NodeRole,
-    /// `leader`, `voter`, `learner`, or `worker`, which never votes.
-    pub raft: String,
-    /// Addresses on which the node listens.
-    pub addresses: Addresses,
-    /// Facts about the machine.
-    pub facts: NodeFacts,
-    /// Resource usage. `null` if the leader has no report of the node yet.
-    pub usage: Option<NodeUsage>,
-    /// State of the storage. Absent if the leader has no report of the node yet.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub pool: Option<PoolFacts>,
-    /// Problems of the grain network.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub network: Vec<String>,
-    /// Why the node cannot start grains. Absent if its runtime can.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub runtime: Option<String>,
-    /// Whether the node can run grains with `replicate.mode: sync` now.
-    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
-    pub can_sync: bool,
-    /// Resources that the specs of its grains reserve.
-    pub reserved: GrainUsage,
-    /// Milliseconds since the leader received the last renewal of the node.
-    pub silent_ms: Option<u64>,
-    /// The operator or program that has confirmed that the node is off. Absent without a confirmation.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub off: Option<ConfirmedBy>,
-    /// Whether the node is being drained, or is drained and stays so until `undrain`.
-    pub draining: bool,
-    /// The battery on which the node runs. Absent while it has mains power.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub battery: Option<Battery>,
-    /// For a node with a low battery: the grains that have to move, or to stop and send their last state, before the
-    /// node should shut down.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub shutdown_waits_for: Vec<Name>,
-    /// Grains that the node owns.
-    pub grains: Vec<Name>,
-    /// Grains of which the node keeps copies.
-    pub copies: Vec<Name>,
 }
 
 /// A policy, as the API returns it.

@@ -133,7 +133,7 @@ impl FromStr for Keep {
     }
 }
 
-as_text!(Keep, "`forever`, or the age until which a backup is not pruned.", "30d");
+as_text!(Keep as "BackupKeep", "`forever`, or the age until which a backup is not pruned.", "30d");
 
 /// Why work on a target has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

@@ -34,7 +34,7 @@ pub(crate) use display_as_serialized;
 
 /// Implements serde with `Display` and `FromStr`, and a schema that is a text with a description and an example.
 macro_rules! as_text {
-    ($name:ident, $meaning:literal, $example:literal) => {
+    ($name:ident $(as $schema:literal)?, $meaning:literal, $example:literal) => {
         $crate::text::serde_as_text!($name);
         impl utoipa::PartialSchema for $name {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
@@ -45,7 +45,9 @@ macro_rules! as_text {
                     .into()
             }
         }
-        impl utoipa::ToSchema for $name {}
+        impl utoipa::ToSchema for $name {
+            $(fn name() -> std::borrow::Cow<'static, str> { $schema.into() })?
+        }
     };
 }
 pub(crate) use as_text;

@@ -167,6 +167,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(orphans::view, orphans::unmount))
         .add(ADMIN, routes!(nodes::logs::node_logs))
         .add(HANDLE, routes!(grains::services::restart))
+        .add(OPERATOR, routes!(manifests::prepare::prepare))
         .add(OPERATOR, routes!(images::pull))
         .add(OPERATOR, routes!(images::import))
         .add(ADMIN, routes!(templates::import))

@@ -103,7 +103,7 @@ const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-compose",
         workspace: &["scrap-schema"],
-        external: &["base64", "serde_json", "serde-saphyr"],
+        external: &["base64", "ring", "serde_json", "serde-saphyr"],
         forbidden: &[],
     },
     DependencyRule {
@@ -194,7 +194,7 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrapd",
-        workspace: &["scrap-schema", "scrap-wire", "scrap-decide", "scrap-host"],
+        workspace: &["scrap-schema", "scrap-wire", "scrap-compose", "scrap-decide", "scrap-host"],
         external: &[],
         forbidden: &["comfy-table", "indicatif"],
     },

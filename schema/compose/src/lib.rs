@@ -14,6 +14,7 @@ use scrap_schema::spec::app::{App, PrivateValues};
 use serde_json::{Map, Value};
 
 mod dotenv;
+pub mod grain;
 mod load;
 mod mounts;
 mod network;

@@ -10,6 +10,7 @@ use crate::id::Name;
 use crate::unit::{Bytes, MilliCpu, Span};
 
 mod check;
+mod digests;
 mod private;
 mod version;
 

@@ -2,71 +2,21 @@
 //! secrets.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
-use ring::pbkdf2;
 use scrap_schema::api::{GrainView, ImageView, NodeView};
 use scrap_schema::id::Name;
-use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::node::{NodeRole, RuntimeKind};
 use scrap_schema::problem::{Code, FieldError};
-use scrap_schema::spec::app::{App, PrivateValues, Service};
-use scrap_schema::unit::{Bytes, MilliCpu};
-use serde_json::{Value, json};
+use scrap_schema::spec::app::{App, PrivateValues};
+use serde_json::Value;
 
 use super::kinds::Object as _;
 use super::names::Named;
 use super::{Ctx, image};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-
-/// Memory for a service without a limit of its own.
-const SERVICE_MEMORY: Bytes = Bytes(512 << 20);
-/// Limit for the volumes of a new application.
-pub(super) const DISK: Bytes = Bytes(20 << 30);
-/// Viewers see the name of a secret. These rounds make it slow to guess a password from the name.
-const NAME_ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(99_999);
-
-/// Returns the resources of a new application.
-pub(super) fn default_resources(app: &App) -> Value {
-    let memory = app.services.values().map(|it| it.process.memory.unwrap_or(SERVICE_MEMORY).0);
-    let memory = Bytes(memory.fold(0, u64::saturating_add));
-    json!({"cpu": MilliCpu(1000), "memory": memory, "disk": DISK})
-}
-
-/// Returns the rules that let other machines reach the published ports.
-pub(super) fn ingress(app: &App) -> Vec<Value> {
-    let mut ports: Vec<_> =
-        app.services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect();
-    ports.sort();
-    let ranges = ports.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 <= 1);
-    let rule = |range: &[(_, u16)]| match range {
-        [(protocol, first), .., (_, last)] => {
-            json!({"ports": format!("{first}-{last}"), "protocol": protocol})
-        }
-        [(protocol, port)] => json!({"port": port, "protocol": protocol}),
-        [] => Value::Null,
-    };
-    ranges.map(rule).collect()
-}
-
-/// Returns the name of the secret with these values, or `None` if there are none. Other values get another name, so
-/// that the spec changes with them, and an earlier spec still finds its own.
-pub(super) fn secret_name(grain: &Name, values: &PrivateValues) -> Option<Name> {
-    let json = serde_json::to_vec(values).ok().filter(|_| *values != PrivateValues::default())?;
-    let mut hash = [0; 8];
-    pbkdf2::derive(
-        pbkdf2::PBKDF2_HMAC_SHA256,
-        NAME_ROUNDS,
-        grain.as_str().as_bytes(),
-        &json,
-        &mut hash,
-    );
-    let start: String = grain.as_str().chars().take(40).collect();
-    format!("{}-{:016x}", start.trim_end_matches('-'), u64::from_be_bytes(hash)).parse().ok()
-}
 
 /// Stores the secret of an application, if it has one.
 pub(super) async fn store_secret(
@@ -152,8 +102,7 @@ pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>, CommandFailu
     Ok(all)
 }
 
-/// Adds the digests to an application. A service keeps its digest while it names the same image, so that a tag such as
-/// `latest` never changes by itself. Without `may_pull`, the other services stay without one.
+/// Adds the digests to an application. Without `may_pull`, services with a new image stay without one.
 pub(super) async fn pin_images(
     ctx: &Ctx,
     manifest: &mut Manifest,
@@ -162,31 +111,11 @@ pub(super) async fn pin_images(
     let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
     let Some(app) = &mut spec.app else { return Ok(()) };
     let present = present_grain(ctx, &manifest.metadata.name).await?;
-    let present = present.as_ref().and_then(app_of);
-    app.architecture = app.architecture.take().or_else(|| present?.architecture.clone());
-    let present = present.filter(|present| present.architecture == app.architecture);
+    if let Some(present) = present.as_ref().and_then(app_of) {
+        app.keep_digests(present);
+    }
     let mut pulled: BTreeMap<String, ImageView> = BTreeMap::new();
-    for name in app.services.keys().cloned().collect::<Vec<_>>() {
-        let Some(mut service) = app.services.get(&name).cloned() else { continue };
-        let before = present.and_then(|app| app.services.get(&name));
-        // `update` writes the full name of an image.
-        let parse = |it: &Service| it.image.parse::<ImageReference>().ok();
-        match before {
-            Some(before)
-                if parse(before) == parse(&service)
-                    && service
-                        .digest
-                        .as_ref()
-                        .is_none_or(|it| Some(it) == before.digest.as_ref()) =>
-            {
-                service.image.clone_from(&before.image);
-                (service.digest, service.architectures) =
-                    (before.digest.clone(), before.architectures.clone());
-            }
-            // The user has changed the tag in a manifest that `get` has printed.
-            Some(before) if before.digest == service.digest => service.digest = None,
-            Some(_) | None => (),
-        }
+    for (name, mut service) in app.services.clone() {
         if service.digest.is_none() && may_pull {
             let image = match pulled.get(&service.image) {
                 Some(image) => image.clone(),

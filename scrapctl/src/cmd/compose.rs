@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use scrap_compose::{Entry, Files, Project, Remark};
 use scrap_schema::api::ApplyView;
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
+use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
-use scrap_schema::spec::app::{App, MountKind, PrivateValues};
+use scrap_schema::spec::app::{App, PrivateValues};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Ctx, app, show};
 use crate::failure::CommandFailure;
@@ -86,10 +86,11 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked =
-        read(files, None).and_then(|project| Ok((manifest(&project, None, None)?, project)));
-    let (_, project) = match checked {
-        Ok(checked) => checked,
+    let checked = read(files, None).and_then(|project| {
+        app::parse_manifest("x-scrap", &project.document(None, None)).map(|_| project)
+    });
+    let project = match checked {
+        Ok(project) => project,
         Err(failure) => {
             let (clock, theme) = (ctx.clock(), ctx.print.err_theme());
             ctx.print.err(&crate::render::failure::text(&failure, false, &clock, theme));
@@ -127,75 +128,14 @@ pub(super) async fn for_cluster(
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
-    let has_network = present.is_some() || project.extension.contains_key("network");
-    let network = match has_network {
-        true => None,
-        false => {
-            app::default_network(ctx, "add `x-scrap: {network: {name: NAME}}` to the compose file")
-                .await?
-        }
+    let hint = "add `x-scrap: {network: {name: NAME}}` to the compose file";
+    let network = match project.wants_network(present.as_ref()) {
+        true => app::default_network(ctx, hint).await?,
+        false => None,
     };
-    let manifest = manifest(&project, present.as_ref(), network.map(|name| json!({"name": name})))?;
+    let document = project.document(present.as_ref(), network.as_deref());
+    let manifest = app::parse_manifest("x-scrap", &document)?;
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
     notices.extend(project.notices.iter().map(Remark::to_string));
     Ok((manifest, project.private))
-}
-
-/// Creates the manifest. An existing grain keeps all settings that the project does not contain.
-fn manifest(
-    project: &Project,
-    present: Option<&Manifest>,
-    network: Option<Value>,
-) -> Result<Manifest, CommandFailure> {
-    let new = || {
-        let spec = json!({"resources": app::default_resources(&project.app), "network": network});
-        json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": project.name}, "spec": spec})
-    };
-    let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
-    let mut services = project.app.clone();
-    services.secret = app::secret_name(&project.name, &identity(project));
-    let before = document.pointer("/spec/app").cloned().unwrap_or_default();
-    services.pull_secret = serde_json::from_value(before["pullSecret"].clone()).ok();
-    services.other_architectures =
-        serde_json::from_value(before["otherArchitectures"].clone()).unwrap_or_default();
-    let secrets = document.pointer("/spec/secrets").and_then(Value::as_array).into_iter().flatten();
-    let secrets: Vec<_> = secrets.filter(|name| **name != before["secret"]).collect();
-    let rest = json!({"secrets": secrets, "ingress": null, "app": null});
-    merge(&mut document, &json!({"spec": rest}));
-    merge(&mut document, &json!({"spec": {"app": services}}));
-    if project.extension.contains_key("network") || !document["spec"]["network"].is_null() {
-        let mut open = project.app.clone();
-        for service in open.services.values_mut() {
-            service.ports.retain(|it| !project.local_ports.contains(&(it.port, it.protocol)));
-        }
-        merge(&mut document, &json!({"spec": {"ingress": app::ingress(&open)}}));
-    }
-    merge(&mut document, &json!({"spec": project.extension}));
-    app::parse_manifest("x-scrap", &document)
-}
-
-/// Returns the values that determine the name of the secret. A bound folder is only copied at its first use, so a change
-/// of its files is no new version.
-fn identity(project: &Project) -> PrivateValues {
-    let mounts = || project.app.services.values().flat_map(|service| &service.mounts);
-    let mut values = project.private.clone();
-    values.files.retain(|path, _| {
-        mounts().any(|it| it.kind == MountKind::Project && Path::new(path).starts_with(&it.source))
-    });
-    if values.files.len() < project.private.files.len() {
-        let folders = mounts().filter(|it| it.kind == MountKind::Folder);
-        values.variables.extend(folders.map(|it| (format!("/{}", it.source), String::new())));
-    }
-    values
-}
-
-/// Applies a merge patch: `null` removes a key, and lists are replaced.
-fn merge(document: &mut Value, patch: &Value) {
-    let (Value::Object(into), Value::Object(changes)) = (&mut *document, patch) else {
-        return document.clone_from(patch);
-    };
-    for (key, change) in changes {
-        merge(into.entry(key).or_insert(Value::Null), change);
-    }
-    into.retain(|_, value| !value.is_null());
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use scrap_compose::grain::{DISK, ingress, secret_name};
 use scrap_schema::api::{GrainView, OperationView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
@@ -92,7 +93,7 @@ async fn image_manifest(
         ports: args.publish.clone(),
         ..Service::default()
     };
-    let (secret, pull_secret) = (app::secret_name(name, &values), args.pull_secret.clone());
+    let (secret, pull_secret) = (secret_name(name, &values), args.pull_secret.clone());
     let mut app = App { secret, pull_secret, ..App::default() };
     if let Some(path) = image.strip_prefix("oci:").or_else(|| image.strip_prefix("docker-archive:"))
     {
@@ -106,12 +107,12 @@ async fn image_manifest(
         let network = app::default_network(ctx, "choose one with `--network`").await?;
         args.network = network.and_then(|name| name.parse().ok());
     }
-    let mut ingress = if args.network.is_some() { app::ingress(&app) } else { Vec::new() };
-    (args.template, args.disk) = (Template::Oci, args.disk.or(Some(app::DISK)));
+    let mut rules = if args.network.is_some() { ingress(&app) } else { Vec::new() };
+    (args.template, args.disk) = (Template::Oci, args.disk.or(Some(DISK)));
     let mut document = launch_manifest(name, args);
     if let Some(Value::Object(spec)) = document.get_mut("spec") {
-        ingress.extend(spec.get("ingress").and_then(Value::as_array).cloned().unwrap_or_default());
-        spec.extend([("app".to_owned(), json!(app)), ("ingress".to_owned(), json!(ingress))]);
+        rules.extend(spec.get("ingress").and_then(Value::as_array).cloned().unwrap_or_default());
+        spec.extend([("app".to_owned(), json!(app)), ("ingress".to_owned(), json!(rules))]);
     }
     let mut manifest = app::parse_manifest("the options", &document)?;
     app::pin_images(ctx, &mut manifest, true).await?;

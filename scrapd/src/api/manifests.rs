@@ -2,6 +2,7 @@
 
 pub(super) mod apply;
 pub(super) mod merge;
+pub(super) mod prepare;
 
 use std::borrow::Cow;
 use std::marker::PhantomData;

@@ -120,3 +120,57 @@ async fn apply_names_policies_that_need_more_nodes() {
     lab.more(3).await;
     assert_eq!(notes(&lab, 1).await, Value::Null);
 }
+
+async fn prepare(lab: &Lab, body: &Value, status: u16) -> Value {
+    lab.post("/v1/apply/prepare", &body.to_string()).await.ok(status).json()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prepared_project_has_its_values_only_in_the_secret_and_keeps_its_digests() {
+    let lab = Lab::one().await;
+    let text = "services:\n  web:\n    image: nginx:1\n    env_file: ./conf/web.env\n    environment: {A: $A}\n";
+    let files = json!({".env": "A=first", "conf/web.env": "B=second"});
+    let mut body = json!({"text": text, "name": "site", "files": files});
+    let mut new = prepare(&lab, &body, 200).await;
+    let (manifests, secret) = (new["manifests"].to_string(), new["secret"].take());
+    for value in ["first", "second"] {
+        assert!(!manifests.contains(value) && secret["value"].to_string().contains(value));
+    }
+
+    let digest = json!(format!("sha256:{}", "a".repeat(64)));
+    let app = &mut new["manifests"][0]["spec"]["app"];
+    (app["architecture"], app["services"]["web"]["digest"]) = (json!("x86_64"), digest.clone());
+    let path = format!("/v1/secrets/{}", secret["name"].as_str().unwrap());
+    lab.send("PUT", &path, &[], secret["value"].as_str().unwrap()).await.ok(200);
+    lab.post("/v1/apply", &new["manifests"].to_string()).await.ok(200);
+    let digest_in =
+        |view: &Value| view["manifests"][0]["spec"]["app"]["services"]["web"]["digest"].clone();
+    let again = prepare(&lab, &body, 200).await;
+    assert_eq!((digest_in(&again), &again["secret"]), (digest, &Value::Null));
+    body["text"] = json!(text.replace("nginx:1", "nginx:2"));
+    let edited = json!({"text": new["manifests"][0].to_string().replace("nginx:1", "nginx:2")});
+    for body in [body, edited] {
+        assert_eq!(digest_in(&prepare(&lab, &body, 200).await), Value::Null, "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_of_a_project_name_their_file_and_files_of_the_node_do_not_exist() {
+    let lab = Lab::one().await;
+    lab.grain("web").await;
+    let own = tempfile::NamedTempFile::new().unwrap();
+    let of_the_node = format!("env_file: {}", own.path().display());
+    for (name, key, env, place, detail) in [
+        ("site", "prots: []", "", ("", json!(4)), "prots"),
+        ("site", &of_the_node, "", ("", json!(4)), "does not exist"),
+        ("site", "user: ${PATH:?}", "", ("", json!(4)), "PATH"),
+        ("site", "init: true", "A=1\nB='open", ("/files/.env", json!(2)), "quotation"),
+        ("web", "init: true", "", ("", Value::Null), "is no application"),
+    ] {
+        let text = format!("services:\n  web:\n    image: nginx\n    {key}\n");
+        let body = json!({"text": text, "name": name, "files": {".env": env}});
+        let error = prepare(&lab, &body, 400).await["errors"][0].take();
+        assert_eq!((error["pointer"].as_str().unwrap(), error["line"].clone()), place, "{error}");
+        assert!(error["detail"].as_str().unwrap().contains(detail), "{error}");
+    }
+}

@@ -22,7 +22,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/grains/{name}/files"), ("GET", "/v1/grains/{name}/download"),
     ("POST", "/v1/grains/{name}/upload"),
     ("POST", "/v1/grains/{name}/restore"), ("POST", "/v1/grains/{name}/clone"),
-    ("GET", "/v1/grains/{name}/placement"), ("POST", "/v1/place"),
+    ("GET", "/v1/grains/{name}/placement"), ("POST", "/v1/place"), ("POST", "/v1/apply/prepare"),
     ("GET", "/v1/grains/{name}/logs"), ("GET", "/v1/grains/{name}/services"), ("POST", "/v1/grains/{name}/exec"), ("POST", "/v1/grains/{name}/console"),
     ("POST", "/v1/grains/{name}/forward"), ("POST", "/v1/grains/{name}/services/restart"),
     ("POST", "/v1/images"), ("POST", "/v1/images/pull"), ("POST", "/v1/images/prune"), ("GET", "/v1/grains/{name}/updates"),
