@@ -3,7 +3,9 @@
 import assert from 'node:assert/strict';
 import type { Route } from 'playwright-core';
 import type { Grain, GrainManifest, Node, Operation, Schemas } from '../src/api/types';
-import { card, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, see } from './browser';
+import {
+  card, checkAccessibility, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, see,
+} from './browser';
 import { grain, read } from './cluster';
 
 const digestOf = (digit: string) => `sha256:${digit.repeat(64)}`;
@@ -105,3 +107,35 @@ scenario('application_is_updated_and_restarts_a_service', async () => {
   await confirm('Undo now', 'Succeeded');
   await page.unrouteAll();
 });
+
+scenario('compose_form_shows_errors_in_their_files_and_pins_the_images', async () => {
+  const compose = (key: string) =>
+    `services:\n  web:\n    image: localhost:5000/nginx:1.27\n    ${key}: app.env\n    environment: {TITLE: $TITLE}\n`;
+  await pretendContainers(digestOf('c'));
+  await page.route('**/v1/apply?checkIndex=*', keepManifest({ items: [{ operation: (await endedOperation())?.id }] }));
+  await open('new/compose');
+  await field('Name').fill('shop');
+  await field('Content of compose.yaml').fill(compose('env_fil'));
+  await field('Content of .env').fill("\nTITLE='open");
+  await click('Review');
+  await click('Line 2', card('.env'));
+  await field('Content of .env').fill(`TITLE=${HOSTILE.replace('$', '')}`);
+  await click('Review');
+  await click('Line 4', card('compose.yaml'));
+  await checkAccessibility();
+  await field('Content of compose.yaml').fill(compose('env_file'));
+  await click('Review');
+  await see('app.env', page.getByRole('alert'));
+  await field('Further file').fill('./app.env');
+  await click('Add the file');
+  await field('Content of app.env').fill('PASSWORD=unguessable');
+  await click('Review');
+  await see('Pull localhost:5000/nginx:1.27', dialog());
+  await see('Create grain shop', dialog());
+  await confirm('Apply now', 'Succeeded');
+  const { app } = await checkedSpec();
+  assert.equal(app?.services.web?.digest, digestOf('c'));
+  assert.doesNotMatch(JSON.stringify(app), /unguessable|onerror/);
+  assert((await read<Schemas['SecretView'][]>('/v1/secrets')).some((it) => it.name === app.secret));
+  await page.unrouteAll();
+}, /status of 400 .*prepare/);

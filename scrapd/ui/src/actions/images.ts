@@ -28,13 +28,21 @@ async function pull(request: Schemas['PullBody'], report: Report): Promise<Schem
   throw new ApiError({ status: 0, detail: `the pull of \`${request.image}\` has ended early` });
 }
 
+async function requireArchitectures(): Promise<string[]> {
+  const all = architecturesOf(await body(api.GET('/v1/nodes')));
+  if (all.length > 0) return all;
+  const hint = 'set `runtime = "lxc"` under `[host]` on a Linux node, and install crun';
+  throw new ApiError({ status: 0, detail: 'no node can run applications', hint });
+}
+
+/** Returns the application as a dry run needs it: with an architecture, but without a pull. */
+export async function withArchitecture(app: App): Promise<App> {
+  return { ...app, architecture: app.architecture ?? (await requireArchitectures())[0] };
+}
+
 /** Returns the application with a digest for each service. */
 export async function pinImages(app: App, report: Report): Promise<App> {
-  const all = architecturesOf(await body(api.GET('/v1/nodes')));
-  if (all.length === 0) {
-    const hint = 'set `runtime = "lxc"` under `[host]` on a Linux node, and install crun';
-    throw new ApiError({ status: 0, detail: 'no node can run applications', hint });
-  }
+  const all = await requireArchitectures();
   const pinned = structuredClone(app);
   const secret = app.pullSecret;
   for (const service of Object.values(pinned.services).filter((it) => !it.digest)) {

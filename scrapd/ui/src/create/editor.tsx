@@ -3,26 +3,25 @@ import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 import { problemOf, type ShownProblem } from '../api/client';
 import { isLive } from '../live/connection';
-import { openDialog } from '../parts/dialog';
 import { onSubmit } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { CopyButton, ProblemNote, Sentence } from '../parts/text';
-import { apply, ApplyDialog } from './apply';
-
-const MIN_ROWS = 12;
+import { applyCommand } from '../text/command';
+import { review } from './apply';
 
 interface SourceProps {
   label: string;
   text: string;
   onInput?: (text: string) => void;
   problem?: ShownProblem;
+  minRows?: number;
 }
 
 /** A text field with line numbers. The errors of `problem` are marked, and listed below it. */
-export function SourceText({ label, text, onInput, problem }: SourceProps) {
+export function SourceText({ label, text, onInput, problem, minRows = 12 }: SourceProps) {
   const area = useRef<HTMLTextAreaElement>(null);
   const lines = text.split('\n');
-  const rows = Math.max(lines.length + 1, MIN_ROWS);
+  const rows = Math.max(lines.length + 1, minRows);
   const errors = problem?.errors ?? [];
   const select = (line: number) => {
     const start = lines.slice(0, line - 1).reduce((sum, it) => sum + it.length + 1, 0);
@@ -73,23 +72,16 @@ export function ManifestEditor({ title, text, canEdit, aside, onApplied }: Edito
     setDraft(undefined);
     setProblem(undefined);
   };
-  const review = async () => {
-    try {
-      const preview = await apply(shown, { dryRun: true });
-      setProblem(undefined);
-      const applied = (grain?: string) => {
-        reset();
-        onApplied?.(grain);
-      };
-      openDialog(<ApplyDialog text={shown} preview={preview} onApplied={applied} />);
-    } catch (error) {
-      setProblem(problemOf(error));
-    }
+  const applied = (grain?: string) => {
+    reset();
+    onApplied?.(grain);
   };
+  const submit = () =>
+    review({ text: shown }, applyCommand(shown), applied).then(() => undefined, problemOf).then(setProblem);
   const onInput = (typed: string) => setDraft({ text: typed, base: draft?.base ?? text });
   return (
     <Card title={title} aside={<>{aside}<CopyButton text={shown} label="Copy the manifest" /></>}>
-      <form onSubmit={onSubmit(review)}>
+      <form onSubmit={onSubmit(submit)}>
         <SourceText label="Manifest in YAML" text={shown} problem={problem} onInput={canEdit ? onInput : undefined} />
         {draft && draft.base !== text && (
           <p class="remark warn" role="status">Another client has changed this object since you began.</p>

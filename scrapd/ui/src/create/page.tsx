@@ -1,8 +1,9 @@
-// Creates a grain from a template, an image or a manifest.
+// Creates a grain from a template, an image, a compose file or a manifest.
 import { useLocation } from 'preact-iso';
 import { may } from '../api/roles';
 import { Head, Tabs } from '../parts/layout';
 import { yaml } from '../text/manifest';
+import { ComposeForm } from './compose';
 import { ManifestEditor } from './editor';
 import { ImageForm } from './image';
 import { TemplateForm } from './template';
@@ -26,6 +27,7 @@ export function NewGrainPage() {
       <Tabs base="/ui/new" label="Source of the grain" tabs={[
         { id: '', title: 'Template', content: () => <TemplateForm /> },
         { id: 'image', title: 'Image', isShown: may('pull'), content: () => <ImageForm /> },
+        { id: 'compose', title: 'Compose', isShown: may('apply'), content: () => <ComposeForm /> },
         { id: 'manifest', title: 'Manifest', isShown: may('apply'), content: manifest },
       ]} />
     </>

@@ -15,6 +15,7 @@ export const nodes = new Resource((query) => body(api.GET('/v1/nodes', { params:
 export const forecast = new Resource((query) => body(api.GET('/v1/forecast', { params: { query } })), {
   needs: 'readForecast',
   everyMs: 15_000,
+  isCalculated: true,
 });
 
 export const backups = new Resource((query) => body(api.GET('/v1/backups', { params: { query } })), {

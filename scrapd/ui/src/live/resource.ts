@@ -12,6 +12,8 @@ interface Options {
   everyMs?: number;
   /** Whether the result never changes, or is too expensive to read again. */
   once?: boolean;
+  /** Whether the node calculates the result. Then a slow read is repeated less often, even after an event. */
+  isCalculated?: boolean;
   needs?: Permission;
 }
 
@@ -26,24 +28,30 @@ interface Run {
   isOutdated: boolean;
 }
 
+/** The shortest pause after a calculated result, as a multiple of the time that it took. */
+const PAUSE_FACTOR = 20;
+
 const shown = new Map<Resource<unknown>, number>();
 let freshness: Freshness = {};
 
 export class Resource<T> {
   readonly reading = signal<Reading<T>>({});
   private readAt = 0;
+  private pausesUntil = 0;
   private running?: Run;
 
   constructor(private readonly read: (query: Freshness) => Promise<T>, private readonly options: Options = {}) {}
 
   async refresh(hasChanged: boolean): Promise<void> {
-    const { everyMs = 0, once, needs } = this.options;
+    const { everyMs = 0, once, isCalculated, needs } = this.options;
     if ((needs && !may(needs)) || (once && this.reading.peek().data !== undefined)) return;
     if (this.running && this.running.freshness.stale === freshness.stale) {
       this.running.isOutdated ||= hasChanged;
       return;
     }
-    if (!hasChanged && Date.now() - this.readAt < everyMs) return;
+    if (hasChanged) this.readAt = 0;
+    const began = Date.now();
+    if (began < Math.max(this.readAt + everyMs, this.pausesUntil)) return;
     const run: Run = (this.running = { freshness, isOutdated: false });
     const result = await this.read(freshness).then(
       (data): Reading<T> => ({ data }),
@@ -55,6 +63,7 @@ export class Resource<T> {
     if (this.running !== run) return;
     this.running = undefined;
     this.readAt = result.problem ? 0 : Date.now();
+    if (isCalculated && !result.problem) this.pausesUntil = began + (Date.now() - began) * PAUSE_FACTOR;
     this.reading.value = result;
     if (run.isOutdated && shown.has(this)) await this.refresh(true);
   }

@@ -75,9 +75,10 @@ export function NodeMap({ failure, all }: { failure: Failure; all: Grain[] }) {
             <div>
               {members.map((node) => {
                 const { name } = node.metadata;
-                return <NodeBox key={name} node={node} isGone={failure.nodes.includes(
-                  name,
-                )} tiles={tilesOn(name)} isBrief={allNodes.length > DETAILED_NODES} />;
+                return (
+                  <NodeBox key={name} node={node} isGone={failure.nodes.includes(name)} tiles={tilesOn(name)}
+                    isBrief={allNodes.length > DETAILED_NODES} />
+                );
               })}
             </div>
           </div>

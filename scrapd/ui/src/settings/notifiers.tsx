@@ -1,7 +1,7 @@
 // Lists, adds, tests and removes notifiers.
 import { useSignal } from '@preact/signals';
 import { Action, type Outcome } from '../actions/action';
-import { api, body, problemOf, putSecret, send, withQuery } from '../api/client';
+import { api, body, problemOf, putSecret } from '../api/client';
 import { may } from '../api/roles';
 import type { Schemas } from '../api/types';
 import { useRead } from '../live/resource';
@@ -34,19 +34,15 @@ function secretOf(notifier: string): string {
   return `notifier-${notifier}`;
 }
 
-async function testFrom(node: string, name: string): Promise<Schemas['NotifierTest']> {
-  try {
-    const response = await send(new Request(withQuery(`/v1/notifiers/${name}/test`, { node }), { method: 'POST' }));
-    return (await response.json()) as Schemas['NotifierTest'];
-  } catch (error) {
-    return { node, error: problemOf(error).detail };
-  }
+function testFrom(node: string, name: string, index: number): Promise<Schemas['NotifierTest']> {
+  const test = api.POST('/v1/notifiers/{name}/test', { params: { path: { name }, query: { node, index } } });
+  return body(test).catch((error: unknown) => ({ node, error: problemOf(error).detail }));
 }
 
 async function testFromVoters(name: string, report: (progress: string) => void): Promise<Outcome> {
   report('Every voter sends a test message');
-  const { voters } = await body(api.GET('/v1/cluster'));
-  const results = await Promise.all(voters.map((node) => testFrom(node, name)));
+  const { voters, index } = await body(api.GET('/v1/cluster'));
+  const results = await Promise.all(voters.map((node) => testFrom(node, name, index)));
   const show = ({ node, error }: Schemas['NotifierTest']) => (
     <Check key={node} tone={error ? 'bad' : 'ok'} title={`${error ? 'Failed' : 'Accepted'} from ${node}`}>
       {error && <Sentence text={error} />}
