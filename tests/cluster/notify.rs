@@ -127,3 +127,57 @@ async fn last_voter_reports_the_loss_and_the_return_of_the_majority() -> anyhow:
     pushed(port, "node cy reaches a majority of the voters again").await?;
     cluster.end().await
 }
+
+#[tokio::test]
+#[ignore = "needs notify-servers"]
+async fn pings_continue_with_a_new_leader() -> anyhow::Result<()> {
+    let (mut cluster, _ntfy, port) = cluster_with_ntfy().await?;
+    let pings = async || anyhow::Ok(get(port, "/alive/json?poll=1").await?.lines().count());
+    // ntfy stores each `GET` of this path as a message.
+    let line = format!("notify add alive ping http://127.0.0.1:{port}/alive/trigger");
+    let (is_tested, output) = ctl(&cluster, &line).await?;
+    ensure!(is_tested, "{output}");
+    let (is_removed, output) = ctl(&cluster, "secret rm notifier-alive").await?;
+    ensure!(!is_removed && output.contains("still used by notifier alive"), "{output}");
+    let leader = cluster.leader().await?;
+    cluster.node_mut(&leader)?.kill9()?;
+    let before = pings().await?;
+    ensure!(before >= NODES.len(), "{before}");
+    wait_for(
+        4 * SOON,
+        "the new leader pings",
+        async || Ok((pings().await? > before).then_some(())),
+    )
+    .await?;
+    cluster.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs notify-servers"]
+async fn mail_is_encrypted_and_needs_a_trusted_certificate() -> anyhow::Result<()> {
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let [certificate, key] =
+        ["cert", "key"].map(|it| cluster.root().join(it).display().to_string());
+    std::fs::write(&certificate, made.cert.pem())?;
+    std::fs::write(&key, made.signing_key.serialize_pem())?;
+    // Only this node trusts the certificate.
+    cluster.node_mut("cy")?.stop().await?;
+    cluster.node_mut("cy")?.start_with_env(&[("SSL_CERT_FILE", &certificate)])?;
+    cluster.wait_for_all_nodes().await?;
+    for (scheme, mode) in [("smtp", "starttls"), ("smtps", "tls")] {
+        let (smtp, inbox) = (cluster.port()?, cluster.port()?);
+        let arguments = format!(
+            "--listen 127.0.0.1:{inbox} --smtp 127.0.0.1:{smtp} --disable-version-check --smtp-disable-rdns --smtp-auth-accept-any --smtp-require-{mode} --smtp-tls-cert {certificate} --smtp-tls-key {key} --database {key}.{mode}"
+        );
+        let _mailpit = start("mailpit", &arguments, inbox).await?;
+        let line =
+            format!("notify add ana mail {scheme}://ana:x@localhost:{smtp} --to ana@example.org");
+        let (_, output) = ctl(&cluster, &line).await?;
+        let refusal = output.lines().find(|line| line.starts_with("ana from ada"));
+        ensure!(refusal.is_some_and(|line| line.contains("certificate")), "{output}");
+        ensure!(output.contains("ana from cy: accepted"), "{output}");
+        ensure!(get(inbox, "/api/v1/messages").await?.contains("test from node cy"));
+    }
+    cluster.end().await
+}

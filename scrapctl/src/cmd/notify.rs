@@ -105,9 +105,14 @@ async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     kinds::rm::<Notifiers>(ctx, name, "").await?;
     let (secret, others): (_, Vec<NotifierView>) =
         (view.spec.secret, ctx.read(ApiCall::get(&["notifiers"])).await?);
-    if secret_of(name).is_ok_and(|own| own == secret)
-        && others.iter().all(|it| it.spec.secret != secret)
-    {
+    // The Ansible module adds a hash to the name.
+    let is_own = |own: Name| {
+        let rest = secret.as_str().strip_prefix(own.as_str());
+        let hash = rest.and_then(|rest| rest.strip_prefix('-'));
+        own == secret
+            || hash.is_some_and(|it| it.len() == 16 && u64::from_str_radix(it, 16).is_ok())
+    };
+    if secret_of(name).is_ok_and(is_own) && others.iter().all(|it| it.spec.secret != secret) {
         grain::accept_not_found(
             ctx.client.send(&ApiCall::delete(&["secrets", secret.as_str()], None)).await,
         )?;

@@ -40,7 +40,11 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             let mut targets = change.cluster.targets.iter();
             let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
             let target = target.map(|(target, _)| format!("target {target}"));
-            if let Some(by) = grain.map(Grain::display_name).or(target) {
+            let uses =
+                |it: &&Name| change.cluster.notifier(it).is_some_and(|it| it.0.secret == *name);
+            let notifier = change.cluster.notifier_names().find(uses);
+            let notifier = notifier.map(|notifier| format!("notifier {notifier}"));
+            if let Some(by) = grain.map(Grain::display_name).or(target).or(notifier) {
                 return Err(Refusal::in_use("secret", name, by));
             }
             change.cluster.secrets.remove(name);
