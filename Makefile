@@ -190,6 +190,8 @@ mutants: tools ## Plant known bugs one after another, and show which ones the si
 	@target/release/scrap-sim --mutants --seeds 10000
 
 bench: tools ## Measure clusters with optimised programs, or run one benchmark: `make bench BENCH=writes`
+	@case " $(BENCH) " in "  "|*" dashboard "*) \
+		./.ci/tools ui-tests && cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts ;; esac
 	@$(CARGO) build --release --workspace --bins
 	@$(CARGO) bench --workspace --bench cluster -- $(BENCH)
 

@@ -99,8 +99,7 @@ pub(crate) async fn writes() -> anyhow::Result<()> {
     cluster.end().await
 }
 
-pub(crate) async fn list() -> anyhow::Result<()> {
-    let cluster = LocalCluster::start(spec()).await?;
+pub(crate) async fn add_stopped_grains(cluster: &LocalCluster) -> anyhow::Result<()> {
     cluster.api.apply(&policy(0)).await?;
     let stopped = |number: usize| stopped_grain(&format!("grain-{number:04}"), "test");
     let began = Instant::now();
@@ -112,10 +111,16 @@ pub(crate) async fn list() -> anyhow::Result<()> {
     wait_for(5 * SOON, "every grain is placed", async || {
         let grains: Vec<GrainView> = cluster.api.get("/v1/grains").await?;
         let placed = grains.iter().filter(|grain| grain.status.node.is_some()).count();
-        Ok((placed == GRAINS).then_some(()))
+        Ok((placed == grains.len()).then_some(()))
     })
     .await?;
     println!("   all placed after {:.1} s", began.elapsed().as_secs_f64());
+    Ok(())
+}
+
+pub(crate) async fn list() -> anyhow::Result<()> {
+    let cluster = LocalCluster::start(spec()).await?;
+    add_stopped_grains(&cluster).await?;
     let leader = cluster.leader().await?;
     for node in &cluster.nodes {
         let mut samples = Samples::default();

@@ -10,7 +10,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
 const SETTLING: Duration = Duration::from_secs(20);
 const WATCHING: Duration = Duration::from_secs(60);
 /// Number of grains that run and write nothing. Each has a copy on the other two nodes.
-const QUIET_GRAINS: usize = 50;
+pub(crate) const QUIET_GRAINS: usize = 50;
 /// Ticks per second, which are the same on every supported platform.
 const TICKS: f64 = 100.0;
 
@@ -47,6 +47,13 @@ pub(crate) async fn idle() -> anyhow::Result<()> {
     let cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
     println!("without grains");
     print_costs(&cluster).await?;
+    start_quiet_grains(&cluster).await?;
+    println!("with {QUIET_GRAINS} quiet grains");
+    print_costs(&cluster).await?;
+    cluster.end().await
+}
+
+pub(crate) async fn start_quiet_grains(cluster: &LocalCluster) -> anyhow::Result<()> {
     let names: Vec<String> = (0..QUIET_GRAINS).map(|number| format!("quiet-{number}")).collect();
     let manifest = |name| {
         format!(
@@ -58,12 +65,10 @@ pub(crate) async fn idle() -> anyhow::Result<()> {
     for name in &names {
         cluster.wait_for_copies(name, 2).await?;
     }
-    println!("with {QUIET_GRAINS} quiet grains");
-    print_costs(&cluster).await?;
-    cluster.end().await
+    Ok(())
 }
 
-async fn print_costs(cluster: &LocalCluster) -> anyhow::Result<()> {
+pub(crate) async fn print_costs(cluster: &LocalCluster) -> anyhow::Result<()> {
     tokio::time::sleep(SETTLING).await;
     let leader = cluster.leader().await?;
     let mut before = Vec::new();

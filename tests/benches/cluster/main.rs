@@ -3,13 +3,14 @@
 #![expect(clippy::print_stdout, reason = "this program prints measurements")]
 
 mod api;
+mod dashboard;
 mod figures;
 mod idle;
 mod moves;
 
 use std::process::ExitCode;
 
-const ALL: [&str; 6] = ["writes", "list", "leader", "migrate", "failover", "idle"];
+const ALL: [&str; 7] = ["writes", "list", "leader", "migrate", "failover", "idle", "dashboard"];
 
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
@@ -32,6 +33,7 @@ async fn main() -> anyhow::Result<ExitCode> {
             "leader" => api::leader().await?,
             "migrate" => moves::migrate().await?,
             "failover" => moves::failover().await?,
+            "dashboard" => dashboard::dashboard().await?,
             _ => idle::idle().await?,
         }
     }

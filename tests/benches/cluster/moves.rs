@@ -45,40 +45,48 @@ pub(crate) async fn migrate() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
         let book = cluster.create_guestbook("ada", 1).await?;
         fill(&book, bytes).await?;
-        let mut reported_downtime = Samples::default();
-        let mut measured_downtime = Samples::default();
-        let mut total_time = Samples::default();
-        let writer = Writer::start(&book);
-        for to in ["bob", "cy", "ada", "bob", "cy"] {
-            writer.wait_for_writes(50, SOON).await?;
-            let before = writer.report().outages.len();
-            let began = Instant::now();
-            let body = json!({"to": to});
-            let operation: OperationView =
-                cluster.api.post("/v1/grains/book/migrate", &body).await?;
-            let ended = cluster.api.wait_for_operation(operation.id, 5 * SOON).await?;
-            total_time.add(began.elapsed());
-            ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
-            writer.wait_for_writes(50, SOON).await?;
-            let reported =
-                ended.summary.downtime_ms.context("the operation reports no downtime")?;
-            reported_downtime.add(Duration::from_millis(reported));
-            let report = writer.report();
-            let outages = report.outages.get(before..).unwrap_or_default();
-            measured_downtime.add(outages.iter().max().copied().unwrap_or_default());
-        }
-        let report = writer.end().await?;
-        let entries = book.entries().await?;
-        println!("   {size_name}: reported downtime:       {reported_downtime}");
-        println!("   {size_name}: measured downtime:       {measured_downtime}");
-        println!("   {size_name}: whole migration:         {total_time}");
-        println!(
-            "   {size_name}: lost acknowledged writes: {} of {}",
-            report.missing(&entries).len(),
-            report.acknowledged.len()
-        );
+        print_migrations(&cluster, &book, size_name).await?;
         cluster.end().await?;
     }
+    Ok(())
+}
+
+/// Moves a guestbook from node `ada` twice around the cluster, while a client writes.
+pub(crate) async fn print_migrations(
+    cluster: &LocalCluster,
+    book: &Guestbook,
+    name: &str,
+) -> anyhow::Result<()> {
+    let mut reported_downtime = Samples::default();
+    let mut measured_downtime = Samples::default();
+    let mut total_time = Samples::default();
+    let writer = Writer::start(book);
+    for to in ["bob", "cy", "ada", "bob", "cy", "ada"] {
+        writer.wait_for_writes(50, SOON).await?;
+        let before = writer.report().outages.len();
+        let began = Instant::now();
+        let body = json!({"to": to});
+        let operation: OperationView = cluster.api.post("/v1/grains/book/migrate", &body).await?;
+        let ended = cluster.api.wait_for_operation(operation.id, 5 * SOON).await?;
+        total_time.add(began.elapsed());
+        ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
+        writer.wait_for_writes(50, SOON).await?;
+        let reported = ended.summary.downtime_ms.context("the operation reports no downtime")?;
+        reported_downtime.add(Duration::from_millis(reported));
+        let report = writer.report();
+        let outages = report.outages.get(before..).unwrap_or_default();
+        measured_downtime.add(outages.iter().max().copied().unwrap_or_default());
+    }
+    let report = writer.end().await?;
+    let entries = book.entries().await?;
+    println!("   {name}: reported downtime:       {reported_downtime}");
+    println!("   {name}: measured downtime:       {measured_downtime}");
+    println!("   {name}: whole migration:         {total_time}");
+    println!(
+        "   {name}: lost acknowledged writes: {} of {}",
+        report.missing(&entries).len(),
+        report.acknowledged.len()
+    );
     Ok(())
 }
 

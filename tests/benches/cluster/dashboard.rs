@@ -1,0 +1,80 @@
+//! Measures the first screen of the dashboard in Chromium, and what open dashboards cost the leader that serves them.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use scrap_schema::api::{LinkView, NodeView};
+use scrap_tests::cluster::grain::Guestbook;
+use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::{Child, Command};
+
+use crate::figures::Samples;
+use crate::idle::{QUIET_GRAINS, print_costs, start_quiet_grains};
+use crate::{api, moves};
+
+const DASHBOARDS: usize = 10;
+/// Interval in which the age of the leases is read.
+const SAMPLE_EVERY: Duration = Duration::from_millis(170);
+
+pub(crate) async fn dashboard() -> anyhow::Result<()> {
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
+    start_quiet_grains(&cluster).await?;
+    let book = cluster.create_guestbook("ada", 1).await?;
+    println!("{QUIET_GRAINS} quiet grains and a guestbook");
+    compare(&cluster, &book).await?;
+    println!("with further grains that are stopped");
+    api::add_stopped_grains(&cluster).await?;
+    compare(&cluster, &book).await?;
+    cluster.end().await
+}
+
+async fn compare(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<()> {
+    println!("  no dashboard");
+    print_load(cluster, book).await?;
+    println!("  {DASHBOARDS} dashboards");
+    let mut browser = open_dashboards(cluster).await?;
+    print_load(cluster, book).await?;
+    // `wait` closes the input, which ends the script.
+    ensure!(browser.wait().await?.success(), "a dashboard has failed");
+    Ok(())
+}
+
+/// Prints the costs of the daemons at rest, and the times of moves and of the leases meanwhile.
+async fn print_load(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<()> {
+    print_costs(cluster).await?;
+    let mut ages = Samples::default();
+    tokio::select! {
+        moved = moves::print_migrations(cluster, book, "moves") => moved?,
+        failed = sample_leases(cluster, &mut ages) => failed?,
+    }
+    println!("   time since the last renewal of a lease: {ages}");
+    Ok(())
+}
+
+async fn sample_leases(cluster: &LocalCluster, ages: &mut Samples) -> anyhow::Result<()> {
+    loop {
+        let nodes: Vec<NodeView> = cluster.api.get("/v1/nodes").await?;
+        for age in nodes.iter().filter_map(|node| node.status.silent_ms) {
+            ages.add(Duration::from_millis(age));
+        }
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
+}
+
+/// Runs the script that measures the first screen, until its dashboards are open.
+async fn open_dashboards(cluster: &LocalCluster) -> anyhow::Result<Child> {
+    let link: LinkView = cluster.api.post("/v1/session/links", &json!({"role": "admin"})).await?;
+    let mut command = Command::new("node");
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scrapd/ui"));
+    command.args(["--import", "tsx", "tests/bench.ts", &link.url, &DASHBOARDS.to_string()]);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().context("cannot start node")?;
+    let output = child.stdout.take().context("node has no output")?;
+    let line = BufReader::new(output).lines().next_line().await?;
+    println!("   {}", line.context("the dashboards did not open")?);
+    Ok(child)
+}
