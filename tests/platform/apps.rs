@@ -39,6 +39,12 @@ async fn compose_project_is_updated_and_fails_over_without_its_registry() -> any
     let compose = file("notes/compose.yaml");
     lab.ctl(&["compose", "check", &compose]).await?;
     assert_eq!(lab.try_ctl(&["diff", "-f", &compose]).await?.status.code(), Some(1));
+    // A forgotten file first becomes a folder.
+    std::fs::rename(file("notes/save"), file("save"))?;
+    let warned = lab.try_ctl(&["apply", "-f", &compose, "--no-wait"]).await?.combined();
+    assert!(warned.contains("become empty folders"), "{warned}");
+    lab.wait_for_output(&["logs", "notes"], "omitting directory").await?;
+    std::fs::rename(file("save"), file("notes/save"))?;
     lab.ctl(&["apply", "-f", &compose]).await?;
     lab.ctl(&["diff", "-f", &compose]).await.context("the same project is a change")?;
     assert_eq!(request(&lab, "notes", "").await?, "Hello from the notes\n");

@@ -323,6 +323,10 @@ impl Reader<'_> {
             }
             Err(error) if is_like_file => self.lack(at, path, &error),
             Err(error) if is_in_project && error.kind() == ErrorKind::NotFound => {
+                if mount.read_only && !self.has_volume(&mount.source) {
+                    let message = "these paths do not exist, so they become empty folders";
+                    self.note_item(at, message, path, "if one is a file, add it to the project");
+                }
                 return Some(mount);
             }
             _ if is_in_project => {

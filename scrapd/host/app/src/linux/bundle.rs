@@ -184,6 +184,7 @@ impl<'a> Bundle<'a> {
         let ServiceMount { kind, source, target, read_only, size } = it;
         Ok(match kind {
             MountKind::Volume | MountKind::Folder => {
+                self.image.clear_mount_point(target, true);
                 Some(bind(&volumes::path_of(source)?, target, *read_only))
             }
             MountKind::Project => {
@@ -193,6 +194,7 @@ impl<'a> Bundle<'a> {
                 let Account { user, group, .. } = self.image.account(self.service, None)?;
                 let written = volumes::write_files(&self.values, source, spare, (user, group));
                 written.cannot(format_args!("write the file `{source}`"))?;
+                self.image.clear_mount_point(target, spare.is_dir());
                 Some(bind(spare, target, *read_only))
             }
             MountKind::Tmpfs => {

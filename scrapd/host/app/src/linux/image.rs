@@ -87,6 +87,18 @@ impl Image {
         fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
     }
 
+    /// Removes an empty file where a folder is to be mounted, or the reverse. The mount of an earlier spec leaves one.
+    pub(super) fn clear_mount_point(&self, target: &str, is_folder: bool) {
+        let Some(path) = self.resolve(target) else { return };
+        let is_empty_file = path.metadata().is_ok_and(|it| it.is_file() && it.len() == 0);
+        // Ignored: crun reports a mount point that it cannot use.
+        drop(match is_folder {
+            true if is_empty_file => fs::remove_file(path),
+            true => Ok(()),
+            false => fs::remove_dir(path),
+        });
+    }
+
     /// Returns the text of a regular file. Any other file is empty.
     fn table(&self, path: &str) -> String {
         let mut text = Vec::new();
