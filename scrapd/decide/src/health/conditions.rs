@@ -369,7 +369,8 @@ fn no_copy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     } else if grain.standbys.iter().any(|node| input.is_online(*node)) {
         (Reason::NoCopy, "no copy is complete yet")
     } else {
-        (Reason::NoCopy, "no copy can be reached")
+        let message = "no copy can be reached: if its node is lost, only old data may be left";
+        return (Some(false), Reason::NoCopy, message.to_owned());
     };
     (Some(false), reason, format!("{why}: if its node is lost, all data are lost"))
 }

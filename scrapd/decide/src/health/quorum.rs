@@ -105,6 +105,13 @@ pub(super) fn quorum_warning(input: &ViewInput<'_>) -> Option<String> {
     let all = count(voters.len(), "voter");
     Some(match online < needed {
         true => format!("{online} of {all} online, {needed} needed: nothing can be changed"),
-        false => format!("{online} of {all} online: if one more is lost, nothing can be changed"),
+        false => format!(
+            "{online} of {all} online: if one more is lost, nothing can be changed{}",
+            if input.cluster.grains.values().any(|it| it.armed) {
+                ", and grains with automatic failover stop"
+            } else {
+                ""
+            }
+        ),
     })
 }

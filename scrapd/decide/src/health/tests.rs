@@ -291,7 +291,7 @@ fn unresponsive_owner_is_reported() {
     world.check_cluster(expect![[r#"
         Critical, 0/1 running, 2/3 online
         node n1 is unresponsive and will be fenced in 10 s; 1 grain may be down with it: web (its owner, node n1, is not online)
-        2 of 3 voters online: if one more is lost, nothing can be changed
+        2 of 3 voters online: if one more is lost, nothing can be changed, and grains with automatic failover stop
     "#]]);
 }
 
@@ -305,7 +305,7 @@ fn fenced_owner_without_a_copy_is_critical() {
     world.check_cluster(expect![[r#"
         Critical, 0/1 running, 2/3 online
         node n1 is fenced, last report 3 min ago; 1 grain is down with it: web (no online node has a usable copy of it; its owner is n1)
-        2 of 3 voters online: if one more is lost, nothing can be changed
+        2 of 3 voters online: if one more is lost, nothing can be changed, and grains with automatic failover stop
     "#]]);
 }
 
