@@ -20,7 +20,7 @@ use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::Name;
 use scrap_schema::kind::{
-    Kind as _, Notification, NotifierService, NotifierSpec, Notifiers, ObjectStatus,
+    Kind as _, Notification, NotifierService, NotifierSpec, NotifierStatus, Notifiers, ObjectStatus,
 };
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
@@ -75,21 +75,14 @@ impl Sender {
     }
 
     /// Returns a message that names this node.
-    pub(crate) fn own_message(
-        &self,
-        text: fn(&ViewInput<'_>, &Name) -> Notification,
-    ) -> Option<Notification> {
+    fn own_message(&self, text: fn(&ViewInput<'_>, &Name) -> Notification) -> Option<Notification> {
         self.with_input(|input| {
             Some(text(input, &input.cluster.nodes.get(&self.certificates.me)?.name))
         })
     }
 
     /// Delivers a message. The error is a text for operators.
-    pub(crate) async fn deliver(
-        &self,
-        spec: &NotifierSpec,
-        message: &Notification,
-    ) -> Result<(), String> {
+    async fn deliver(&self, spec: &NotifierSpec, message: &Notification) -> Result<(), String> {
         let address = Address::parse(spec, &self.secret(&spec.secret)?)?;
         let sending = async {
             match spec.service {
@@ -99,6 +92,37 @@ impl Sender {
         };
         let silent = |_| format!("the service did not answer within {} s", DELIVERY.as_secs());
         tokio::time::timeout(DELIVERY, sending).await.map_err(silent)?
+    }
+
+    /// Sends a test message. The leader records the result, unless messages wait: their attempts are recorded.
+    pub(crate) async fn test(&self, name: &Name) -> Option<Result<(), String>> {
+        let (spec, ..) = self.read(name)?;
+        let result = self.deliver(&spec, &self.own_message(notify::test_message)?).await;
+        let (_, mut record, index) = self.read(name)?;
+        let leads = self.certificates.consensus.live_leader() == Some(self.certificates.me);
+        if leads && record.status.outbox.is_empty() {
+            set_result(&mut record.status, result.clone(), spec.service);
+            self.commit(name, &record, index).await;
+        }
+        Some(result)
+    }
+
+    /// Returns a notifier, and the log index of this state.
+    fn read(&self, name: &Name) -> Option<(NotifierSpec, NotifierRecord, u64)> {
+        self.certificates.consensus.read(|cluster| {
+            cluster.notifier(name).map(|(spec, record)| (spec, record, cluster.index))
+        })
+    }
+
+    /// Stores a record. If this fails, the next round or the next leader comes to the same result.
+    async fn commit(&self, notifier: &Name, record: &NotifierRecord, after: u64) {
+        let (kind, name, status) =
+            (Notifiers::NAME.to_owned(), notifier.clone(), ObjectStatus::new(record));
+        let proposal =
+            Proposal::own(clock::wall(), Command::SetObjectStatus { kind, name, after, status });
+        if let Err(error) = self.certificates.consensus.decide(proposal).await {
+            debug!(%notifier, %error, "cannot store the status of a notifier");
+        }
     }
 
     fn secret(&self, name: &Name) -> Result<Vec<u8>, String> {
@@ -168,13 +192,6 @@ impl Channel {
         }
     }
 
-    /// Returns the notifier, and the log index of this state.
-    fn read(&self) -> Option<(NotifierSpec, NotifierRecord, u64)> {
-        self.sender.certificates.consensus.read(|cluster| {
-            cluster.notifier(&self.name).map(|(spec, record)| (spec, record, cluster.index))
-        })
-    }
-
     /// Reports that this voter has no leader, and later that it has one again.
     async fn report_majority(&mut self, has_leader: bool) -> Option<()> {
         let text = match self.has_raised_alarm {
@@ -184,7 +201,10 @@ impl Channel {
             true if has_leader => notify::majority_is_back,
             false | true => return None,
         };
-        let (spec, ..) = self.read().filter(|(spec, ..)| spec.service != NotifierService::Ping)?;
+        let (spec, ..) = self
+            .sender
+            .read(&self.name)
+            .filter(|(spec, ..)| spec.service != NotifierService::Ping)?;
         self.attempt(&spec, &self.sender.own_message(text)?).await?.ok()?;
         self.has_raised_alarm = !self.has_raised_alarm;
         Some(())
@@ -192,30 +212,26 @@ impl Channel {
 
     /// Commits the next message if one is due, and delivers the oldest one.
     async fn lead(&mut self) -> Option<()> {
-        let (spec, record, index) = self.read()?;
+        let (spec, record, index) = self.sender.read(&self.name)?;
         let is_ping = spec.service == NotifierService::Ping;
         let next = |input: &ViewInput<'_>| {
             self.watch.next_record(input, &notify::problems(input)?, &self.name, &record)
         };
         if !is_ping && let Some(next) = self.sender.with_input(next) {
-            self.commit(&next, index).await;
+            self.sender.commit(&self.name, &next, index).await;
         }
-        let (spec, record, index) = self.read()?;
+        let (spec, record, index) = self.sender.read(&self.name)?;
         let message = match is_ping {
             true => self.sender.own_message(notify::test_message)?,
             false => record.status.outbox.first()?.clone(),
         };
         let (result, mut next) = (self.attempt(&spec, &message).await?, record.clone());
-        let status = &mut next.status;
         if result.is_ok() && !is_ping {
-            status.outbox.remove(0);
-            status.delivered = Some(clock::wall());
+            next.status.outbox.remove(0);
         }
-        status.failing_since =
-            result.is_err().then(|| status.failing_since.unwrap_or_else(clock::wall));
-        status.error = result.err();
+        set_result(&mut next.status, result, spec.service);
         if next != record {
-            self.commit(&next, index).await;
+            self.sender.commit(&self.name, &next, index).await;
         }
         Some(())
     }
@@ -244,15 +260,14 @@ impl Channel {
         };
         Some(result)
     }
+}
 
-    /// Stores a record. If this fails, the next round or the next leader comes to the same result.
-    async fn commit(&self, record: &NotifierRecord, after: u64) {
-        let (kind, name, status) =
-            (Notifiers::NAME.to_owned(), self.name.clone(), ObjectStatus::new(record));
-        let proposal =
-            Proposal::own(clock::wall(), Command::SetObjectStatus { kind, name, after, status });
-        if let Err(error) = self.sender.certificates.consensus.decide(proposal).await {
-            debug!(notifier = %self.name, %error, "cannot store the status of a notifier");
-        }
+/// Records the result of an attempt. A ping that succeeds changes nothing, so that an idle cluster writes nothing.
+fn set_result(status: &mut NotifierStatus, result: Result<(), String>, service: NotifierService) {
+    if result.is_ok() && service != NotifierService::Ping {
+        status.delivered = Some(clock::wall());
     }
+    status.failing_since =
+        result.is_err().then(|| status.failing_since.unwrap_or_else(clock::wall));
+    status.error = result.err();
 }

@@ -77,6 +77,7 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
         !is_tested && output.contains("ana from cy: no connection to the mail server"),
         "{output}"
     );
+    ensure!(ctl(&cluster, "status").await?.1.contains("notifier ana fails: no connection"));
     let first = cluster.leader().await?;
     cluster.create_guestbook(&first, 2).await?;
     cluster.node_mut(&first)?.kill9_with_grains()?;
@@ -85,7 +86,7 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
     let text = message["message"].as_str().context("no text")?;
     ensure!(text.contains(&format!("node {first}")) && text.contains("lost"), "{text}");
     wait_for(SOON, "the status names the notifier", async || {
-        Ok(ctl(&cluster, "status").await?.1.contains("notifier ana fails").then_some(()))
+        Ok(ctl(&cluster, "status").await?.1.contains("ana fails, and is tried again").then_some(()))
     })
     .await?;
 
@@ -115,6 +116,7 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
 #[ignore = "needs notify-servers"]
 async fn last_voter_reports_the_loss_and_the_return_of_the_majority() -> anyhow::Result<()> {
     let (mut cluster, _ntfy, port) = cluster_with_ntfy().await?;
+    cluster.create_guestbook("cy", 2).await?;
     for node in ["ada", "bob"] {
         cluster.node_mut(node)?.kill9()?;
     }
@@ -123,6 +125,7 @@ async fn last_voter_reports_the_loss_and_the_return_of_the_majority() -> anyhow:
         message["priority"] == 5 && message.to_string().contains("node bob does not answer"),
         "{message}"
     );
+    ensure!(message.to_string().contains("It has stopped book"), "{message}");
     cluster.node_mut("ada")?.start()?;
     pushed(port, "node cy reaches a majority of the voters again").await?;
     cluster.end().await

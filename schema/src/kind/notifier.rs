@@ -170,7 +170,7 @@ pub struct NotifierView {
 pub struct NotifierStatus {
     /// The messages that the service has not accepted yet, oldest first.
     pub outbox: Vec<Notification>,
-    /// When it last accepted a message. Tests and pings are not recorded.
+    /// When it last accepted a message or a test of the leader. Pings are not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delivered: Option<Timestamp>,
     /// Why the last attempt has failed.

@@ -119,7 +119,8 @@ impl Watch {
         next.open.extend(begun.iter().map(|it| (message::shortened(it), now.wall)));
         let lines = begun.into_iter().map(Line::begun).chain(events.into_iter().map(Line::event));
         let outbox = &mut next.status.outbox;
-        outbox.push(message::of(input, lines.chain(ended.into_iter().map(Line::ended)).collect()));
+        let ended = ended.into_iter().map(|it| Line::ended(input, it));
+        outbox.push(message::of(input, lines.chain(ended).collect()));
         if outbox.len() > OUTBOX_MAX {
             let oldest = outbox.remove(0);
             outbox.first_mut().into_iter().for_each(|next| message::mention_dropped(next, &oldest));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::response::IntoResponse as _;
-use scrap_decide::notify::test_message;
 use scrap_schema::api::MetadataView;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{Kind as _, NotifierTest, NotifierView, Notifiers};
@@ -54,13 +53,7 @@ pub(super) async fn test(api: Api, Named(name): Named, request: ApiRequest) -> A
     if !api.daemon.consensus.wait_applied(index, CATCH_UP).await {
         return Err(ApiError::unavailable(format!("node {} is not up to date", api.node_name())));
     }
-    let sender = api.daemon.notifier();
-    let (spec, _) = api
-        .read(|cluster| cluster.notifier(&name))
-        .ok_or_else(|| ApiError::not_found("notifier", &name))?;
-    let message = sender
-        .own_message(test_message)
-        .ok_or_else(|| ApiError::unavailable("this node is not a member"))?;
-    let error = sender.deliver(&spec, &message).await.err();
+    let result = api.daemon.notifier().test(&name).await;
+    let error = result.ok_or_else(|| ApiError::not_found("notifier", &name))?.err();
     Ok(Json(NotifierTest { node: api.node_name(), error }).into_response())
 }

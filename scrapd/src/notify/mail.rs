@@ -46,6 +46,9 @@ pub(super) async fn send(
         None if error.is_response() => {
             "the server does not answer like a mail server: check the port".to_owned()
         }
+        None if error.to_string().contains("STARTTLS is not supported") => {
+            "the mail server offers no encryption on this port: use smtps://, or add ?tls=none to send without it".to_owned()
+        }
         None => format!("no connection to the mail server: {error}"),
     })
 }

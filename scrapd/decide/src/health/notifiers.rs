@@ -11,8 +11,8 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let all: Vec<_> =
         names.filter_map(|name| Some((name, input.cluster.notifier(name)?))).collect();
     let failing = all.iter().filter_map(|(name, (_, record))| {
-        let text =
-            format!("notifier {name} fails, and is tried again: {}", record.status.error.as_ref()?);
+        let again = if record.status.outbox.is_empty() { "" } else { ", and is tried again" };
+        let text = format!("notifier {name} fails{again}: {}", record.status.error.as_ref()?);
         let finding =
             Finding::new(FindingCode::NotifierFailing, subjects("notifiers", [name]), text);
         Some(finding.since(record.status.failing_since))

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use scrap_schema::codes::Finding;
+use scrap_schema::codes::{EventCode, Finding, FindingCode};
 use scrap_schema::event::{Event, Severity};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Notification;
@@ -32,16 +32,24 @@ impl Line {
         }
     }
 
-    pub(super) fn ended(problem: &Finding) -> Self {
-        Self::info(format!("ended: {}", problem.message))
+    pub(super) fn ended(input: &ViewInput<'_>, problem: &Finding) -> Self {
+        let is_down = [FindingCode::NodeDown, FindingCode::OwnerDown].contains(&problem.code);
+        let name = problem.subjects.first().and_then(|it| it.strip_prefix("nodes/")?.parse().ok());
+        match name.and_then(|name| input.cluster.node_named(&name)) {
+            Some(node) if is_down && node.liveness.is_online() => {
+                Self::info(format!("node {} is online again", node.name))
+            }
+            Some(_) | None => Self::info(format!("resolved: {}", headline(&problem.message))),
+        }
     }
 
     pub(super) fn event(event: &Event) -> Self {
-        let hint = event
-            .code
-            .as_ref()
-            .and_then(|code| code.hint(event.subject.as_deref().unwrap_or_default()));
-        Self { severity: event.severity, sentence: event.message.clone(), hint }
+        let subject = event.subject.as_deref().unwrap_or_default();
+        let hint = event.code.as_ref().and_then(|code| code.hint(subject));
+        let is_failover = event.code == Some(EventCode::GrainFailedOver);
+        let sentence =
+            format!("{}{}", if is_failover { "failover of " } else { "" }, event.message);
+        Self { severity: event.severity, sentence, hint }
     }
 
     fn info(sentence: String) -> Self {
@@ -59,7 +67,7 @@ pub(super) fn of(input: &ViewInput<'_>, mut lines: Vec<Line>) -> Notification {
         0 | 1 => String::new(),
         count => format!(" (and {} more)", count.saturating_sub(1)),
     };
-    let title = format!("{}{more}", cut(&format!("{cluster}: {first}"), TITLE_MAX));
+    let title = format!("{}{more}", cut(&format!("{cluster}: {}", headline(first)), TITLE_MAX));
     let mut parts = Vec::new();
     for (place, line) in lines.iter().enumerate() {
         let hint = line.hint.as_ref().map_or_else(String::new, |hint| format!("\nhint: {hint}"));
@@ -75,6 +83,12 @@ pub(super) fn of(input: &ViewInput<'_>, mut lines: Vec<Line>) -> Notification {
     }
     let id = format!("{}-{}", input.now.wall.0, input.cluster.index);
     Notification { id, at: input.now.wall, severity, title, text: parts.join("\n\n") }
+}
+
+/// Returns a sentence without its details.
+fn headline(sentence: &str) -> &str {
+    let start = sentence.split(';').next().unwrap_or_default();
+    start.split(" (").next().unwrap_or_default()
 }
 
 /// Returns a text as one line of at most this many bytes. It can contain the output of a program.
@@ -103,7 +117,17 @@ pub(super) fn mention_dropped(message: &mut Notification, dropped: &Notification
 /// Returns the message of a voter that has no leader.
 #[must_use]
 pub fn without_majority(input: &ViewInput<'_>, me: &Name) -> Notification {
-    let sentence = format!("node {me} reaches no majority of the voters");
+    let owner = input.cluster.node_named(me).map(|node| node.id);
+    let stopped = input.cluster.grains.values().filter(|it| it.armed && it.should_run());
+    let stopped: Vec<&str> =
+        stopped.filter(|it| it.owner == owner).map(|it| it.name.as_str()).collect();
+    let own = match stopped.is_empty() {
+        true => String::new(),
+        false => format!(". It has stopped {}", stopped.join(", ")),
+    };
+    let sentence = format!(
+        "node {me} reaches no majority of the voters; unless the other nodes have one, all grains with automatic failover are down{own}"
+    );
     let first =
         Line { severity: Severity::Critical, sentence, hint: Some("scrapctl status".to_owned()) };
     let reasons = cluster_status(input).reasons;

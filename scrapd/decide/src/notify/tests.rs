@@ -68,9 +68,18 @@ fn failed_node_is_one_message_and_its_return_another() {
     assert_eq!(notifier.during(3 * 24 * 3_600, &failed_over), NONE);
     assert_eq!(
         notifier.during(100, &[]),
-        ["ended: owner-down nodes/ben grains/a grains/b (and 1 more)"]
+        ["resolved: owner-down nodes/ben grains/a grains/b (and 1 more)"]
     );
     assert_eq!(notifier.record.open, []);
+}
+
+#[test]
+fn title_has_no_details_and_the_end_names_a_node_that_is_back() {
+    let mut notifier = Notifier::new();
+    let message = "node n1 is fenced (since noon); 2 grains are down".to_owned();
+    let down = Finding { message, ..problem(FindingCode::OwnerDown, &["nodes/n1"]) };
+    assert_eq!(notifier.during(40, &[down]), ["node n1 is fenced"]);
+    assert_eq!(notifier.during(40, &[]), ["node n1 is online again"]);
 }
 
 #[test]
@@ -93,7 +102,7 @@ fn further_grain_is_reported_and_the_problem_ends_with_the_last_one() {
     assert_eq!(late(&["grains/a"]), ["policy-not-met grains/a"]);
     assert_eq!(late(&["grains/a", "grains/b"]), ["policy-not-met grains/a grains/b"]);
     assert_eq!(late(&["grains/b"]), NONE);
-    assert_eq!(notifier.during(60, &[]), ["ended: policy-not-met grains/a grains/b"]);
+    assert_eq!(notifier.during(60, &[]), ["resolved: policy-not-met grains/a grains/b"]);
 }
 
 #[test]
