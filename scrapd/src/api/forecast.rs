@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use scrap_decide::forecast::{self, Failure, Forecast, ForecastInput, GrainForecast};
 use scrap_decide::health::ViewInput;
-use scrap_host::os::clock;
+use scrap_host::os::{allocator, clock};
 use scrap_schema::api::{FailureView, ForecastView, GrainForecastView, RebalanceView};
 use scrap_schema::node::ZONE_LABEL;
 use scrap_schema::problem::Code;
@@ -117,7 +117,12 @@ async fn calculate<T: Send + 'static>(
         })
     })?;
     let result = tokio::task::spawn_blocking(move || {
-        work(ForecastInput { cluster: &cluster, observed: &observed, voters: &voters, now })
+        let result =
+            work(ForecastInput { cluster: &cluster, observed: &observed, voters: &voters, now });
+        // The copies of a large state are the peak of the daemon's memory.
+        drop((cluster, observed));
+        allocator::release_free_memory();
+        result
     });
     result.await.map_err(|error| ApiError::internal(error.to_string()))
 }

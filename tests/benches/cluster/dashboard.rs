@@ -5,9 +5,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use scrap_schema::api::{LinkView, NodeView};
+use scrap_schema::api::{LinkView, NodeView, OperationView};
 use scrap_tests::cluster::grain::Guestbook;
-use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
+use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
@@ -45,7 +45,10 @@ async fn compare(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<()>
 
 /// Prints the costs of the daemons at rest, and the times of moves and of the leases meanwhile.
 async fn print_load(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<()> {
+    // The guestbook is checked and copied all the time.
+    run_operation(cluster, "stop").await?;
     print_costs(cluster).await?;
+    run_operation(cluster, "start").await?;
     let mut ages = Samples::default();
     tokio::select! {
         moved = moves::print_migrations(cluster, book, "moves") => moved?,
@@ -53,6 +56,12 @@ async fn print_load(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<
     }
     println!("   time since the last renewal of a lease: {ages}");
     Ok(())
+}
+
+async fn run_operation(cluster: &LocalCluster, verb: &str) -> anyhow::Result<()> {
+    let begun: OperationView =
+        cluster.api.post(&format!("/v1/grains/book/{verb}"), &json!({})).await?;
+    cluster.api.wait_for_operation(begun.id, SOON).await.map(drop)
 }
 
 async fn sample_leases(cluster: &LocalCluster, ages: &mut Samples) -> anyhow::Result<()> {
@@ -68,7 +77,9 @@ async fn sample_leases(cluster: &LocalCluster, ages: &mut Samples) -> anyhow::Re
 /// Runs the script that measures the first screen, until its dashboards are open.
 async fn open_dashboards(cluster: &LocalCluster) -> anyhow::Result<Child> {
     let link: LinkView = cluster.api.post("/v1/session/links", &json!({"role": "admin"})).await?;
-    let mut command = Command::new("node");
+    // Real browsers run on other machines.
+    let mut command = Command::new("nice");
+    command.args(["-n", "19", "node"]);
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../scrapd/ui"));
     command.args(["--import", "tsx", "tests/bench.ts", &link.url, &DASHBOARDS.to_string()]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);

@@ -75,18 +75,26 @@ pub(crate) async fn print_costs(cluster: &LocalCluster) -> anyhow::Result<()> {
     for node in &cluster.nodes {
         let process =
             node.process().with_context(|| format!("node {} is not running", node.name))?;
-        before.push((node, process, measure_cost(process)?));
+        before.push((node, process, measure_cost(process)?, Vec::new()));
     }
-    tokio::time::sleep(WATCHING).await;
-    for (node, process, before) in before {
+    for _ in 0..WATCHING.as_secs() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for (_, process, _, resident) in &mut before {
+            resident.push(measure_cost(*process)?.resident_kib);
+        }
+    }
+    for (node, process, before, mut resident) in before {
+        resident.sort_unstable();
+        let mib = |kib: Option<&u64>| kib.map_or(0.0, |kib| *kib as f64 / 1024.0);
         let after = measure_cost(process)?;
         let spent = (after.ticks - before.ticks) as f64 / TICKS / WATCHING.as_secs_f64();
         println!(
-            "   {:8} {}: {:.2} % of a core, {:.1} MiB resident, {} bytes written in {} s",
+            "   {:8} {}: {:.2} % of a core, {:.1} MiB resident (at most {:.1}), {} bytes written in {} s",
             if node.name == leader { "leader" } else { "follower" },
             node.name,
             spent * 100.0,
-            after.resident_kib as f64 / 1024.0,
+            mib(resident.get(resident.len() / 2)),
+            mib(resident.last()),
             after.written - before.written,
             WATCHING.as_secs()
         );
