@@ -111,12 +111,17 @@ scenario('link_for_a_phone_signs_in_once', async () => {
     await page.goto(url);
     await click('Settings');
     await see('viewer');
+    await page.context().setOffline(true);
+    await see('Open it on');
+    assert.equal(await page.getByRole('link', { name: 'Open it on' }).count(), 2);
+    await page.context().setOffline(false);
+    await see('Live, from');
     await click('Sign out');
     await see('Sign in to SCRAP');
     await page.goto(url);
     await page.getByRole('alert').waitFor();
   });
-}, /status of 4\d\d .*session/);
+}, /status of 4\d\d .*session|ERR_INTERNET_DISCONNECTED/);
 
 // The demo has no identity provider, so this test replaces the responses of the login.
 scenario('device_flow_passes_its_token_to_the_session', () => inNewPage(async () => {

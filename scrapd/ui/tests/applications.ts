@@ -129,9 +129,13 @@ scenario('compose_form_shows_errors_in_their_files_and_pins_the_images', async (
   await field('Further file').fill('./app.env');
   await click('Add the file');
   await field('Content of app.env').fill('PASSWORD=unguessable');
+  await click('Manifest');
+  await click('Compose');
+  await field('Disk').fill('3GiB');
   await click('Review');
   await see('Pull localhost:5000/nginx:1.27', dialog());
   await see('Create grain shop', dialog());
+  await see(/No node can run it with .* 3GiB of disk/, dialog());
   await confirm('Apply now', 'Succeeded');
   const { app } = await checkedSpec();
   assert.equal(app?.services.web?.digest, digestOf('c'));

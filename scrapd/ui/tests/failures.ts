@@ -90,7 +90,7 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   await open('');
   await see(/last known state of .* old/);
   await see('The present state is unknown');
-  await row('wiki', card('Grains')).waitFor();
+  await see(/^was /, row('wiki', card('Grains')));
   assert.equal(await page.getByText('would return').count(), 0);
   await checkAccessibility();
 

@@ -83,7 +83,10 @@ scenario('notifier_is_added_tested_from_every_voter_and_removed', async () => {
   assert.deepEqual(received.slice(0, 3), Array(3).fill('Bearer 123'));
   status = 500;
   await click('Test…', row('phone'));
-  await confirm('Send now', 'Failed from cleo');
+  await click('Send now', dialog());
+  await see('From cleo:', dialog());
+  await click('Cancel', dialog());
+  await see('500', row('phone'));
   await remove('phone');
   assert(!(await read<Schemas['SecretView'][]>('/v1/secrets')).some((it) => it.name === 'notifier-phone'));
   service.close();

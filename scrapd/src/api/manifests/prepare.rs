@@ -84,7 +84,11 @@ fn from_compose(
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
-    let mut notices: Vec<String> = project.notices.iter().map(Remark::to_string).collect();
+    let describe = |it: &Remark| match &it.hint {
+        Some(hint) => format!("{}; {hint}", it.message),
+        None => it.message.clone(),
+    };
+    let mut notices: Vec<String> = project.notices.iter().map(describe).collect();
     let network = default_network(api, &project, present.as_ref(), &mut notices)?;
     let document = project.document(present.as_ref(), network.as_deref());
     let manifests = parse("x-scrap", &document.to_string()).map_err(|errors| {
@@ -137,14 +141,15 @@ fn normalized(path: &str) -> PathBuf {
     Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
 }
 
-/// The files of a request. A folder exists if a file is in it.
+/// The files of a request. A folder exists if a file is in it, and a script is executable.
 struct SentFiles(BTreeMap<PathBuf, String>);
 
 impl Files for SentFiles {
     fn read(&self, path: &str) -> io::Result<Entry> {
         let path = normalized(path);
         if let Some(text) = self.0.get(&path) {
-            return Ok(Entry::File { mode: 0o644, content: text.clone().into_bytes() });
+            let mode = if text.starts_with("#!") { 0o755 } else { 0o644 };
+            return Ok(Entry::File { mode, content: text.clone().into_bytes() });
         }
         let inside = self.0.keys().filter_map(|it| it.strip_prefix(&path).ok()?.iter().next());
         let names: BTreeSet<String> = inside.map(|it| it.to_string_lossy().into_owned()).collect();

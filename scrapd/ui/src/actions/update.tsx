@@ -48,7 +48,8 @@ export function Update({ name }: { name: string }) {
   const offers = newer.data?.flatMap(offersOf) ?? [];
   const choice = useSignal('0');
   const offer = offers[Number(choice.value)];
-  const describe = (it: Offer) => `${it.service}: ${it.tag ? `tag ${it.tag}` : `the new image of ${it.image}`}`;
+  const describe = (it: Offer) => `${it.service}: ${it.tag ? `tag ${it.tag}` : 'the new image of its tag'}`;
+  const users = newer.data?.filter((it) => it.image === offer?.image).map((it) => it.service).join(', ');
   return (
     <Action title={`Update ${name}`} button="Update now" isReady={offer !== undefined}
       command={scrapctl('update', name, offer ? ['--service', offer.service, option('--to', offer.tag)] : '--check')}
@@ -63,6 +64,7 @@ export function Update({ name }: { name: string }) {
             {offer && (
               <SelectField label="Image" value={choice} choices={offers.map((it, at) => [`${at}`, describe(it)])} />
             )}
+            {offer && <p>This changes every service with the image <bdi>{offer.image}</bdi>: {users}.</p>}
             {!offer && services.every((it) => !it.error) && <p>The registries have no newer images.</p>}
             {services.map((it) => it.error && <p key={it.service} class="warn"><Sentence text={it.error} /></p>)}
           </>

@@ -12,7 +12,7 @@ import { Head, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
 import { Name } from '../parts/text';
 import { scrapctl } from '../text/command';
-import { capital, dayAndClock, size } from '../text/format';
+import { capital, dayAndClock, size, visible } from '../text/format';
 import { apiUrl, filesUrl, type Source, sourceIn } from './source';
 
 const POLL_MS = 300;
@@ -66,7 +66,8 @@ function PutBack(entry: EntryProps) {
     await send(new Request(withQuery(`/v1/grains/${source.grain}/upload`, query), {
       method: 'POST', body: content, headers: { 'content-type': 'application/octet-stream' },
     }));
-    return done(<><bdi>{pathOf(entry)}</bdi> is restored. The snapshot {snapshot} has the previous state.</>);
+    const path = <bdi>{visible(pathOf(entry))}</bdi>;
+    return done(<>{path} is restored. The snapshot {snapshot} has the previous state.</>);
   };
   return (
     <Action title={`Put ${file.kind === 'folder' ? 'a folder' : 'a file'} back into ${source.grain}`}
@@ -76,7 +77,7 @@ function PutBack(entry: EntryProps) {
         downtime: ['None', 'The grain is not stopped'],
         loss: ['Files of the same name', 'They are replaced, and kept only in a snapshot'],
       }}>
-      <p><code><bdi>{pathOf(entry)}</bdi></code></p>
+      <p><code><bdi>{visible(pathOf(entry))}</bdi></code></p>
       <p class="dim">The data pass through this browser. For large folders, use the command.</p>
     </Action>
   );
@@ -84,11 +85,11 @@ function PutBack(entry: EntryProps) {
 
 function EntryName(entry: EntryProps) {
   const { source, file } = entry;
-  const name = <bdi>{file.name}</bdi>;
+  const name = <bdi>{visible(file.name)}</bdi>;
   if (file.kind === 'folder') {
     return <a class="state" href={filesUrl(source, pathOf(entry))}><Icon name="folder" /><b>{name}</b></a>;
   }
-  const target = file.target && <> → <bdi>{file.target}</bdi></>;
+  const target = file.target && <> → <bdi>{visible(file.target)}</bdi></>;
   return <span class="state"><Icon name="file" tone="dim" /><span>{name}{target}</span></span>;
 }
 

@@ -2,8 +2,8 @@
 import { Action, done } from '../actions/action';
 import { api, body, named } from '../api/client';
 import type { Target } from '../api/types';
-import { nodes } from '../live/lists';
-import { useRead, useResource } from '../live/resource';
+import { nodes, targets } from '../live/lists';
+import { useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { State } from '../parts/icon';
 import { Secret, Sentence } from '../parts/text';
@@ -53,7 +53,7 @@ function RecoveryKey() {
 }
 
 export function Targets() {
-  const targets = useRead((query) => body(api.GET('/v1/targets', { params: { query } })), []);
+  const all = useResource(targets);
   const node = useResource(nodes).data?.[0]?.metadata.name;
   const verified = ({ status }: Target) => {
     const last = status.verifications?.flatMap((it) => it.at ?? []).sort().at(-1);
@@ -63,9 +63,10 @@ export function Targets() {
     <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<Verify name={name} />}>Verify…</ActionButton>
   );
   return (
-    <Objects kind="target" from={targets} buttons={verify}
+    <Objects kind="target" from={all} buttons={verify}
       example={{ restic: { repository: '/mnt/backup/scrap' }, node }}
       aside={<ActionButton needs="readRecoveryKey" dialog={<RecoveryKey />}>Recovery key…</ActionButton>}
+      remark="Write the recovery key down. Without it, no backup can be restored after all nodes are lost."
       columns={[
         { head: 'Place', class: 'wide text', cell: (it) => <bdi>{placeOf(it)}</bdi> },
         { head: 'Backups', class: 'wide num', cell: (it) => it.status.backups },

@@ -6,6 +6,7 @@ import type { GrainManifest, Schemas } from '../api/types';
 import { openDialog } from '../parts/dialog';
 import { Check } from '../parts/layout';
 import { Sentence } from '../parts/text';
+import { fieldName } from '../text/manifest';
 
 type App = Schemas['App'];
 type ApplyView = Schemas['ApplyView'];
@@ -37,7 +38,7 @@ function outcomeOf({ items }: ApplyView): Outcome {
 function Changes({ changes }: { changes: Schemas['FieldChange'][] }) {
   return changes.map(({ pointer, before, after }) => (
     <span key={pointer} class="change">
-      <bdi>{pointer.slice(1).replaceAll('/', '.')}</bdi>
+      <bdi>{fieldName(pointer)}</bdi>
       {before !== undefined && <del>− <bdi>{JSON.stringify(before)}</bdi></del>}
       {after !== undefined && <ins>+ <bdi>{JSON.stringify(after)}</bdi></ins>}
     </span>
@@ -60,15 +61,26 @@ function Preview({ preview: { items, notes }, images }: { preview: ApplyView; im
   );
 }
 
+/** Returns a note if no node has room for a new grain. There is none if the grain needs other objects of its text. */
+async function lackOfRoom(grain: GrainManifest): Promise<string[]> {
+  const { nodes } = await body(api.POST('/v1/place', { body: grain })).catch(() => ({ nodes: [] }));
+  if (nodes.length === 0 || nodes.some((it) => it.score != null)) return [];
+  const { memory, disk } = grain.spec.resources ?? {};
+  const reasons = nodes.map((it) => `${it.node}: ${it.reasons.join(', ')}`).join('; ');
+  return [`no node can run it with ${memory ?? ''} of memory and ${disk ?? 'no limit'} of disk (${reasons})`];
+}
+
 /** Asks the cluster what a text would change, and opens the dialog that applies it. Throws if the text has errors. */
 export async function review(source: Schemas['PrepareBody'], command: string, onApplied: (grain?: string) => void) {
   const { manifests, secret, notices } = await body(api.POST('/v1/apply/prepare', { body: source }));
   const services = manifests.flatMap((it) => Object.values(appOf(it)?.services ?? {}));
-  const completed = async (complete: (app: App) => Promise<App>) =>
-    services.length > 0 ? withApps(manifests, complete) : source.text;
-  const preview = await apply(await completed(withArchitecture), { dryRun: true });
+  const planned = await withApps(manifests, withArchitecture);
+  const preview = await apply(services.length > 0 ? planned : source.text, { dryRun: true });
+  const isNew = (it: GrainManifest) =>
+    preview.items.some((item) => item.action === 'created' && item.name === it.metadata.name && appOf(it));
+  const lacks = await Promise.all((planned as GrainManifest[]).filter(isNew).map(lackOfRoom));
   const run = async (report: (progress: string) => void) => {
-    const pinned = await completed((app) => pinImages(app, report));
+    const pinned = services.length > 0 ? await withApps(manifests, (app) => pinImages(app, report)) : source.text;
     if (secret) await putSecret(secret.name, secret.value);
     const applied = await apply(pinned, { checkIndex: preview.index });
     onApplied(applied.items.find((it) => it.kind === 'Grain')?.name);
@@ -76,12 +88,13 @@ export async function review(source: Schemas['PrepareBody'], command: string, on
   };
   const restarts = preview.items.some((it) => it.restart?.length);
   const images = [...new Set(services.filter((it) => !it.digest).map((it) => it.image))];
+  const notes = [...lacks.flat(), ...notices, ...(preview.notes ?? [])];
   openDialog(
     <Action title="Review the changes" button="Apply now" isReady={preview.changed} command={command} run={run}
       effects={restarts
         ? { downtime: ['A stop and a start', 'The change needs a restart'], loss: ['None', 'The files stay'] }
         : undefined}>
-      <Preview preview={{ ...preview, notes: [...notices, ...(preview.notes ?? [])] }} images={images} />
+      <Preview preview={{ ...preview, notes }} images={images} />
     </Action>,
   );
 }

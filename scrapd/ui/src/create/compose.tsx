@@ -1,16 +1,48 @@
 // The form for a compose file, with its `.env` and the other files that it reads.
-import { useSignal } from '@preact/signals';
+import { signal, useSignal } from '@preact/signals';
 import { useLocation } from 'preact-iso';
 import { useState } from 'preact/hooks';
 import { problemOf, type ShownProblem } from '../api/client';
 import { isLive } from '../live/connection';
-import { NameField, onSubmit, TextField } from '../parts/fields';
+import { policies } from '../live/lists';
+import { useResource } from '../live/resource';
+import { NameField, onSubmit, SelectField, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { scrapctl } from '../text/command';
+import { yaml } from '../text/manifest';
 import { review } from './apply';
 import { SourceText } from './editor';
+import { SIZE } from './settings';
 
-const MAIN = 'compose.yaml';
+const [MAIN, OVERRIDE] = ['compose.yaml', 'compose.override.yaml'];
+const NO_FILES = new Map([[MAIN, ''], ['.env', '']]);
+
+// The draft stays while the user visits other screens, for example to create a network.
+const [name, policy, memory, disk, draft] = [signal(''), signal(''), signal(''), signal(''), signal(NO_FILES)];
+
+/** Returns the file with the settings of the form, as the command needs it. Without settings, there is none. */
+function overrideFile(): Record<string, string> {
+  const limits = { memory: memory.value || undefined, disk: disk.value || undefined };
+  const settings = { policy: policy.value || undefined, resources: (limits.memory ?? limits.disk) && limits };
+  return settings.policy ?? settings.resources ? { [OVERRIDE]: yaml({ 'x-scrap': settings }) } : {};
+}
+
+function Settings() {
+  const names = useResource(policies).data?.map((it) => it.metadata.name) ?? [];
+  return (
+    <div class="card fields">
+      <div class="row">
+        <NameField value={name} />
+        <SelectField label="Policy" value={policy} help="Copies, failover and backups"
+          choices={[['', 'The default'], ...names]} />
+      </div>
+      <div class="row">
+        <TextField label="Memory" value={memory} pattern={SIZE} help="By default, 512MiB for each service" />
+        <TextField label="Disk" value={disk} pattern={SIZE} help="By default, 20GiB" />
+      </div>
+    </div>
+  );
+}
 
 /** Returns the part of a problem that concerns one file. The compose file gets what concerns no other. */
 function problemIn(path: string, paths: string[], problem?: ShownProblem): ShownProblem | undefined {
@@ -23,10 +55,9 @@ function problemIn(path: string, paths: string[], problem?: ShownProblem): Shown
 
 export function ComposeForm() {
   const { route } = useLocation();
-  const [name, newPath] = [useSignal(''), useSignal('')];
-  const [texts, setTexts] = useState(new Map([[MAIN, ''], ['.env', '']]));
+  const [newPath, texts] = [useSignal(''), draft.value];
   const [problem, setProblem] = useState<ShownProblem>();
-  const setText = (path: string, text: string) => setTexts(new Map(texts).set(path, text));
+  const setText = (path: string, text: string) => (draft.value = new Map(texts).set(path, text));
   const addFile = () => {
     const path = newPath.value.trim().replace(/^(\.\/)+/, '');
     if (path && !texts.has(path)) setText(path, '');
@@ -35,18 +66,27 @@ export function ComposeForm() {
   const submit = () => {
     // An empty `.env` would clear the variables of an existing grain.
     const files = Object.fromEntries([...texts].filter(([path, text]) => path !== MAIN && (text || path !== '.env')));
-    const source = { text: texts.get(MAIN) ?? '', name: name.value, files };
+    const source = { text: texts.get(MAIN) ?? '', name: name.value, files: { ...overrideFile(), ...files } };
     const command = scrapctl('apply', '-f', `${name.value}/${MAIN}`);
-    return review(source, command, (grain) => grain && route(`/ui/grains/${grain}`))
-      .then(() => undefined, problemOf).then(setProblem);
+    const applied = (grain?: string) => {
+      for (const it of [name, policy, memory, disk]) it.value = '';
+      draft.value = NO_FILES;
+      route(`/ui/grains/${grain ?? ''}`);
+    };
+    return review(source, command, applied).then(() => undefined, problemOf).then(setProblem);
   };
   return (
     <form class="stack" onSubmit={onSubmit(submit)}>
-      <div class="card fields"><NameField value={name} /></div>
+      {texts.has(OVERRIDE) ? <div class="card fields"><NameField value={name} /></div> : <Settings />}
       {[...texts].map(([path, text]) => (
         <Card key={path} title={path} aside={path === MAIN ? 'Paste it as it is' : 'Viewers cannot read it'}>
           <SourceText label={`Content of ${path}`} text={text} minRows={path === MAIN ? undefined : 4}
             problem={problemIn(path, [...texts.keys()], problem)} onInput={(typed) => setText(path, typed)} />
+        </Card>
+      ))}
+      {!texts.has(OVERRIDE) && Object.entries(overrideFile()).map(([path, text]) => (
+        <Card key={path} title={path} aside="From the fields above">
+          <SourceText label={`Content of ${path}`} text={text} minRows={2} />
         </Card>
       ))}
       <div class="card">

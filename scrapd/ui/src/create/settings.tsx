@@ -8,7 +8,7 @@ import { useResource } from '../live/resource';
 import { SelectField, TextField } from '../parts/fields';
 import { option, pairOptions, pairsIn } from '../text/command';
 
-const SIZE = '[0-9]+(\\.[0-9]{1,3})?(B|KiB|MiB|GiB|TiB)';
+export const SIZE = '[0-9]+(\\.[0-9]{1,3})?(B|KiB|MiB|GiB|TiB)';
 const FIELDS = ['name', 'policy', 'network', 'cpu', 'memory', 'disk', 'env', 'labels'] as const;
 
 export type Settings = Record<(typeof FIELDS)[number], Signal<string>>;

@@ -8,6 +8,7 @@ import { api, body } from '../api/client';
 import { may } from '../api/roles';
 import type { Grain } from '../api/types';
 import { ManifestEditor } from '../create/editor';
+import { isLive, stateWord } from '../live/connection';
 import { useRead } from '../live/resource';
 import { ActionButton, openDialog } from '../parts/dialog';
 import { Badge, Mark } from '../parts/icon';
@@ -55,7 +56,8 @@ function HeadFacts({ grain: { metadata, spec, status } }: { grain: Grain }) {
       {node && (
         <span>
           On {may('readNodes') ? <Name kind="nodes" name={node} /> : node}
-          {state === 'running' && started && ` for ${age(started)}`}{movingTo && `, moving to ${movingTo}`}
+          {isLive.value && state === 'running' && started && ` for ${age(started)}`}
+          {movingTo && `, moving to ${movingTo}`}
         </span>
       )}
       {[status.address, status.address6].map((it) => it && <span key={it}>{it}</span>)}
@@ -97,7 +99,8 @@ function Content({ grain }: { grain: Grain }) {
   const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(grain)} canEdit={may('apply')} />;
   return (
     <>
-      <Head title={name} badge={<Badge tone={GRAIN_TONES[state]}>{state}</Badge>} facts={<HeadFacts grain={grain} />}>
+      <Head title={name} badge={<Badge tone={GRAIN_TONES[state]}>{stateWord(state)}</Badge>}
+        facts={<HeadFacts grain={grain} />}>
         <Actions grain={grain} />
       </Head>
       <Notes grain={grain} />

@@ -74,11 +74,13 @@ function Places({ grain: { status } }: { grain: Grain }) {
 function Conditions({ grain: { status } }: { grain: Grain }) {
   const toneOf = (it: Schemas['Condition']) =>
     (it.severity ?? 'info') === 'info' && it.status ? 'ok' : SEVERITY_TONES[it.severity ?? 'info'];
+  const titleOf = ({ type, status: holds }: Schemas['Condition']) =>
+    holds == null ? `${type}: unknown` : holds ? type : `Not ${type.toLowerCase()}`;
   return (
     <Card title="Conditions">
       <ul class="checks">
         {status.conditions.map((it) => (
-          <Check key={it.type} tone={toneOf(it)} title={it.status === false ? `Not ${it.type.toLowerCase()}` : it.type}>
+          <Check key={it.type} tone={toneOf(it)} title={titleOf(it)}>
             <Sentence text={it.message} />{it.hint && <>. <Sentence text={it.hint} /></>}
           </Check>
         ))}
@@ -92,7 +94,7 @@ const SERVICE_TONES: Record<Schemas['ServiceActivity'], Tone> = {
   active: 'ok', changing: 'plan', inactive: 'dim', failed: 'bad',
 };
 
-function Services({ name }: { name: string }) {
+function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) {
   const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
   const restart = (service: string) => (
     <Action title={`Restart ${service} in ${name}`} button="Restart now"
@@ -106,7 +108,11 @@ function Services({ name }: { name: string }) {
       <Loaded from={read}>
         {({ services }) => (
           <Table rows={services} id={(it) => it.name} pageRows={10} empty="No service is listed." columns={[
-            { head: 'Name', class: 'text', cell: (it) => <b><bdi>{it.name}</bdi></b> },
+            {
+              head: 'Name',
+              class: 'text',
+              cell: (it) => <><b><bdi>{it.name}</bdi></b> <span class="dim">{app?.services[it.name]?.image}</span></>,
+            },
             {
               head: 'State',
               class: 'text',
@@ -143,7 +149,7 @@ export function Summary({ grain }: { grain: Grain }) {
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
-      {hasServices && may('readServices') && <Services name={name} />}
+      {hasServices && may('readServices') && <Services name={name} app={grain.spec.app} />}
       {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />}
       <div class="two">{may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} /></div>
       {notes.length > 0 && (

@@ -4,6 +4,7 @@ import { withQuery } from '../api/client';
 import { may } from '../api/roles';
 import type { Backup, Grain } from '../api/types';
 import { Calendar, Proof } from '../backups/status';
+import { stateWord } from '../live/connection';
 import { backups } from '../live/lists';
 import { useResource } from '../live/resource';
 import { State } from '../parts/icon';
@@ -17,7 +18,7 @@ const CALENDAR_DAYS = 14;
 function GrainState({ grain: { status } }: { grain: Grain }) {
   return (
     <State tone={GRAIN_TONES[status.state]}>
-      {status.state}{status.node && <span class="dim wide"> on {status.node}</span>}
+      {stateWord(status.state)}{status.node && <span class="dim wide"> on {status.node}</span>}
     </State>
   );
 }

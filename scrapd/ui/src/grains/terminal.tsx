@@ -35,7 +35,8 @@ function Screen({ target }: { target: SessionTarget }) {
 
 export function TerminalTab({ grain: { metadata: { name }, spec, status } }: { grain: Grain }) {
   const services = Object.keys(spec.app?.services ?? {});
-  const service = useSignal(services[0] ?? '');
+  // A service without a port is often one that has ended.
+  const service = useSignal(services.find((it) => spec.app?.services[it]?.ports?.length) ?? services[0] ?? '');
   const [opened, setOpened] = useState<{ key: number; target: SessionTarget }>();
   const open = (route: SessionTarget['route']) =>
     setOpened({ key: Date.now(), target: { grain: name, route, service: service.value || undefined } });

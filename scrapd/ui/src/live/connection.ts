@@ -86,3 +86,8 @@ export function watchCluster(): () => void {
     stops.forEach((stop) => stop());
   };
 }
+
+/** Returns the word for the state of a grain or a node, in the past tense while the present one is unknown. */
+export function stateWord(state: string): string {
+  return isLive.value ? state : `was ${state}`;
+}

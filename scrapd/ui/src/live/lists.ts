@@ -38,6 +38,8 @@ export const networks = new Resource((query) => body(api.GET('/v1/networks', { p
   everyMs: 30_000,
 });
 
+export const targets = new Resource((query) => body(api.GET('/v1/targets', { params: { query } })));
+
 export const templates = new Resource((query) => body(api.GET('/v1/templates', { params: { query } })), {
   needs: 'readTemplates',
   everyMs: 30_000,

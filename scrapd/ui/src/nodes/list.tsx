@@ -2,7 +2,7 @@
 import { AddNode } from '../actions/node';
 import { api, body } from '../api/client';
 import type { Node, Schemas } from '../api/types';
-import { isLive } from '../live/connection';
+import { isLive, stateWord } from '../live/connection';
 import { nodes, zoneOf } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
@@ -21,7 +21,7 @@ function NodeState({ node: { spec, status } }: { node: Node }) {
   const limit = status.draining ? 'drained' : spec.cordoned && 'cordoned';
   const battery = status.battery && (status.battery.low ? 'battery low' : 'on battery');
   const tone = status.state === 'online' && battery ? 'warn' : NODE_TONES[status.state];
-  return <State tone={tone}>{[status.state, limit, battery].filter(Boolean).join(', ')}</State>;
+  return <State tone={tone}>{[stateWord(status.state), limit, battery].filter(Boolean).join(', ')}</State>;
 }
 
 function Share({ used, total }: { used: number; total: number }) {

@@ -5,6 +5,7 @@ import type { Node } from '../api/types';
 import { ManifestEditor } from '../create/editor';
 import { Log } from '../grains/log';
 import { GrainTable } from '../grains/table';
+import { stateWord } from '../live/connection';
 import { grains, nodes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { UsageCharts } from '../parts/charts';
@@ -39,6 +40,8 @@ function Actions({ node: { metadata: { name }, spec, status } }: { node: Node })
     </>
   );
 }
+
+const FENCED = 'it does not answer, so its grains may start elsewhere. Check its power and its cable';
 
 function Summary({ node }: { node: Node }) {
   const { metadata: { name }, status } = node;
@@ -84,10 +87,10 @@ function Content({ node }: { node: Node }) {
   const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(node)} canEdit={may('manageNodes')} />;
   return (
     <>
-      <Head title={name} badge={<Badge tone={NODE_TONES[status.state]}>{status.state}</Badge>} facts={facts}>
+      <Head title={name} badge={<Badge tone={NODE_TONES[status.state]}>{stateWord(status.state)}</Badge>} facts={facts}>
         <Actions node={node} />
       </Head>
-      {[status.runtime, ...(status.network ?? [])].map((text) => text && (
+      {[status.state === 'fenced' && FENCED, status.runtime, ...(status.network ?? [])].map((text) => text && (
         <div key={text} class="note warn"><Mark tone="warn" /><div><b><Sentence text={text} /></b></div></div>
       ))}
       <Tabs base={`/ui/nodes/${name}`} label="Node" tabs={[

@@ -42,8 +42,11 @@ export function TextField({ label, help, value, rows, type, pattern, ...rest }: 
     autocapitalize: 'off' as const,
     onInput: (event: { currentTarget: { value: string } }) => (value.value = event.currentTarget.value),
   };
-  const input = (link: Link) =>
-    type ? <input {...link} {...shared} type="password" /> : <input {...link} {...shared} pattern={pattern} />;
+  // Browsers add the title to their message about a pattern.
+  const title = pattern && help;
+  const input = (link: Link) => type
+    ? <input {...link} {...shared} type="password" />
+    : <input {...link} {...shared} {...{ pattern, title }} />;
   return (
     <Field label={label} help={help}>
       {(link) => (rows ? <textarea {...link} {...shared} rows={rows} /> : input(link))}

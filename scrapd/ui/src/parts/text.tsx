@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import type { ShownProblem } from '../api/client';
 import type { Labels } from '../api/types';
 import { knownNames } from '../live/lists';
-import { capital, dayAndClock } from '../text/format';
+import { capital, dayAndClock, visible } from '../text/format';
 import { Icon, Mark } from './icon';
 
 const TIMESTAMP = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g;
@@ -49,7 +49,7 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
 /** Shows a command. Of a command with input, it shows the first line and copies all. */
 export function Command({ text }: { text: string }) {
   // A line must not break at the hyphens of an option.
-  const words = text.replace(/( <<'EOF_*')\n.*/s, '$1 …').split(/( +)/);
+  const words = visible(text).replace(/( <<'EOF_*')\n.*/s, '$1 …').split(/( +)/);
   return (
     <span class="command" data-command={text}>
       <code><bdi dir="ltr">{words.map((it) => (it.startsWith('-') ? <span>{it}</span> : it))}</bdi></code>

@@ -1,7 +1,7 @@
 // Lists, adds, tests and removes notifiers.
 import { useSignal } from '@preact/signals';
 import { Action, type Outcome } from '../actions/action';
-import { api, body, problemOf, putSecret } from '../api/client';
+import { api, ApiError, body, problemOf, putSecret } from '../api/client';
 import { may } from '../api/roles';
 import type { Schemas } from '../api/types';
 import { useRead } from '../live/resource';
@@ -43,12 +43,11 @@ async function testFromVoters(name: string, report: (progress: string) => void):
   report('Every voter sends a test message');
   const { voters, index } = await body(api.GET('/v1/cluster'));
   const results = await Promise.all(voters.map((node) => testFrom(node, name, index)));
-  const show = ({ node, error }: Schemas['NotifierTest']) => (
-    <Check key={node} tone={error ? 'bad' : 'ok'} title={`${error ? 'Failed' : 'Accepted'} from ${node}`}>
-      {error && <Sentence text={error} />}
-    </Check>
-  );
-  return { content: <ul class="checks">{results.map(show)}</ul> };
+  const errors = results.flatMap(({ node, error }) => (error ? { pointer: '', detail: `from ${node}: ${error}` } : []));
+  // As an error, the result leaves the form open for a correction.
+  if (errors.length > 0) throw new ApiError({ status: 0, detail: `not every voter can send to ${name}`, errors });
+  const show = (node: string) => <Check key={node} tone="ok" title={`Accepted from ${node}`} />;
+  return { content: <ul class="checks">{voters.map(show)}</ul> };
 }
 
 function AddNotifier({ existing }: { existing: string[] }) {

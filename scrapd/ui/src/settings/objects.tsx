@@ -27,6 +27,7 @@ interface Props<T> {
   example: object;
   buttons?: (object: T) => ComponentChildren;
   aside?: ComponentChildren;
+  remark?: string;
 }
 
 function RemoveObject({ kind, name }: { kind: keyof typeof KINDS; name: string }) {
@@ -39,7 +40,7 @@ function RemoveObject({ kind, name }: { kind: keyof typeof KINDS; name: string }
   );
 }
 
-export function Objects<T extends ObjectView>({ kind, from, columns, example, buttons, aside }: Props<T>) {
+export function Objects<T extends ObjectView>({ kind, from, columns, example, buttons, aside, remark }: Props<T>) {
   const { plural, manifestKind, needs } = KINDS[kind];
   const { path, query, route } = useLocation();
   const edited = query.new
@@ -71,6 +72,7 @@ export function Objects<T extends ObjectView>({ kind, from, columns, example, bu
             ]} />
         )}
       </Loaded>
+      {remark && !!from.data?.length && <p class="remark">{remark}</p>}
     </Card>
   );
 }

@@ -5,7 +5,7 @@ import { may } from '../api/roles';
 import { session, signOut } from '../api/session';
 import type { Schemas } from '../api/types';
 import { info } from '../live/connection';
-import { networks, policies, templates } from '../live/lists';
+import { networks, policies, templates, targets } from '../live/lists';
 import { useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
@@ -54,8 +54,10 @@ function Policies() {
     it?.copies ? `${it.copies}, ${it.mode === 'sync' ? 'synchronous' : `every ${it.every ?? ''}`}` : 'none';
   const failover = ({ spec: { failover: it } }: Policy) =>
     it?.mode === 'auto' ? `after ${it.after ?? ''}, with a loss up to ${it.maxDataLoss ?? ''}` : 'manual';
+  const names = useResource(targets).data?.map((it) => it.metadata.name) ?? [];
+  const example = { ...EXAMPLE_POLICY, backup: names.length > 0 ? { targets: names } : undefined };
   return (
-    <Objects kind="policy" from={useResource(policies)} example={EXAMPLE_POLICY} columns={[
+    <Objects kind="policy" from={useResource(policies)} example={example} columns={[
       { head: 'Copies', class: 'text', cell: copies },
       { head: 'Failover', class: 'wide', cell: failover },
       { head: 'Backups to', class: 'wide text', cell: ({ spec }) => spec.backup?.targets.join(', ') ?? 'none' },

@@ -1,9 +1,10 @@
 // The frame around every screen: navigation, the state of the connection, and the dialog.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
+import type { Node } from '../api/types';
 import { needsAttention } from '../backups/status';
 import { connection, info, isLive, watchCluster } from '../live/connection';
-import { cluster, grains } from '../live/lists';
+import { grains, nodes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { closeDialog, DialogHost, openDialog } from '../parts/dialog';
 import { Icon, Logo, Mark } from '../parts/icon';
@@ -18,7 +19,7 @@ const BELOW_GRAINS: Partial<Record<string, string>> = { new: 'New grain', files:
 function Navigation({ current }: { current: string }) {
   const allGrains = useResource(grains).data;
   const counts: Record<string, number | undefined> = {
-    grains: allGrains?.length, nodes: useResource(cluster).data?.nodes,
+    grains: allGrains?.length, nodes: useResource(nodes).data?.length,
   };
   const troubled = allGrains?.filter((it) => it.status.backups?.some(needsAttention)).length ?? 0;
   return (
@@ -36,6 +37,19 @@ function Navigation({ current }: { current: string }) {
   );
 }
 
+const WITHOUT_MAJORITY = ' Without a majority of the voters, nothing can be changed, and grains with automatic failover'
+  + ' stop. They start again when enough nodes are back.';
+
+/** Links to the dashboards of the other nodes. `scrapctl ui`, which serves plain HTTP, has tried them already. */
+function OtherNodes() {
+  const others = nodes.reading.value.data?.filter((it) => it.metadata.name !== info.value?.node) ?? [];
+  if (location.protocol !== 'https:' || others.length === 0) return null;
+  const link = ({ metadata: { name }, status }: Node) => (
+    <a key={name} class="btn small" href={`https://${status.addresses.api}/ui/`}>Open it on {name}</a>
+  );
+  return <p class="chips">{others.map(link)}</p>;
+}
+
 function Outdated() {
   const { kind, stateAt } = connection.value;
   const node = info.value ? `Node ${info.value.node}` : 'The node';
@@ -51,8 +65,9 @@ function Outdated() {
           {stateAt === undefined
             ? '. Its age is unknown'
             : ` of ${dayAndClock(stateAt)}, which is ${age(stateAt)} old`}.
-          {kind === 'no-leader' ? ' Changes need a majority of the voters.' : ' The page keeps trying.'}
+          {kind === 'no-leader' ? WITHOUT_MAJORITY : ' The page keeps trying.'}
         </p>
+        {kind === 'unreachable' && <OtherNodes />}
       </div>
     </div>
   );

@@ -83,3 +83,8 @@ export function highest<T>(items: T[], value: (item: T) => number): T | undefine
     (best, it) => (best === undefined || value(it) > value(best) ? it : best), undefined,
   );
 }
+
+/** Escapes the characters that would reorder the text around them, such as the end of a file name. */
+export function visible(text: string): string {
+  return text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (it) => `\\u${it.charCodeAt(0).toString(16)}`);
+}

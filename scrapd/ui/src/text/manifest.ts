@@ -32,6 +32,11 @@ export function yaml(value: unknown): string {
   return `${linesOf(value).join('\n')}\n`;
 }
 
+/** Returns the name that a manifest has for a JSON pointer of the API. */
+export function fieldName(pointer: string): string {
+  return pointer.split('/').slice(1).map((key, at) => (at === 1 ? RENAMED[key] ?? key : key)).join('.');
+}
+
 function renameKeys(object: object, rename: (key: string, value: unknown) => [string, unknown]): object {
   return Object.fromEntries(Object.entries(object).map(([key, value]) => rename(key, value)));
 }
