@@ -108,7 +108,7 @@ impl Pacer {
         let traffic = self.peers.traffic();
         let peer = traffic.with_peer(self.node, |peer| *peer);
         let rates = peer.link.slow_rate().into_iter().chain(traffic.lowest_rate(self.node));
-        rates.min().filter(|_| peer.acknowledges)
+        rates.min().filter(|_| peer.acknowledges && traffic.decompresses(self.node))
     }
 
     /// Records bytes that compression has saved.

@@ -7,8 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
+use scrap_decide::cluster::Cluster;
 use scrap_decide::zones::{RateScope, stream_rates};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::NodeId;
+use scrap_schema::version::DaemonVersion;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -126,6 +129,13 @@ impl Traffic {
 
     fn rates(&self, node: NodeId) -> Vec<(RateScope, scrap_schema::unit::Bytes)> {
         self.consensus.read(|cluster| stream_rates(cluster, self.consensus.node(), node))
+    }
+
+    /// Returns whether the version of a node accepts compressed frames. It can have gone back to an earlier one since
+    /// its last acknowledgement.
+    pub(super) fn decompresses(&self, node: NodeId) -> bool {
+        let version = |it: &Cluster| DaemonVersion::parse(&it.nodes.get(&node)?.facts.version);
+        self.consensus.read(version) >= Some(Feature::StreamRates.since())
     }
 
     /// Returns the lowest limit of the operator for streams from and to a node, in bytes per second.
