@@ -9,6 +9,8 @@ export const [DESKTOP, PHONE] = [{ width: 1440, height: 900 }, { width: 360, hei
 /** Markup, quotes for a shell, and right-to-left text with a character that reverses the direction. */
 export const HOSTILE = `<img src=x onerror=alert(1)> it's $(id) "שלום" \u202eabc`;
 const USAGE_ERROR = 2;
+/** A dialog repeats its dry run, so the real request can overtake one and remove its object. */
+const LATE_DRY_RUN = /status of 404 .*[?&]dryRun=true/;
 
 let browser: Browser | undefined;
 let errors: string[] = [];
@@ -64,7 +66,8 @@ export function scenario(name: string, work: () => Promise<void>, expected?: Reg
       await page.keyboard.press('Escape');
       throw error;
     }
-    assert.deepEqual(errors.filter((it) => !(it.startsWith('Failed to load resource') && expected?.test(it))), []);
+    const isExpected = (it: string) => LATE_DRY_RUN.test(it) || expected?.test(it);
+    assert.deepEqual(errors.filter((it) => !(it.startsWith('Failed to load resource') && isExpected(it))), []);
   });
 }
 
