@@ -14,10 +14,19 @@
           cluster.yml without --check first
       when: join_pending | default(false)
 
+# Comes before the services, because mail and XMPP order their certificates through it.
+- name: Create the proxy grain
+  hosts: localhost
+  gather_facts: false
+  tags: [ingress]
+  roles:
+    - role: scrap.cluster.ingress_traefik
+      when: ingress_traefik_domains | length > 0
+
 - name: Set up the services
   ansible.builtin.import_playbook: grains.yml
 
-- name: Route host names to the grains
+- name: Set up Traefik on machines
   hosts: scrap_proxies
   become: true
   tags: [ingress]

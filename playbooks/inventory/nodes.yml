@@ -23,5 +23,5 @@ scrap_ups:
 # The machines that run Prometheus.
 scrap_prometheus:
 
-# The machines that run Traefik.
+# The machines that run Traefik with static routes. The proxy grain needs none: see group_vars/all/services.yml.
 scrap_proxies:

@@ -10,5 +10,6 @@ spec:
   network: {name: grains}
   ingress:
     - {port: 80}
+    # - {port: 80, host: hello.home.example.org}     # with the proxy: see docs/ingress.md
   health:
     http: {port: 80}

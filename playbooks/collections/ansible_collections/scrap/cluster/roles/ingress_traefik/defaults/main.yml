@@ -1,5 +1,14 @@
 ---
 # meta/argument_specs.yml describes the variables. Ansible validates them also in runs with --tags that gather no facts.
+ingress_traefik_domains: []
+ingress_traefik_addresses: []
+ingress_traefik_local: []
+ingress_traefik_not_local: []
+ingress_traefik_dns_provider: ""
+ingress_traefik_dns_secrets: {}
+ingress_traefik_acme_server: ""
+ingress_traefik_acme_server_root: ""
+ingress_traefik_arguments: []
 ingress_traefik_routes: []
 ingress_traefik_program: ""
 ingress_traefik_url: ""

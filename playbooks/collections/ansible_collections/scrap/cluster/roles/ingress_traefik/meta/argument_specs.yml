@@ -2,7 +2,51 @@
 argument_specs:
   main:
     short_description: Route host names to grains with Traefik
+    description:
+      - With O(ingress_traefik_domains), the role creates the proxy grain, and O(ingress_traefik_acme_email) and the
+        variables for the grain apply. Otherwise it installs Traefik on the machine, and the other variables apply.
     options:
+      ingress_traefik_domains:
+        description: The domains of your names, for the proxy grain.
+        type: list
+        elements: str
+        default: []
+      ingress_traefik_addresses:
+        description: The IPv4 and IPv6 address of the grain. By default the lowest free ones.
+        type: list
+        elements: str
+        default: []
+      ingress_traefik_local:
+        description: For the grain, further networks that get an answer for names without `public`.
+        type: list
+        elements: str
+        default: []
+      ingress_traefik_not_local:
+        description: For the grain, addresses that do not count as local, such as a tunnel from the internet.
+        type: list
+        elements: str
+        default: []
+      ingress_traefik_dns_provider:
+        description: For the grain, the code of a DNS provider of Traefik, for wildcard certificates by DNS-01.
+        type: str
+        default: ""
+      ingress_traefik_dns_secrets:
+        description: The variables of this provider, each with the name of a secret of the cluster.
+        type: dict
+        default: {}
+      ingress_traefik_acme_server:
+        description: For the grain, the URL of the directory of an ACME server. By default that of Let's Encrypt.
+        type: str
+        default: ""
+      ingress_traefik_acme_server_root:
+        description: The name of a secret with the root certificate that this server uses for HTTPS.
+        type: str
+        default: ""
+      ingress_traefik_arguments:
+        description: For the grain, further arguments of `scrapctl proxy create`, such as `--network=grains`.
+        type: list
+        elements: str
+        default: []
       ingress_traefik_routes:
         description: The host names and their grains.
         type: list
@@ -42,7 +86,7 @@ argument_specs:
         type: str
         default: ""
       ingress_traefik_acme_email:
-        description: Enables HTTPS with certificates from Let's Encrypt, for the account with this address.
+        description: The contact address for Let's Encrypt. On a machine, it also enables HTTPS.
         type: str
         default: ""
       ingress_traefik_http_port:
