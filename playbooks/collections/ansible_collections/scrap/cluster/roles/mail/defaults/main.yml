@@ -12,3 +12,4 @@ mail_relay_authority: ""
 mail_postfix_settings: {}
 mail_certificate: ""
 mail_private_key: ""
+mail_acme: {}

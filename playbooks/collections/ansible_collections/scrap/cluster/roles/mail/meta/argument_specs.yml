@@ -76,3 +76,33 @@ argument_specs:
         type: str
         default: ""
         no_log: true
+      mail_acme:
+        description:
+          - Gets the certificate for O(mail_hostname) from an ACME server, whose terms it accepts, and renews it.
+          - The playbook needs this variable also on C(localhost), to add a route or the secrets to the grain.
+        type: dict
+        default: {}
+        options:
+          email:
+            description: Contact address for the authority. Required.
+            type: str
+          dns_provider:
+            description: Code of a DNS provider of lego, for DNS-01. By default, HTTP-01 passes through the proxy.
+            type: str
+          dns_secrets:
+            description: The variables of the provider, each with the name of a secret of the cluster.
+            type: dict
+          dns_resolvers:
+            description: Public name servers for DNS-01. By default V(9.9.9.9:53) and V(1.1.1.1:53).
+            type: list
+            elements: str
+          server:
+            description: URL of the directory of the ACME server. By default that of Let's Encrypt.
+            type: str
+          server_root:
+            description: Name of a secret with the root certificate that this server uses for HTTPS.
+            type: str
+          options:
+            description: Further global options of lego.
+            type: list
+            elements: str

@@ -33,6 +33,16 @@
 - name: Configure Postfix
   ansible.builtin.import_tasks: postfix.yml
 
+- name: Get a certificate from an ACME server
+  ansible.builtin.import_role:
+    name: scrap.cluster.service
+    tasks_from: acme
+  vars:
+    service_acme_name: "{{ mail_hostname }}"
+    service_acme_services: [dovecot, postfix]
+    service_group: "0"
+  when: mail_acme | length > 0
+
 - name: Show the DNS records and how to connect
   ansible.builtin.debug:
     msg: >-

@@ -61,4 +61,4 @@
   vars:
     service_name: dovecot
     service_port: 993
-    service_files: ["{{ mail_etc }}/dovecot/dovecot.conf", "{{ service_certificate_file }}"]
+    service_files: "{{ [mail_etc ~ '/dovecot/dovecot.conf'] + service_certificate_files }}"

@@ -32,4 +32,4 @@
     service_port: 25
     service_files: >-
       {{ [mail_etc ~ '/postfix/'] | product(mail_postfix_files + ['relay_login', 'relay_authority.pem']) | map('join')
-      | list + [service_certificate_file] }}
+      | list + service_certificate_files }}

@@ -1,3 +1,4 @@
 ---
 service_debconf: []
 service_run_scripts: {}
+service_acme: {}

@@ -1,4 +1,11 @@
 ---
+# Without its settings, scrap-certificate does nothing.
+- name: Turn the renewal of the certificate off
+  ansible.builtin.file:
+    path: "{{ service_acme_file }}"
+    state: absent
+  when: not service_acme
+
 - name: Install the certificate
   ansible.builtin.command:
     argv: >-
@@ -6,6 +13,8 @@
       service_directory, service_group] + service_names | unique }}
     stdin: "{{ service_private_key }}\n{{ service_certificate }}"
     expand_argument_vars: false
+    # With ACME, the present certificate stays until an order succeeds.
+    creates: "{{ service_certificate_file if service_acme else omit }}"
   register: service_certificate_result
   check_mode: false
   changed_when: "'changed:' in service_certificate_result.stdout | default('')"

@@ -9,6 +9,24 @@
       'server': scrap_server | default(''), 'context': scrap_context | default('')}
       | dict2items | selectattr('value') | items2dict }}
 
+- name: Add the route or the secrets for ACME to the manifest
+  ansible.builtin.set_fact:
+    service_manifest: >-
+      {{ service_manifest | combine({'spec': service_additions | dict2items | selectattr('value') | items2dict},
+      recursive=true, list_merge='append_rp') }}
+  vars:
+    service_order: "{{ lookup('ansible.builtin.vars', service_role ~ '_acme', default={}) }}"
+    service_host: >-
+      {{ xmpp_domain if service_role == 'xmpp' else mail_hostname | default('mail.' ~ mail_domains[0]) }}
+    service_additions:
+      ingress: >-
+        {{ [] if service_order.dns_provider | default('')
+        else [{'port': service_acme_port, 'host': service_host, 'public': true, 'scheme': 'acme'}] }}
+      secrets: >-
+        {{ ((service_order.dns_secrets | default({})).values() | list + [service_order.server_root | default('')])
+        | select | unique | list }}
+  when: service_role in ['mail', 'xmpp'] and service_order | length > 0
+
 - name: Create the grain for {{ service_role }}
   module_defaults:
     scrap.cluster.info: "{{ service_client }}"

@@ -14,5 +14,5 @@
     name: scrap.cluster.bootstrap
     tasks_from: install
   vars:
-    bootstrap_packages: "{{ service_packages }}"
+    bootstrap_packages: "{{ service_packages + service_acme_packages }}"
     bootstrap_debconf: "{{ service_debconf }}"

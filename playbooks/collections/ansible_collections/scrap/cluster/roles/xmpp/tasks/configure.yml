@@ -33,7 +33,17 @@
   vars:
     service_name: prosody
     service_port: 5222
-    service_files: ["{{ xmpp_config }}", "{{ service_certificate_file }}"]
+    service_files: "{{ [xmpp_config] + service_certificate_files }}"
+
+- name: Get a certificate from an ACME server
+  ansible.builtin.import_role:
+    name: scrap.cluster.service
+    tasks_from: acme
+  vars:
+    service_acme_name: "{{ xmpp_domain }}"
+    service_acme_services: [prosody]
+    service_group: prosody
+  when: xmpp_acme | length > 0
 
 - name: Show how to connect
   ansible.builtin.debug:

@@ -15,6 +15,7 @@
   vars:
     # Every task gives the right result after an interrupted attempt.
     scrap_repeat: true
+    service_acme: "{{ xmpp_acme }}"
   block:
     - name: Inspect the system
       ansible.builtin.import_role:
