@@ -118,6 +118,27 @@ groups:
         annotations:
           summary: Disk {{ $labels.disk }} of target {{ $labels.target }} can be unplugged.
 
+      - alert: ScrapRouteDown
+        expr: max by (host, grain) (scrap_route_up) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Grain {{ $labels.grain }} does not answer as {{ $labels.host }}. Run `scrapctl routes`.
+
+      - alert: ScrapCertificateMissing
+        expr: max by (host, grain) (scrap_route_certificate_expiry_timestamp_seconds) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The proxy has no certificate for {{ $labels.host }}. Run `scrapctl logs proxy`.
+
+      - alert: ScrapCertificateExpiring
+        expr: (max by (host, grain) (scrap_route_certificate_expiry_timestamp_seconds) > 0) - time() < 10 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate for {{ $labels.host }} ends within ten days, or has ended. Run `scrapctl routes`.
+
       - alert: ScrapTargetDown
         expr: up{job=~"scrap|node"} == 0
         for: 5m
