@@ -71,7 +71,7 @@ prepare_files() {
     printf '\0'
   )
   local cache
-  packages+=(unattended-upgrades)
+  packages+=(unattended-upgrades lego procps)
   cache=$CACHE/$(echo "${packages[*]} ${TOOLS[*]}" | cat - "$template" | sha256sum | cut -c 1-16)
   [ -d "$cache" ] || fill_cache "$template" "$cache" python3 "${packages[@]}"
   ln -s "$cache/tools" "$cache/repository" "$WORK"
@@ -107,7 +107,11 @@ start_lab() {
   # On zfs-fuse, root in a container cannot change owners, which most of the packages do.
   lab up --datasets dir --runtime lxc --timing swift
   ln -s "$WORK"/archive/* "$LAB_HOME/$NAME/internet"
-  serve dns tools/usr/sbin/dnsmasq --keep-in-foreground --conf-file="$PARTS/dnsmasq.conf"
+  if [ "$INGRESS" = yes ]; then
+    start_ingress
+  else
+    serve dns tools/usr/sbin/dnsmasq --keep-in-foreground --conf-file="$PARTS/dnsmasq.conf"
+  fi
   LIMIT=600 ctl template import debian template.tar
   rm "$WORK/template.tar"
   ctl apply -f "$PARTS/cluster.yaml"
