@@ -15,6 +15,9 @@ async fn non_voter_cannot_claim_leadership() {
     let leader = lab.leader().await;
     lab.start(4).await;
     lab.nodes[&leader].consensus.set_members(ids([1, 2, 3]), lab.peer_addresses()).await.unwrap();
+    // A node that has not received the list of voters accepts every sender.
+    let known = change(&lab.nodes[&lab.leader().await].consensus, put_policy("gold", 2)).await;
+    lab.agree_at(known.index).await;
     // The voters can elect another leader at any time, but they never reach this term.
     let claimed_term = 1_000_000;
     let mut claimant = lab.nodes[&NodeId(4)].consensus.inner.peers.clone();
