@@ -65,6 +65,8 @@ features! {
         Availability: "downtime budgets and the records of outages",
         Objects: "the kinds of objects that were added after 0.1.5",
         Notifiers: "notifications",
+        Routes: "host names and the proxy",
+        LinkOptions: "`keepMac` and `discovery`",
     }
 }
 

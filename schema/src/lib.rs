@@ -25,6 +25,7 @@ pub mod manifest;
 pub mod node;
 pub mod operation;
 pub mod problem;
+pub mod route;
 pub mod snapshot;
 pub mod spec;
 pub mod strict;

@@ -326,6 +326,9 @@ pub struct GrainReport {
     /// For a running grain with a network: the packets that its `egress` has dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub egress_drops: Option<EgressDrops>,
+    /// For the owner of the proxy: the last check of each name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: BTreeMap<crate::spec::HostName, crate::route::RouteCheck>,
     /// For the owner and the synchronous copy of a grain with synchronous replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncReport>,

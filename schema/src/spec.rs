@@ -20,9 +20,11 @@ pub mod app;
 mod backup;
 mod check;
 mod env;
+mod firewall;
 mod health;
 pub mod needs;
 mod network;
+mod route;
 mod sync;
 mod target;
 mod template;
@@ -31,10 +33,11 @@ mod updates;
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
 pub use check::{validate_labels, validate_program};
+pub use firewall::{Egress, Ingress, Peers, Ports, Protocol};
 pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, ServiceCheck, TcpCheck};
-pub use network::{
-    Cidr, Egress, GrainNetwork, Ingress, InvalidAddress, NetworkSpec, Peers, Ports, Protocol,
-    Range, number,
+pub use network::{Cidr, Discovery, GrainNetwork, InvalidAddress, NetworkSpec, Range, number};
+pub use route::{
+    Acme, DnsChallenge, GRAIN_DOMAIN, HostName, PROXY_SERVICE, ProxySpec, RETRY_AFTER, Scheme,
 };
 pub use sync::{ReplicationMode, WithoutCopy};
 pub use target::{
@@ -95,13 +98,16 @@ pub struct GrainSpec {
     /// The grain reaches only the machines in this network through it. Everything else goes through `network`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_network: Option<GrainNetwork>,
-    /// Connections that other machines and grains can open to this grain. All other connections are blocked.
+    /// Connections that other machines and grains can open to this grain, and its names. All others are blocked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ingress: Vec<Ingress>,
     /// Connections that the grain can open. All other connections are blocked.
     /// By default the grain can reach the internet and the name servers of its node, but no other private addresses.
     #[serde(default = "Egress::default_rules", skip_serializing_if = "has_default_egress")]
     pub egress: Vec<Egress>,
+    /// Makes this grain the proxy of the cluster, which serves the `host` names of all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<ProxySpec>,
     /// How the owner checks whether the grain is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
@@ -120,6 +126,10 @@ pub struct GrainSpec {
     /// Whether the grain should run.
     #[serde(default = "default_running")]
     pub running: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 fn default_policy() -> Name {
@@ -276,13 +286,8 @@ pub struct Stop {
     pub timeout: Span,
     /// Position in the sequence of stops after a power failure and at the shutdown of a node. The default is 0.
     /// Grains with a lower number stop first. After a power failure, they start last.
-    #[serde(skip_serializing_if = "is_default_order")]
+    #[serde(skip_serializing_if = "is_default")]
     pub order: i32,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
-fn is_default_order(order: &i32) -> bool {
-    *order == 0
 }
 
 impl Stop {

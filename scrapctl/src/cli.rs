@@ -12,6 +12,7 @@ mod notify;
 mod object;
 mod operation;
 mod orphan;
+mod proxy;
 mod systems;
 mod ui;
 
@@ -34,6 +35,7 @@ pub(crate) use notify::*;
 pub(crate) use object::*;
 pub(crate) use operation::*;
 pub(crate) use orphan::*;
+pub(crate) use proxy::*;
 pub(crate) use systems::*;
 pub(crate) use ui::*;
 
@@ -291,6 +293,11 @@ pub(crate) enum ScrapctlCommand {
     /// Manage networks, the address ranges of grains
     #[command(subcommand)]
     Network(ObjectCommand<kind::Networks>),
+    /// Create the proxy, which gives grains host names and HTTPS
+    #[command(subcommand)]
+    Proxy(ProxyCommand),
+    /// List the host names of grains, with their certificates and last answers
+    Routes(ListArgs),
     /// Manage secrets, such as passwords and keys for grains
     #[command(subcommand)]
     Secret(SecretCommand),

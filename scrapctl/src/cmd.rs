@@ -32,6 +32,7 @@ pub(crate) mod object;
 pub(crate) mod operation;
 pub(crate) mod orphan;
 mod power;
+mod proxy;
 pub(crate) mod removal;
 pub(crate) mod rename;
 pub(crate) mod secret;
@@ -217,6 +218,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Compose(ComposeCommand::Check(args)) => compose::check(ctx, &args.files),
         ScrapctlCommand::Image(command) => image::run(ctx, command).await,
         ScrapctlCommand::Network(command) => kinds::run(ctx, command).await,
+        ScrapctlCommand::Proxy(command) => proxy::run(ctx, command).await,
+        ScrapctlCommand::Routes(list) => proxy::routes(ctx, &list).await,
         ScrapctlCommand::Secret(command) => secret::run(ctx, command).await,
         ScrapctlCommand::Token(command) => token::run(ctx, command).await,
         ScrapctlCommand::Op(command) => operation::run(ctx, command).await,

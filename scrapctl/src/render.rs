@@ -20,6 +20,7 @@ pub(crate) mod place;
 pub(crate) mod plan;
 pub(crate) mod policies;
 pub(crate) mod quorum;
+pub(crate) mod routes;
 pub(crate) mod secrets;
 pub(crate) mod services;
 pub(crate) mod snapshots;

@@ -51,6 +51,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::backup;
+use crate::grains::{names, proxy};
 use crate::local::agent_state::handle::Handle;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::scan_datasets;
@@ -109,16 +110,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     let mut listing = None::<tokio::task::JoinHandle<()>>;
     let mut measurement = None::<tokio::task::JoinHandle<()>>;
     let mut sent_deadline = guard::GuardDeadline::default();
-    tasks.spawn(guard::supervise_guard(local.clone(), shutdown.clone()));
-    tasks.spawn(grain_network::maintain_network(local.clone(), shutdown.clone()));
-    tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
-    tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
-    tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
-    tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
-    tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
-    copy_preparation::start(&local, &tasks, &shutdown);
-    crate::grains::apps::start(&local, &tasks, &shutdown);
-    tasks.spawn(backup::run(local.clone(), shutdown.clone()));
+    start_loops(&local, scrub_every, &tasks, &shutdown);
     while !shutdown.is_cancelled() {
         let now = clock::now();
         // In its own task, because a keeper that answers slowly must not delay the new deadlines of the other grains.
@@ -170,6 +162,26 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         warn!("some actions did not end in time; the next start of the daemon repeats them");
     }
     starts.is_empty()
+}
+
+fn start_loops(
+    local: &Arc<LocalNode>,
+    scrub_every: Span,
+    tasks: &TaskTracker,
+    shutdown: &CancellationToken,
+) {
+    tasks.spawn(guard::supervise_guard(local.clone(), shutdown.clone()));
+    tasks.spawn(grain_network::maintain_network(local.clone(), shutdown.clone()));
+    tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
+    tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
+    tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
+    tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
+    tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
+    copy_preparation::start(local, tasks, shutdown);
+    crate::grains::apps::start(local, tasks, shutdown);
+    tasks.spawn(names::update_regularly(local.clone(), shutdown.clone()));
+    tasks.spawn(proxy::maintain(local.clone(), shutdown.clone()));
+    tasks.spawn(backup::run(local.clone(), shutdown.clone()));
 }
 
 fn time_between_listings(local: &LocalNode, now: BootTime) -> Span {

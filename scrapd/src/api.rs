@@ -38,6 +38,7 @@ mod openapi;
 mod operations;
 mod orphans;
 mod policies;
+mod routes;
 mod secrets;
 pub(crate) mod server;
 mod snapshots;
@@ -150,6 +151,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(GRAIN_VIEWER, routes!(usage::of_grain))
         .add(VIEWER, routes!(usage::of_node))
         .add(VIEWER, routes!(cluster::hash))
+        .add(RequiredRole::All(Role::Integration), routes!(routes::traefik))
         .add(RequiredRole::Some(Role::Integration), routes!(openapi_document))
         .add(HANDLE, routes!(grains::logs::logs))
         .add(HANDLE, routes!(grains::exec::exec))
@@ -200,6 +202,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Grain(Role::Integration), routes!(grains::get))
         .add(RequiredRole::Some(Role::Integration), routes!(availability::list))
         .add(RequiredRole::Grain(Role::Integration), routes!(availability::get))
+        .add(RequiredRole::Some(Role::Integration), routes!(routes::list))
         .add(GRAIN_OPERATOR, routes!(grains::put, grains::patch, grains::delete))
         .add(GRAIN_OPERATOR, routes!(names::rename_grain))
         .add(OPERATOR, routes!(grains::undelete))

@@ -1,10 +1,12 @@
-//! Works with the data of grains on this node: their streams, templates, snapshots, orphans and logs.
+//! Works with the data of grains on this node: their streams, templates, snapshots, orphans, logs and names.
 //!
-//! **Invariant:** `plan_node` or a request of a user has asked for everything that these modules change.
+//! **Invariant:** `scrap-decide` or a request of a user has asked for everything that these modules change.
 
 pub(crate) mod apps;
 pub(crate) mod grain_log;
+pub(crate) mod names;
 pub mod orphans;
+pub(crate) mod proxy;
 pub mod snapshots;
 pub mod templates;
 pub mod transfer;

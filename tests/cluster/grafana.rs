@@ -139,6 +139,8 @@ fn series_of_panels() -> anyhow::Result<BTreeSet<(String, Series)>> {
 #[tokio::test]
 async fn daemons_export_the_series_of_every_panel() -> anyhow::Result<()> {
     let mut missing = series_of_panels()?;
+    // These need a proxy, so `platform::ingress` checks them.
+    missing.retain(|(_, series)| !series.metric.starts_with("scrap_route_"));
     let folder = tempfile::tempdir()?;
     let (cluster, _book, _repository) = backups::start(2, folder.path(), "keep-last: 1").await?;
     let settings = "  backup: {targets: [disk], every: 365d}\n  availability: {downtime: 1h}\n";

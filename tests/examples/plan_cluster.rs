@@ -247,6 +247,7 @@ fn spec(id: u64) -> GrainSpec {
         network: None,
         second_network: None,
         ingress: Vec::new(),
+        proxy: None,
         egress: Egress::default_rules(),
         health: None,
         policy: Policy::standard_name(),
@@ -297,6 +298,7 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        routes: Default::default(),
         sync: None,
         migration,
     }

@@ -57,6 +57,14 @@ impl Project {
             merge(&mut document, &json!({"spec": {"ingress": ingress(&open)}}));
         }
         merge(&mut document, &json!({"spec": self.extension}));
+        if !self.routes.is_empty() && !document["spec"]["network"].is_null() {
+            let mut rules = document["spec"]["ingress"].as_array().cloned().unwrap_or_default();
+            let routes = self.routes.iter().map(|it| json!(it));
+            let new: Vec<_> =
+                routes.filter(|it| rules.iter().all(|rule| rule["host"] != it["host"])).collect();
+            rules.extend(new);
+            merge(&mut document, &json!({"spec": {"ingress": rules}}));
+        }
         document
     }
 }

@@ -9,8 +9,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::Name;
-use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::spec::{Ingress, Protocol};
 use serde_json::{Map, Value};
 
 mod dotenv;
@@ -24,6 +24,7 @@ mod private;
 mod process;
 mod project;
 mod remarks;
+mod routes;
 mod service;
 mod text;
 mod values;
@@ -66,8 +67,10 @@ pub struct Project {
     pub name: Name,
     /// The services.
     pub app: App,
-    /// The ports of the grain that get no rule in `ingress`, because the project binds them to a loopback address.
+    /// The ports of the grain that get no rule in `ingress`, because only the proxy or the grain itself uses them.
     pub local_ports: BTreeSet<(u16, Protocol)>,
+    /// The host names of the services.
+    pub routes: Vec<Ingress>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
     /// The top-level block `x-scrap`.
@@ -111,11 +114,11 @@ pub fn translate(
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let State { app, local_ports, private, errors, notices, missing, .. } = reader.state;
+    let State { app, local_ports, routes, private, errors, notices, missing, .. } = reader.state;
     match translated {
         Some((name, extension)) if errors.is_empty() => {
             let (notices, missing) = (notices.finish(), missing.finish());
-            Ok(Project { name, app, local_ports, private, extension, notices, missing })
+            Ok(Project { name, app, local_ports, routes, private, extension, notices, missing })
         }
         _ => Err(errors.finish()),
     }
@@ -149,6 +152,7 @@ struct State {
     /// The networks that services use.
     networks: BTreeSet<String>,
     ports: Vec<ports::Request>,
+    routes: Vec<Ingress>,
     local_ports: BTreeSet<(u16, Protocol)>,
     errors: remarks::Remarks,
     notices: remarks::Remarks,

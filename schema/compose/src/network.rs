@@ -88,7 +88,7 @@ impl Reader<'_> {
             return other.map(|(name, _)| format!("service:{name}"));
         }
         if mode == "host" {
-            let message = "the host network is that of the grain, where no broadcasts arrive";
+            let message = "the host network is that of the grain, where broadcasts arrive only with `discovery` in its `network`";
             self.note(at, message, "open its ports with `ingress` in `x-scrap`");
             return Some("grain".to_owned());
         }

@@ -63,6 +63,7 @@ impl Reader<'_> {
             self.relations(root, node, &services);
         }
         self.publish_ports();
+        self.routes(&services);
         for (name, node) in &services {
             self.state.service = (*name).to_owned();
             self.restart(node);
@@ -74,8 +75,24 @@ impl Reader<'_> {
         self.validate(root, &services);
         let lost = "what a service writes outside of its volumes is lost at a move or an update";
         self.note(&Node::at(&root.source, 0), lost, "");
+        self.check_discovery(root);
         let extension = self.entries(root, "x-scrap").into_iter();
         extension.map(|(key, node)| (key.to_owned(), json(node))).collect()
+    }
+
+    fn check_discovery(&mut self, root: &Node) {
+        let mut networks = ["network", "secondNetwork"].into_iter();
+        let found = networks.find_map(|key| root.get("x-scrap")?.get(key)?.get("discovery"));
+        let mut services = self.state.app.services.values();
+        if let Some(at) =
+            found.filter(|_| !services.any(|it| it.network.mode.as_deref() == Some("grain")))
+        {
+            self.note(
+                at,
+                "`discovery` reaches no service",
+                "add `network_mode: host` to the service that needs it",
+            );
+        }
     }
 
     fn active_services<'n>(&mut self, root: &'n Node) -> Services<'n> {
@@ -224,7 +241,7 @@ impl Reader<'_> {
 }
 
 /// Converts a node. A scalar without quotes gets its type after its variables were replaced.
-fn json(node: &Node) -> Json {
+pub(crate) fn json(node: &Node) -> Json {
     match &node.value {
         Value::Null => Json::Null,
         Value::Scalar(text) => match serde_json::from_str(&text.plain()) {

@@ -56,12 +56,15 @@ impl Reader<'_> {
         if self.is_on(node, "use_api_socket") {
             self.refuse_keys(node, "use_api_socket", NO_DOCKER, RUN_DOCKER);
         }
-        self.unused(node, "", "labels");
         if let Some((_, at)) =
-            self.entries(node, "labels").iter().find(|it| it.0.starts_with("traefik."))
+            self.entries(node, "labels").iter().find(|it| !it.0.starts_with("traefik."))
         {
-            let hint = "publish the port of the service, and route to the address of the grain";
-            self.note(at, "Traefik cannot read the labels", hint);
+            self.note_item(
+                node.get("labels").unwrap_or(at),
+                "these keys have no effect",
+                "labels",
+                "",
+            );
         }
         self.platform(node);
         let network = self.network(root, node, services);

@@ -109,6 +109,9 @@ pub struct GrainStatus {
     /// Packets that its `egress` has dropped. Absent unless it runs with a network on a node that counts them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub egress_drops: Option<EgressDrops>,
+    /// Its names at the proxy.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub routes: Vec<crate::route::RouteView>,
     /// Why the leader has postponed an action for this grain.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub waiting: Option<WaitingView>,

@@ -80,6 +80,10 @@ code_list! {
             SyncSuspended: "A grain answers without a synchronous copy." => "scrapctl info {}",
             DowntimeBudgetLow: "A grain has used 80 % of its downtime budget in this month." => "scrapctl availability {}",
             DowntimeBudgetExceeded: "A grain was down for longer than its budget in this month." => "scrapctl availability {}",
+            CertificateMissing: "Names have no certificate." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
+            CertificateExpiring: "Certificates end within ten days, or have ended." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
+            ProxyStopped: "Grains have names, but the proxy is stopped." => "scrapctl start {}",
+            RouteFailing: "A grain runs, but does not answer through the proxy." => "compare `port` and `scheme` of its name with the service: scrapctl info {}",
             DataInOneZone: "All data of grains are in one zone, although another zone has a node for data." => "scrapctl info {}",
             RecoveryIncomplete: "A recovery has not created all grains." => "repeat `scrapd recover --from`",
             RecoveryDuplicate: "The original of this cluster still ran when it was recovered.",
@@ -100,6 +104,7 @@ code_list! {
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",
             NoOtherNodeCanRun: "The other nodes can only store the copies of grains." => "scrapctl info {}",
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
+            NoProxy: "Grains have names, but the cluster has no proxy." => "scrapctl proxy create --domain DOMAIN",
             NotifierFailing: "A notifier cannot deliver its messages." => "scrapctl notify test {}",
             NoPing: "No notifier can report that all nodes are off." => "scrapctl notify add alive ping URL",
         }

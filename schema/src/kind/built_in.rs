@@ -22,9 +22,12 @@ impl Kind for Grains {
         if spec.app.is_some() && spec.template.name().is_none() {
             spec.template = Template::Oci;
             spec.health.get_or_insert_with(app::default_health);
-            let secret = spec.app.as_ref().and_then(|app| app.secret.clone());
-            let secret = secret.filter(|secret| !spec.secrets.contains(secret));
-            spec.secrets.extend(secret);
+            let of_proxy = spec.proxy.iter().flat_map(|proxy| proxy.secrets());
+            for secret in spec.app.iter().flat_map(|app| &app.secret).chain(of_proxy) {
+                if !spec.secrets.contains(secret) {
+                    spec.secrets.push(secret.clone());
+                }
+            }
         }
     }
 

@@ -191,7 +191,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "grain.spec.replicas",
         expect![[r#"
             `grain.spec` has no key `replicas`
-              hint: use one of `app`, `backup`, `command`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`"#]],
+              hint: use one of `app`, `backup`, `command`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `proxy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`"#]],
     );
     check_explain(
         "grain.spec.running.always",

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Check, Cidr, Health, Protocol, ServiceCheck};
+use super::{Check, Cidr, Health, Protocol, ServiceCheck, is_default};
 use crate::id::Name;
 use crate::unit::{Bytes, MilliCpu, Span};
 
@@ -127,10 +127,6 @@ pub struct Service {
     /// Its limits and permissions, and how it is stopped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub process: ServiceProcess,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// A volume or a file in a service.

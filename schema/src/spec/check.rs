@@ -17,6 +17,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 mod backup;
 mod health;
 mod network;
+mod route;
 mod sync;
 
 const LABELS_MAX: usize = 64;
@@ -65,6 +66,7 @@ impl Validate for GrainSpec {
             faults.push(FieldError::new("/resources/ids", detail).with_hint(hint));
         }
         faults.extend(self.addresses());
+        faults.extend(self.routes());
         if let Some(health) = &self.health {
             faults.extend(prefix_pointers("/health", health.validate()));
             faults.extend(self.services());

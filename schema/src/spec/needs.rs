@@ -11,11 +11,11 @@ use super::app::{
     ServiceNetwork, ServiceProcess,
 };
 use super::{
-    BackupPolicy, Check, Egress, ExecCheck, Failover, GrainBackup, GrainNetwork, GrainSpec, Health,
-    HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec, Placement, Policy, PreSnapshot,
-    RemovableDisk, RemovableTarget, Replicate, Resources, ResticTarget, ServiceCheck,
-    SnapshotRetention, SshLogin, Stop, TargetCredentials, TargetSpec, TcpCheck, UpdateWindow,
-    ZfsTarget,
+    Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup,
+    GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec,
+    Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
+    Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
+    TargetSpec, TcpCheck, UpdateWindow, ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::availability::Availability;
@@ -62,7 +62,7 @@ macro_rules! needs {
 
 needs! {
     GrainSpec { template, command, env, secrets, policy, running }
-        uses(app, resources, network, second_network, ingress, egress, health, backup, placement, stop)
+        uses(app, resources, network, second_network, ingress, egress, proxy, health, backup, placement, stop)
         => { SecondNetwork if second_network.is_some() };
     App { secret, pull_secret, architecture, subnet } uses(services, other_architectures) => { Apps if true };
     OtherArchitectures { allow } uses(after);
@@ -78,8 +78,13 @@ needs! {
         stop_timeout
     };
     Resources { cpu, memory, disk, pids, ids, reserve, record_size } => { MoreUserIds if ids.is_some() };
-    GrainNetwork { name, address, address6 };
-    Ingress { port, ports, protocol, from };
+    GrainNetwork { name, address, address6, keep_mac, discovery }
+        => { LinkOptions if keep_mac.is_some() || !discovery.is_empty() };
+    Ingress { port, ports, protocol, from, host, public, scheme, tls, auth, auth_path, proxy_protocol }
+        => { Routes if host.is_some() };
+    ProxySpec { domains, certificates, local, not_local } uses(acme) => { Routes if true };
+    Acme { email, server, server_root, retry_after } uses(dns);
+    DnsChallenge { provider, secrets, resolvers };
     Egress { port, ports, protocol, to };
     Placement { require, prefer, apart_from };
     Stop { timeout, order } => { StopOrder if *order != 0 };
@@ -119,7 +124,7 @@ needs! {
     NodeSpec { cordoned } uses(fence, streams);
     StreamRates { max_rate, max_zone_rate } => { StreamRates if true };
     FenceSpec { program, protocol, timeout };
-    NetworkSpec { v4, v6, exclude };
+    NetworkSpec { v4, v6, exclude, keep_mac } => { LinkOptions if *keep_mac };
     Grant { role, grains, until } uses(node);
     Invited { role, name, worker };
 }

@@ -1,5 +1,6 @@
-//! Networks for grains: their address pools, the addresses of a grain, and its firewall rules.
+//! Networks for grains: their address pools, and the addresses of a grain.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
@@ -8,6 +9,7 @@ use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use serde::{Deserialize, Deserializer, Serialize, de};
 use thiserror::Error;
 
+use super::is_default;
 use crate::text::as_text;
 
 /// Error for a text that cannot be parsed as addresses or ports.
@@ -22,7 +24,11 @@ pub struct InvalidAddress {
     pub reason: String,
 }
 
-fn bad_address(text: &str, what: &'static str, reason: impl Into<String>) -> InvalidAddress {
+pub(super) fn bad_address(
+    text: &str,
+    what: &'static str,
+    reason: impl Into<String>,
+) -> InvalidAddress {
     let text = text.chars().take(60).flat_map(char::escape_debug).collect();
     InvalidAddress { text, what, reason: reason.into() }
 }
@@ -71,6 +77,32 @@ impl Cidr {
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address)
+    }
+
+    /// Returns the blocks that remain without the addresses of another one.
+    #[must_use]
+    pub fn without(self, other: Self) -> Vec<Self> {
+        if other.0.contains(&self.0) {
+            return Vec::new();
+        }
+        match self.0.subnets(self.prefix().saturating_add(1)) {
+            Ok(halves) if self.0.contains(&other.0) => {
+                halves.flat_map(|half| Self(half).without(other)).collect()
+            }
+            Ok(_) | Err(_) => vec![self],
+        }
+    }
+
+    /// Returns the block with this prefix length around an address, unless the length is too large.
+    #[must_use]
+    pub fn around(address: IpAddr, prefix: u8) -> Option<Self> {
+        IpNet::new(address, prefix).ok().map(|block| Self(block.trunc()))
+    }
+}
+
+impl From<IpAddr> for Cidr {
+    fn from(address: IpAddr) -> Self {
+        Self(address.into())
     }
 }
 
@@ -235,6 +267,9 @@ pub struct NetworkSpec {
     /// Addresses, blocks and ranges that no grain can have, because other machines use them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<Range>,
+    /// The default for `keepMac` of its containers on Linux.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep_mac: bool,
 }
 
 impl NetworkSpec {
@@ -267,6 +302,35 @@ pub struct GrainNetwork {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "address6")]
     #[schema(value_type = Option<String>, example = "fd00:60::40")]
     pub address6: Option<Ipv6Addr>,
+    /// Whether the network sees the grain's own MAC address, instead of that of its node. Many routers need this to
+    /// forward a port after a move. The default is the setting of the network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_mac: Option<bool>,
+    /// The protocols with which the grain and the devices in this network find each other, over IPv4.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub discovery: BTreeSet<Discovery>,
+}
+
+impl GrainNetwork {
+    /// Requests the lowest free addresses of a network.
+    #[must_use]
+    pub fn named(name: crate::id::Name) -> Self {
+        Self { name, address: None, address6: None, keep_mac: None, discovery: BTreeSet::new() }
+    }
+}
+
+/// A protocol that uses multicasts or broadcasts.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum Discovery {
+    /// Multicast DNS, also called Bonjour or Zeroconf.
+    Mdns,
+    /// SSDP, which UPnP and DLNA use.
+    Ssdp,
+    /// DHCP, with the grain as a server or an observer.
+    Dhcp,
 }
 
 fn address<'de, D: Deserializer<'de>, A: FromStr>(
@@ -288,180 +352,4 @@ fn address4<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ipv4Add
 
 fn address6<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Ipv6Addr>, D::Error> {
     address(deserializer, "an IPv6 address", "fd00:60::40")
-}
-
-/// Protocol of a firewall rule.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
-)]
-#[serde(rename_all = "kebab-case")]
-pub enum Protocol {
-    /// TCP.
-    Tcp,
-    /// UDP.
-    Udp,
-    /// ICMP and ICMPv6, such as ping.
-    Icmp,
-    /// All protocols. With ports: TCP and UDP.
-    Any,
-}
-
-impl Protocol {
-    /// Returns the protocols to which a rule applies. With ports, these are only protocols that have ports.
-    #[must_use]
-    pub fn each(self, with_ports: bool) -> &'static [Self] {
-        match (self, with_ports) {
-            (Self::Tcp, _) => &[Self::Tcp],
-            (Self::Udp, _) => &[Self::Udp],
-            (Self::Icmp, _) => &[Self::Icmp],
-            (Self::Any, true) => &[Self::Tcp, Self::Udp],
-            (Self::Any, false) => &[Self::Any],
-        }
-    }
-}
-
-/// Ports from one to another, both included: `8000-8010`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ports {
-    /// The first port.
-    pub first: u16,
-    /// The last port.
-    pub last: u16,
-}
-
-impl fmt::Display for Ports {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("{}-{}", self.first, self.last))
-    }
-}
-
-impl FromStr for Ports {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
-        let what = "a range of ports";
-        let port = |part: &str| {
-            let digits = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-            part.parse::<u16>().ok().filter(|port| digits && *port > 0)
-        };
-        let ends = text.split_once('-').map(|(first, last)| (port(first), port(last)));
-        match ends {
-            Some((Some(first), Some(last))) if first <= last => Ok(Self { first, last }),
-            Some((Some(_), Some(_))) => Err(bad_address(text, what, "it ends before it begins")),
-            Some(_) | None => {
-                Err(bad_address(text, what, "write it as `8000-8010`, with ports from 1 to 65535"))
-            }
-        }
-    }
-}
-as_text!(Ports, "Ports from one to another, both included.", "8000-8010");
-
-/// The remote side of a connection: `any`, `internet`, an address or a block of addresses.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Peers {
-    /// All addresses.
-    #[default]
-    Any,
-    /// All addresses except private ones, those of nodes and those of other grains.
-    Internet,
-    /// The addresses of this block.
-    Block(Cidr),
-}
-
-impl fmt::Display for Peers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Any => f.pad("any"),
-            Self::Internet => f.pad("internet"),
-            Self::Block(block) => fmt::Display::fmt(block, f),
-        }
-    }
-}
-
-impl FromStr for Peers {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
-        match text {
-            "any" => Ok(Self::Any),
-            "internet" => Ok(Self::Internet),
-            block => block.parse().map(Self::Block).map_err(|refused: InvalidAddress| {
-                let what = "`any`, `internet` or a block of addresses";
-                InvalidAddress { what, ..refused }
-            }),
-        }
-    }
-}
-as_text!(Peers, "`any`, `internet`, an address or a block of addresses.", "internet");
-
-/// Connections that other machines and grains can open to a grain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct Ingress {
-    /// Port of the grain.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 65535)]
-    pub port: Option<u16>,
-    /// Range of ports of the grain.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ports: Option<Ports>,
-    /// Protocol of the connections.
-    #[serde(default = "Ingress::tcp")]
-    pub protocol: Protocol,
-    /// Addresses that can open these connections.
-    #[serde(default)]
-    pub from: Peers,
-}
-
-impl Ingress {
-    fn tcp() -> Protocol {
-        Protocol::Tcp
-    }
-
-    /// Returns the ports of the grain, both ends included. `None` means all ports, or a protocol without ports.
-    #[must_use]
-    pub fn range(&self) -> Option<(u16, u16)> {
-        range(self.port, self.ports)
-    }
-}
-
-/// Connections that a grain can open.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct Egress {
-    /// Port of the remote side. The default is all ports.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(minimum = 1, maximum = 65535)]
-    pub port: Option<u16>,
-    /// Range of ports of the remote side.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ports: Option<Ports>,
-    /// Protocol of the connections.
-    #[serde(default = "Egress::everything")]
-    pub protocol: Protocol,
-    /// Addresses that the grain can connect to.
-    #[serde(default)]
-    pub to: Peers,
-}
-
-impl Egress {
-    fn everything() -> Protocol {
-        Protocol::Any
-    }
-
-    /// Returns the default rules: a grain can reach the internet and the name servers of its node. It can reach neither
-    /// nodes nor other machines in their network nor other grains.
-    #[must_use]
-    pub fn default_rules() -> Vec<Self> {
-        let (protocol, to) = (Self::everything(), Peers::Internet);
-        vec![Self { port: None, ports: None, protocol, to }]
-    }
-
-    /// Returns the ports of the remote side, both ends included. `None` means all ports, or a protocol without ports.
-    #[must_use]
-    pub fn range(&self) -> Option<(u16, u16)> {
-        range(self.port, self.ports)
-    }
-}
-
-fn range(port: Option<u16>, ports: Option<Ports>) -> Option<(u16, u16)> {
-    port.map(|port| (port, port)).or(ports.map(|ports| (ports.first, ports.last)))
 }

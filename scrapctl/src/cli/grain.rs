@@ -8,10 +8,11 @@ use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 use scrap_schema::image::ImageReference;
 use scrap_schema::spec::app;
-use scrap_schema::spec::{Ports, Template};
+use scrap_schema::spec::{HostName, Ports, Template};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::app::parse_published;
+use super::proxy::parse_host;
 use super::{ListArgs, WaitArgs};
 use crate::cmd::names;
 use crate::complete;
@@ -124,6 +125,12 @@ pub(crate) struct LaunchArgs {
     /// Port that accepts connections from outside, such as `80/tcp`, `8000-8010/udp`; may be repeated
     #[arg(long, value_name = "PORT", value_parser = parse_exposed, requires = "network")]
     pub(crate) expose: Vec<PublishedPort>,
+    /// Name under which the proxy serves a port; by default the only one of `--publish`, or 80; may be repeated
+    #[arg(long, value_name = "NAME[:PORT]", value_parser = parse_host)]
+    pub(crate) host: Vec<(HostName, Option<u16>)>,
+    /// Let these names answer to the internet, and not only to the local network
+    #[arg(long, requires = "host")]
+    pub(crate) public: bool,
     /// Policy for copies and failover
     #[arg(long, alias = "protect", value_name = "POLICY", add = complete::name(names::POLICY))]
     pub(crate) policy: Option<Name>,

@@ -130,7 +130,8 @@ fn quantities_need_their_units() {
 }
 
 /// Values for placeholders: a name, an id, a role, a time, a number, and a path in a snapshot.
-const VALUES: [&str; 8] = [
+const VALUES: [&str; 9] = [
+    "example.org",
     "web",
     "01k2x4f7m8n9p0q1r2s3t4v5w6",
     "viewer",

@@ -70,18 +70,26 @@ pub(super) async fn present_grain(
 }
 
 /// Returns the only network of the cluster. `hint` states how the user chooses one of several.
+pub(super) async fn only_network(ctx: &Ctx, hint: &str) -> Result<Option<String>, CommandFailure> {
+    let networks: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["networks"])).await?;
+    let mut names: Vec<String> = networks.into_iter().map(String::from).collect();
+    if names.len() > 1 {
+        let message = format!("the cluster has the networks {}", names.join(", "));
+        return Err(CommandFailure::usage_with_hint(message, hint));
+    }
+    Ok(names.pop())
+}
+
+/// Returns the network for a grain that also works without one.
 pub(super) async fn default_network(
     ctx: &Ctx,
     hint: &str,
 ) -> Result<Option<String>, CommandFailure> {
-    let networks: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["networks"])).await?;
-    let mut names: Vec<String> = networks.into_iter().map(String::from).collect();
-    match names.len() {
-        0 => ctx.print.note("note: the cluster has no network, so only `scrapctl forward GRAIN PORT` reaches the application"),
-        1 => (),
-        _ => return Err(CommandFailure::usage_with_hint(format!("the cluster has the networks {}", names.join(", ")), hint)),
+    let network = only_network(ctx, hint).await?;
+    if network.is_none() {
+        ctx.print.note("note: the cluster has no network, so only `scrapctl forward GRAIN PORT` reaches the application");
     }
-    Ok(names.pop())
+    Ok(network)
 }
 
 /// Returns the architectures of the nodes that run containers, the most frequent one first.

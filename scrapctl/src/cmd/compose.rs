@@ -87,7 +87,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
     let checked = read(files, None).and_then(|project| {
-        app::parse_manifest("x-scrap", &project.document(None, None)).map(|_| project)
+        app::parse_manifest("x-scrap", &project.document(None, Some("any"))).map(|_| project)
     });
     let project = match checked {
         Ok(project) => project,

@@ -8,14 +8,16 @@ use scrap_schema::api::{GrainView, OperationView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
 use scrap_schema::manifest::API_VERSION;
-use scrap_schema::spec::app::{App, MountKind, PrivateValues, Service, ServiceMount, escape};
-use scrap_schema::spec::{Resources, Template};
+use scrap_schema::spec::app::{
+    App, MountKind, PrivateValues, PublishedPort, Service, ServiceMount, escape,
+};
+use scrap_schema::spec::{Ingress, Protocol, Resources, Template};
 use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Map, Value, json};
 
 use super::names::POLICY;
 use super::{Ctx, app, image, operation, trash};
-use crate::cli::{LaunchArgs, PublishedPort};
+use crate::cli::LaunchArgs;
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::text::clean;
@@ -26,7 +28,7 @@ const SYSTEM_CPU: MilliCpu = MilliCpu(1000);
 const SYSTEM_MEMORY: Bytes = Bytes(512 << 20);
 
 /// Creates a grain.
-pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), CommandFailure> {
     let wait = args.wait;
     // With `--image`, the only word is the name.
     let name = args.name.clone().map_or_else(|| args.template.to_string().parse(), Ok);
@@ -37,6 +39,13 @@ pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFai
     let limited = (has_limits && !args.template.is_isolated()).then(|| name.clone());
     let default = Resources::default();
     let has_default = args.cpu == Some(default.cpu) || args.memory == Some(default.memory);
+    let has_hosts = !args.host.is_empty();
+    if args.network.is_none() && (args.image.is_some() || has_hosts && args.template.is_isolated())
+    {
+        let network = app::default_network(ctx, "choose one with `--network`").await?;
+        args.network = network.and_then(|name| name.parse().ok());
+    }
+    choose_host_ports(&mut args)?;
     let manifest = match args.image.clone() {
         Some(image) => image_manifest(ctx, &name, &image, args).await?,
         None => launch_manifest(&name, args),
@@ -47,10 +56,38 @@ pub(crate) async fn launch(ctx: &Ctx, args: LaunchArgs) -> Result<(), CommandFai
     let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
     trash::note_removed_data(ctx, &name).await;
     operation::finish_start(ctx, vec![begun], wait).await?;
+    if has_hosts {
+        super::proxy::note_routes(ctx, &name).await;
+    }
     if let Some(grain) = limited.filter(|_| !wait.no_wait) {
         note_missing_limits(ctx, &grain, has_default).await;
     }
     Ok(())
+}
+
+/// Gives each `--host` without a port the only published one.
+fn choose_host_ports(args: &mut LaunchArgs) -> Result<(), CommandFailure> {
+    let published = args.publish.iter().filter(|it| it.protocol == Protocol::Tcp).map(|it| it.port);
+    let published: Vec<u16> = published.collect();
+    for (host, port) in args.host.iter_mut().filter(|(_, port)| port.is_none()) {
+        *port = match published[..] {
+            [] => None,
+            [only] => Some(only),
+            [first, ..] => {
+                let message = format!("{host} could lead to several ports");
+                return Err(CommandFailure::usage_with_hint(
+                    message,
+                    format!("add one: --host {host}:{first}"),
+                ));
+            }
+        };
+    }
+    Ok(())
+}
+
+/// Returns the port of a `--host`.
+fn host_port(port: Option<u16>) -> u16 {
+    port.unwrap_or(80)
 }
 
 /// Creates the manifest of an application with one service. Gets its image into the cluster, and stores its variables
@@ -102,12 +139,15 @@ async fn image_manifest(
             (format!("localhost/{name}"), Some(imported.digest.to_string()));
         app.architecture = Some(imported.architecture);
     }
-    app.services.insert(name.to_string(), service);
-    if args.network.is_none() {
-        let network = app::default_network(ctx, "choose one with `--network`").await?;
-        args.network = network.and_then(|name| name.parse().ok());
-    }
+    app.services.insert(name.to_string(), service.clone());
     let mut rules = if args.network.is_some() { ingress(&app) } else { Vec::new() };
+    // Only the proxy reaches the ports that have nothing but a name.
+    for port in args.host.iter().map(|(_, port)| host_port(*port)) {
+        if !service.ports.iter().any(|it| (it.port, it.protocol) == (port, Protocol::Tcp)) {
+            service.ports.push(PublishedPort { port, target: port, protocol: Protocol::Tcp });
+        }
+    }
+    app.services.insert(name.to_string(), service);
     (args.template, args.disk) = (Template::Oci, args.disk.or(Some(DISK)));
     let mut document = launch_manifest(name, args);
     if let Some(Value::Object(spec)) = document.get_mut("spec") {
@@ -151,11 +191,10 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
         set("command", json!(args.command));
     }
     if let Some(network) = &args.network {
-        let (network, ingress) = network_and_ingress(network, &args.ip, &args.expose);
-        set("network", network);
-        if !args.expose.is_empty() {
-            set("ingress", ingress);
-        }
+        set("network", network_section(network, &args.ip));
+    }
+    if !args.expose.is_empty() || !args.host.is_empty() {
+        set("ingress", ingress_rules(&args));
     }
     let mut resources = Map::new();
     let is_isolated = args.template.is_isolated();
@@ -204,22 +243,29 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
     json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
 }
 
-/// Returns the network section and the ingress rules.
-fn network_and_ingress(
-    network: &Name,
-    addresses: &[IpAddr],
-    exposed: &[PublishedPort],
-) -> (Value, Value) {
+/// Returns the section `network` of a manifest.
+fn network_section(network: &Name, addresses: &[IpAddr]) -> Value {
     let mut wish = Map::from_iter([("name".to_owned(), json!(network))]);
     for address in addresses {
-        let key = if address.is_ipv4() { "address" } else { "address6" };
-        wish.insert(key.to_owned(), json!(address));
+        wish.insert(address_key(*address).to_owned(), json!(address));
     }
-    let rules = exposed.iter().map(|exposed| match &exposed.ports {
+    Value::Object(wish)
+}
+
+/// Returns the key with which this section requests an address.
+pub(super) fn address_key(address: IpAddr) -> &'static str {
+    if address.is_ipv4() { "address" } else { "address6" }
+}
+
+fn ingress_rules(args: &LaunchArgs) -> Value {
+    let exposed = args.expose.iter().map(|exposed| match &exposed.ports {
         Ok(port) => json!({"port": port, "protocol": exposed.protocol}),
         Err(ports) => json!({"ports": ports, "protocol": exposed.protocol}),
     });
-    (Value::Object(wish), rules.collect())
+    let named = args.host.iter().map(|(host, port)| {
+        json!(Ingress { public: args.public, ..Ingress::route(host_port(*port), host.clone()) })
+    });
+    exposed.chain(named).collect()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use scrap_schema::problem::{Exit, FieldError};
 use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 
 use super::{Ctx, app, changed_grain, compose, operation, show};
-use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output};
+use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::changes;
@@ -26,12 +26,23 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
         call = call.query("dryRun", true);
     }
     let applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    print_notes(ctx, &applied);
-    let print = |applied: &ApplyView| {
+    finish(ctx, &applied, &notices, args.dry_run, args.wait).await
+}
+
+/// Prints the result of an `apply`, and waits for its operations. `notices` are those of compose projects.
+pub(super) async fn finish(
+    ctx: &Ctx,
+    applied: &ApplyView,
+    notices: &[String],
+    is_dry: bool,
+    wait: WaitArgs,
+) -> Result<(), CommandFailure> {
+    print_notes(ctx, applied);
+    let print = || {
         show::one(
             ctx,
-            &compose::Applied { view: applied, notices: &notices },
-            |theme| changes::text(applied, args.dry_run, theme),
+            &compose::Applied { view: applied, notices },
+            |theme| changes::text(applied, is_dry, theme),
             |theme| changes::grid(applied, theme),
         )
     };
@@ -39,11 +50,11 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
     // These grains restart when their present operation has ended.
     let later = applied.items.iter().filter(|it| it.operation.is_none() && !it.restart.is_empty());
     let later: Vec<&Name> = later.map(|item| &item.name).collect();
-    if args.dry_run || args.wait.no_wait || ids.is_empty() && later.is_empty() {
-        return print(&applied);
+    if is_dry || wait.no_wait || ids.is_empty() && later.is_empty() {
+        return print();
     }
     if ctx.is_for_people() {
-        print(&applied)?;
+        print()?;
     }
     let begun = async {
         let mut begun = operation::read_all(ctx, &ids, ids.len()).await?;
@@ -53,12 +64,12 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
         Ok::<_, CommandFailure>(begun)
     };
     if ctx.is_for_people() {
-        return operation::finish_start(ctx, begun.await?, args.wait).await;
+        return operation::finish_start(ctx, begun.await?, wait).await;
     }
     // Programs get one JSON or YAML document with the changes. The exit status shows whether the operations succeeded.
     let ended = async { operation::watch(ctx, begun.await?, Some(operation::START_LIMIT)).await };
     let ended = ended.await;
-    print(&applied)?;
+    print()?;
     operation::check_ended(ctx, ended?, OperationState::Succeeded).await
 }
 

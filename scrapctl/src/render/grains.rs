@@ -249,6 +249,30 @@ fn headline(grain: &GrainView, theme: Theme) -> String {
     text
 }
 
+fn network_facts(field: &mut impl FnMut(&str, &str), grain: &GrainView, clock: &LocalClock) {
+    let (spec, status) = (&grain.spec, &grain.status);
+    if let Some(network) = &spec.network {
+        let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
+        let addresses = join(status.address, status.address6);
+        field("address", &format!("{addresses} ({}{mac})", network.name));
+    }
+    if let Some(network) = &spec.second_network {
+        let addresses = join(status.second_address, status.second_address6);
+        field("2nd address", &format!("{addresses} ({})", network.name));
+    }
+    for route in &status.routes {
+        field("host", &super::routes::summary(route, clock));
+    }
+    if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
+        let destinations: Vec<String> =
+            drops.destinations.iter().map(ToString::to_string).collect();
+        let last = if destinations.is_empty() { "" } else { ", last to " };
+        let (packets, destinations) = (drops.packets, clean(&destinations.join(", ")));
+        let noun = if packets == 1 { "packet" } else { "packets" };
+        field("egress", &format!("dropped {packets} {noun}{last}{destinations}"));
+    }
+}
+
 fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (spec, status, metadata) = (&grain.spec, &grain.status, &grain.metadata);
     let mut field = |name: &str, value: &str| field(text, name, value);
@@ -262,23 +286,7 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("annotations", &labels(&metadata.annotations));
     }
     field("template", &spec.template.to_string());
-    if let Some(network) = &spec.network {
-        let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
-        let addresses = join(status.address, status.address6);
-        field("address", &format!("{addresses} ({}{mac})", network.name));
-    }
-    if let Some(network) = &spec.second_network {
-        let addresses = join(status.second_address, status.second_address6);
-        field("2nd address", &format!("{addresses} ({})", network.name));
-    }
-    if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
-        let destinations: Vec<String> =
-            drops.destinations.iter().map(ToString::to_string).collect();
-        let last = if destinations.is_empty() { "" } else { ", last to " };
-        let (packets, destinations) = (drops.packets, clean(&destinations.join(", ")));
-        let noun = if packets == 1 { "packet" } else { "packets" };
-        field("egress", &format!("dropped {packets} {noun}{last}{destinations}"));
-    }
+    network_facts(&mut field, grain, clock);
     field("policy", spec.policy.as_str());
     if !spec.command.is_empty() {
         let words: Vec<String> = spec.command.iter().map(|word| clean(word)).collect();

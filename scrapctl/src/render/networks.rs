@@ -47,6 +47,9 @@ pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
     if !spec.exclude.is_empty() {
         field(&mut text, "excluded", &ranges(&spec.exclude));
     }
+    if spec.keep_mac {
+        field(&mut text, "MAC", "moves with each grain");
+    }
     if network.status.grains.is_empty() {
         field(&mut text, "grains", theme.dash());
         return text;

@@ -19,6 +19,7 @@ mod child_datasets;
 mod facts;
 mod grain_spec;
 mod grains;
+mod hosts;
 mod items;
 mod maintenance;
 mod moves;

@@ -273,6 +273,7 @@ pub(crate) fn text(name: &str) -> GrainDefinition {
         network: None,
         second_network: None,
         ingress: Vec::new(),
+        proxy: None,
         egress: Egress::default_rules(),
         health: None,
         policy: "prompt".parse().unwrap(),
@@ -337,6 +338,7 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        routes: Default::default(),
         sync: None,
         migration: Default::default(),
     }

@@ -11,11 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use scrap_schema::id::{GrainId, Name, NodeId};
-use scrap_schema::spec::{Cidr, Egress, Ingress};
+use scrap_schema::spec::{Cidr, Discovery, Egress, GrainNetwork, Ingress};
 use scrap_schema::time::BootTime;
 
 use crate::cluster::{AddressPair, Cluster, Grain, Stage};
 use crate::host::{ActionLock, DatasetRole, HostFacts};
+use crate::routes::{derived_egress, derived_ingress, proxy};
 use crate::rules::has_closed_ports;
 
 /// The network interface of a grain.
@@ -33,6 +34,9 @@ pub struct GrainInterface {
     pub ingress: Vec<Ingress>,
     /// Rules for outgoing connections.
     pub egress: Vec<Egress>,
+    /// For the first and the second network: whether it sees the MAC address of the grain, and the protocols for
+    /// discovery.
+    pub links: [(bool, BTreeSet<Discovery>); 2],
 }
 
 /// Addresses that no grain may reach, or that do not count as internet.
@@ -57,7 +61,7 @@ pub fn grain_interfaces(
             || is_migration_target(me, grain)
                 && target_may_have_interface(cluster, grain, host, now)
     });
-    here.filter_map(|grain| Some((grain.id, grain_interface(grain)?))).collect()
+    here.filter_map(|grain| Some((grain.id, grain_interface(cluster, grain)?))).collect()
 }
 
 /// Returns whether a migrating grain is stopped and this node is its target.
@@ -91,17 +95,31 @@ fn is_here(me: NodeId, grain: &Grain, host: &HostFacts) -> bool {
 
 /// Returns the interface of a grain, if it has a network and an address.
 #[must_use]
-pub fn grain_interface(grain: &Grain) -> Option<GrainInterface> {
+pub fn grain_interface(cluster: &Cluster, grain: &Grain) -> Option<GrainInterface> {
     let attachment = grain.attachment()?;
     let second_network = grain.spec.second_network.as_ref();
+    let (mut ingress, mut egress) = (grain.spec.ingress.clone(), grain.spec.egress.clone());
+    if let Some((proxy, _)) = proxy(cluster) {
+        ingress.extend(derived_ingress(grain, proxy));
+        egress.extend(derived_egress(cluster, grain, proxy));
+    }
+    let link = |it: &GrainNetwork| (keeps_mac(cluster, it), it.discovery.clone());
+    let links = [grain.spec.network.as_ref(), second_network].map(|it| it.map(link));
     (attachment.v4.is_some() || attachment.v6.is_some()).then(|| GrainInterface {
         mac: attachment.mac,
         v4: attachment.v4,
         v6: attachment.v6,
         second: second_network.map(|network| (network.name.clone(), attachment.second)),
-        ingress: if has_closed_ports(grain) { Vec::new() } else { grain.spec.ingress.clone() },
-        egress: grain.spec.egress.clone(),
+        ingress: if has_closed_ports(grain) { Vec::new() } else { ingress },
+        egress,
+        links: links.map(Option::unwrap_or_default),
     })
+}
+
+/// Returns whether a network sees the MAC address of a grain.
+pub(crate) fn keeps_mac(cluster: &Cluster, requested: &GrainNetwork) -> bool {
+    let default = cluster.networks.get(&requested.name).is_some_and(|it| it.network.keep_mac);
+    requested.keep_mac.unwrap_or(default)
 }
 
 /// Returns the addresses of the nodes and the address blocks of grains.

@@ -24,6 +24,7 @@ mod maintenance;
 mod node;
 mod notifiers;
 mod quorum;
+mod routes;
 mod sync;
 mod text;
 mod zones;
@@ -40,6 +41,7 @@ pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};
+pub use routes::route_views;
 pub use sync::{sync_refusal, sync_view};
 
 #[cfg(test)]

@@ -50,6 +50,7 @@ pub mod quorum_report;
 pub mod rebalance;
 pub mod refusal;
 pub mod replicate;
+pub mod routes;
 pub mod snapshot_choice;
 pub mod voters;
 pub mod zones;

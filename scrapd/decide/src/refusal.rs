@@ -7,6 +7,9 @@ use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+/// The kind of object in [`Refusal::InUse`] for a host name.
+pub const HOST: &str = "host";
+
 /// Why a command has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[serde(tag = "refused", rename_all = "kebab-case")]

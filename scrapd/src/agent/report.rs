@@ -72,6 +72,9 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         restored: state.restored.get(&id).copied(),
         start_fails: owned_grain.is_some() && start_fails(&state.facts, id),
         egress_drops: state.egress_drops.get(&id).cloned(),
+        routes: owned_grain
+            .and_then(|grain| grain.spec.proxy.as_ref())
+            .map_or_else(BTreeMap::new, |_| state.routes.clone()),
         sync: state.gates.report(id).or_else(|| sync_copy_report(me, cluster, id)),
     }
 }

@@ -100,6 +100,7 @@ pub(super) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) 
     let definition = grain_definition(request.manifest()?)?;
     request.principal.check_labels(&definition.labels)?;
     request.principal.check_secrets(&definition.spec.secrets, &[])?;
+    request.principal.check_shared(&definition.spec, None)?;
     request.principal.check_images(definition.spec.app.as_ref(), None)?;
     let (grain, operation) = (GrainId(new_id()), fresh_operation());
     let command = Command::CreateGrain { grain, operation, definition: definition.clone() };
@@ -184,6 +185,7 @@ async fn update(
     request.principal.check_labels(&labels)?;
     let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.clone()));
     request.principal.check_secrets(&spec.secrets, has.as_ref().map_or(&[], |it| &it.secrets))?;
+    request.principal.check_shared(&spec, has.as_ref())?;
     request
         .principal
         .check_images(spec.app.as_ref(), has.as_ref().and_then(|it| it.app.as_ref()))?;

@@ -8,6 +8,7 @@ mod exposition;
 mod forecast;
 mod node;
 mod notifiers;
+mod routes;
 mod streams;
 mod sync;
 
@@ -38,6 +39,7 @@ pub(super) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
             cluster::add(&mut metrics, input);
             forecast::add(&mut metrics, &forecasts);
             notifiers::add(&mut metrics, input.cluster);
+            routes::add(&mut metrics, input);
         }
     });
     let mut response = metrics.into_text().into_response();

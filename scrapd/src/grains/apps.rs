@@ -117,7 +117,9 @@ pub(crate) async fn stage(
         remove_outdated(&folder, Some(&wanted)).await?;
     }
     let images = create_roots(local, &folder, &wanted.app.services, wanted.ids).await?;
-    let plan = Plan { app: wanted.app, images };
+    let mut plan = Plan { app: wanted.app, images, shared: Vec::new(), guarded: Vec::new() };
+    super::proxy::prepare(local, grain, &mut plan)
+        .map_err(|error| format!("cannot write the routes of the proxy: {error}"))?;
     let (data, keeper, inside) =
         (local.host.datasets.path(grain), apps.keeper.clone(), folder.clone());
     let staged = spawn_blocking(move || {

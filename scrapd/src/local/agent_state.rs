@@ -22,7 +22,9 @@ use scrap_host::storage::datasets::{Dataset, DatasetRole};
 use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{GrainReport, NodeUsage, PoolFacts};
+use scrap_schema::route::RouteCheck;
 use scrap_schema::snapshot::{Guid, Snapshot};
+use scrap_schema::spec::HostName;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 use tracing::warn;
@@ -71,6 +73,10 @@ pub struct AgentState {
     pub(crate) network: Vec<String>,
     /// The packets that the `egress` of each grain has dropped.
     pub(crate) egress_drops: BTreeMap<GrainId, EgressDrops>,
+    /// The names that were last written into each grain.
+    pub(crate) names: BTreeMap<GrainId, Vec<String>>,
+    /// While the proxy runs here: the last check of each name.
+    pub(crate) routes: BTreeMap<HostName, RouteCheck>,
     /// For each grain, until when measurements have found no writes after a snapshot.
     pub(crate) clean_since: BTreeMap<GrainId, CleanSince>,
     /// Until when the copies on this node are complete, as confirmed by their owners.

@@ -64,3 +64,14 @@ impl AppFiles {
         lock.lock_owned().await
     }
 }
+
+/// Replaces a file in one step, unless it has this text. Every user can read it. Blocks.
+pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    if fs::read_to_string(path).is_ok_and(|present| present == text) {
+        return Ok(());
+    }
+    let new = path.with_extension("new");
+    fs::write(&new, text)?;
+    fs::set_permissions(&new, Permissions::from_mode(0o644))?;
+    fs::rename(new, path)
+}

@@ -17,7 +17,7 @@ use scrap_decide::grain_network::{
 use scrap_decide::plan_node::{gated_grains, release_limit};
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
-    NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
+    LinkOptions, NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
 };
 use scrap_host::os::clock;
 use scrap_schema::id::GrainId;
@@ -69,6 +69,9 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             }
             let result = apply_network(&local).await;
             let problems = lasting_problems.iter().chain(result.as_ref().err()).cloned().collect();
+            if let (Some(before), Ok(after)) = (&applied, &result) {
+                announce_changed(&local, before, after).await;
+            }
             applied = result.ok();
             if std::mem::replace(&mut applied_held, held.clone()) != held {
                 local.agent.wake();
@@ -173,7 +176,7 @@ fn required_attachments(
         let mut here =
             local.agent.with(|state| grain_interfaces(local.me, cluster, &state.facts, now));
         let grain = starting.and_then(|grain| cluster.grains.get(&grain));
-        here.extend(grain.and_then(|grain| Some((grain.id, grain_interface(grain)?))));
+        here.extend(grain.and_then(|grain| Some((grain.id, grain_interface(cluster, grain)?))));
         here
     });
     reaches.into_iter().map(|(grain, reach)| (grain, attachment(grain, reach))).collect()
@@ -230,7 +233,10 @@ pub(crate) async fn before_start(
 ) -> Result<Option<Interface>, BoxError> {
     let (grain_interface, is_new) = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain);
-        (grain.and_then(grain_interface), grain.is_some_and(|grain| grain.is_new()))
+        (
+            grain.and_then(|grain| grain_interface(cluster, grain)),
+            grain.is_some_and(|grain| grain.is_new()),
+        )
     });
     let Some(grain_interface) = grain_interface else { return Ok(None) };
     let attachment = attachment(grain, grain_interface);
@@ -268,6 +274,19 @@ pub(crate) async fn after_start(local: &Arc<LocalNode>, grain: GrainId) -> Resul
     Ok(())
 }
 
+/// Announces the grains that may have got another MAC address while they run.
+async fn announce_changed(
+    local: &LocalNode,
+    before: &BTreeMap<GrainId, Attachment>,
+    after: &BTreeMap<GrainId, Attachment>,
+) {
+    for (grain, attachment) in after {
+        if before.get(grain).is_some_and(|it| it.links != attachment.links) {
+            announce(local, *grain, attachment).await;
+        }
+    }
+}
+
 async fn announce(local: &LocalNode, grain: GrainId, attachment: &Attachment) {
     if let Err(error) = local.host.net.announce(attachment).await {
         let (grain, error) = (local.grain_name(grain), chain(&error));
@@ -285,13 +304,13 @@ fn cluster_addresses(local: &LocalNode) -> ClusterAddresses {
 /// Returns the network attachment of a grain, if it has one.
 fn grain_attachment(local: &LocalNode, grain: GrainId) -> Option<Attachment> {
     let interface =
-        local.consensus.read(|cluster| cluster.grains.get(&grain).and_then(grain_interface))?;
+        local.consensus.read(|cluster| grain_interface(cluster, cluster.grains.get(&grain)?))?;
     Some(attachment(grain, interface))
 }
 
 fn attachment(grain: GrainId, reach: GrainInterface) -> Attachment {
     let ingress =
-        reach.ingress.iter().map(|rule| allow_rules(rule.protocol, rule.range(), rule.from));
+        reach.ingress.iter().filter_map(|it| Some(allow_rules(it.protocol, it.range(), it.from?)));
     let egress = reach.egress.iter().map(|rule| allow_rules(rule.protocol, rule.range(), rule.to));
     Attachment {
         grain,
@@ -305,6 +324,7 @@ fn attachment(grain: GrainId, reach: GrainInterface) -> Attachment {
         }),
         ingress: ingress.flatten().collect(),
         egress: egress.flatten().collect(),
+        links: reach.links.map(|(keeps_mac, discovery)| LinkOptions { keeps_mac, discovery }),
     }
 }
 

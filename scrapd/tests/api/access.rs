@@ -31,6 +31,8 @@ const INTEGRATION_PATHS: &[&str] = &[
     "/v1/grains/{name}",
     "/v1/availability",
     "/v1/grains/{name}/availability",
+    "/v1/routes",
+    "/v1/integrations/traefik",
     "/v1/nodes",
     "/v1/nodes/{name}",
 ];

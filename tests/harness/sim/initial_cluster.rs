@@ -154,6 +154,7 @@ impl GrainSetting {
             network: self.network.clone(),
             second_network: self.second_network.clone(),
             ingress: Vec::new(),
+            proxy: None,
             egress: Egress::default_rules(),
             // The simulated machines run this check and report its result at once.
             health: Some(Health {

@@ -419,6 +419,7 @@ impl SimMachine {
             killed: false,
             start_fails: false,
             egress_drops: None,
+            routes: Default::default(),
             sync,
             migration,
         }

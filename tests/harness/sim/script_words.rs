@@ -39,8 +39,7 @@ pub(super) fn setting(words: &[&str]) -> Result<GrainSetting> {
             "write" => setting.write = value.parse()?,
             "template" => setting.template = value.parse()?,
             "network" => {
-                let (name, address, address6) = (value.parse()?, None, None);
-                setting.network = Some(GrainNetwork { name, address, address6 });
+                setting.network = Some(GrainNetwork::named(value.parse()?));
             }
             other => bail!("unknown setting `{other}` of a grain"),
         }

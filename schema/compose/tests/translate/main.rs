@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 mod cases;
 mod docker;
+mod routes;
 
 use cases::{REFUSALS, TRANSLATIONS};
 
@@ -117,7 +118,7 @@ fn differences_from_docker_have_a_notice() {
         ("networks: [n]\n|networks: {n: {internal: true}}", "can reach the outside: `n`"),
         ("networks: [n, default]\n|networks: {n: }", "the networks become one"),
         ("command: a && b", "ends before `&`"),
-        ("labels: [traefik.enable=true]", "Traefik"),
+        ("labels: [traefik.tcp.routers.a.rule=x]", "labels for TCP"),
         ("\n|  b: {image: x, profiles: [p]}", "service `b`: left out"),
     ] {
         let found = text(&accepted(run(with(keys), &[])).notices);

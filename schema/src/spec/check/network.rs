@@ -24,8 +24,15 @@ impl GrainSpec {
             faults.push(fault.with_hint("remove it: the program uses the machine's addresses"));
         }
         faults.extend(self.check_second_network());
+        if self.networks().filter(|network| !network.discovery.is_empty()).count() > 1 {
+            let detail = "a grain can discover devices in only one network";
+            let fault = FieldError::new("/secondNetwork/discovery", detail);
+            faults.push(fault.with_hint("remove it here or in `network`"));
+        }
         let rules = !self.ingress.is_empty() || self.egress != Egress::default_rules();
-        if self.network.is_none() && rules {
+        // For a program with a name, `routes` has the better hint.
+        let is_named_program = !self.template.is_isolated() && self.hosts().next().is_some();
+        if self.network.is_none() && rules && !is_named_program {
             let at = if self.ingress.is_empty() { "/egress" } else { "/ingress" };
             let fault = FieldError::new(at, "firewall rules need a `network`");
             faults.push(fault.with_hint("add for example: network: {name: grains}"));
@@ -65,6 +72,7 @@ impl GrainSpec {
 impl Validate for Ingress {
     fn validate(&self) -> Vec<FieldError> {
         let mut faults = ports(self.port, self.ports, self.protocol);
+        faults.extend(self.route_faults());
         let needs_ports = matches!(self.protocol, Protocol::Tcp | Protocol::Udp);
         if needs_ports && self.range().is_none() {
             let fault = FieldError::new("", "the rule has no port");

@@ -177,6 +177,8 @@ fn quorum_report_shows_different_versions() {
             downtime budgets and the records of outages
             the kinds of objects that were added after 0.1.5
             notifications
+            host names and the proxy
+            `keepMac` and `discovery`
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use scrap_schema::id::{GrainId, Name, TemplateId};
-use scrap_schema::spec::{GrainNetwork, GrainSpec, IDS_DEFAULT, NetworkSpec};
+use scrap_schema::spec::{GrainNetwork, GrainSpec, IDS_DEFAULT, NetworkSpec, number};
 
 use crate::cluster::{AddressPair, Cluster, Grain, IDS_FIRST};
-use crate::grain_network::reserved_addresses;
+use crate::grain_network::{keeps_mac, reserved_addresses};
 use crate::refusal::{HAS_FIXED_IDS, Refusal};
 
 /// Higher ids are left to other programs.
@@ -37,12 +37,14 @@ impl Allocation {
     ) -> Result<Self, Refusal> {
         let mut allocation = held.map(Self::held).unwrap_or_default();
         allocation.template = template(cluster, held, spec)?;
+        require_link_options(cluster, allocation.template, spec)?;
         if spec.template.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
         }
         if let Some(requested) = &spec.network {
             allocation.first = addresses(cluster, id, requested, allocation.first)?;
-            allocation.mac = allocation.mac.or_else(|| Some(mac(cluster, id)));
+            let lasting = || lasting_mac(cluster, requested, allocation.first);
+            allocation.mac = allocation.mac.or_else(lasting).or_else(|| Some(mac(cluster, id)));
         }
         if let Some(requested) = &spec.second_network {
             allocation.second = addresses(cluster, id, requested, allocation.second)?;
@@ -112,6 +114,24 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
             &grain.name,
             "running: an address can be changed only while the grain is stopped",
         )),
+        false => Ok(()),
+    }
+}
+
+/// Refuses the options of a network that jails lack.
+fn require_link_options(
+    cluster: &Cluster,
+    template: Option<TemplateId>,
+    spec: &GrainSpec,
+) -> Result<(), Refusal> {
+    let is_jail =
+        template.and_then(|id| cluster.templates.get(&id)).is_some_and(|it| it.os == "freebsd");
+    let has_options = |it: &GrainNetwork| it.keep_mac == Some(true) || !it.discovery.is_empty();
+    match is_jail && spec.networks().any(has_options) {
+        true => Err(Refusal::Impossible {
+            why: "`keepMac` and `discovery` work only for containers on Linux".to_owned(),
+            hint: "remove them, or use a template for Linux".to_owned(),
+        }),
         false => Ok(()),
     }
 }
@@ -269,6 +289,15 @@ impl AddressPools<'_> {
             None => Ok(address),
         }
     }
+}
+
+/// Returns a MAC address that follows from the IP address, if the network sees it. So a grain that is restored from a
+/// backup is the same device for the router.
+fn lasting_mac(cluster: &Cluster, network: &GrainNetwork, held: AddressPair) -> Option<[u8; 6]> {
+    let [.., a, b, c, d] = number(held.addresses().next()?).to_be_bytes();
+    let mac = [0x02, 0x5c, a, b, c, d];
+    let is_free = cluster.grains.values().all(|grain| grain.mac != Some(mac));
+    (keeps_mac(cluster, network) && is_free).then_some(mac)
 }
 
 /// Returns `02:` and a hash of cluster and grain (FNV-1a). So the address never changes and is not that of any

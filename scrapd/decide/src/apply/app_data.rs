@@ -22,6 +22,8 @@ pub(super) fn switch(
     period: Period,
 ) -> Result<(), Refusal> {
     let (index, ended) = (change.index, change.at);
+    let spec = version.applied_to(change.grain(id)?.spec.clone());
+    let spec = super::hosts::without_taken(change.cluster, id, spec);
     let grain = change.grain_mut(id)?;
     let Some(former) = Version::of(&grain.spec) else { return Ok(()) };
     grain.app.earlier.push(EarlierPeriod {
@@ -30,7 +32,7 @@ pub(super) fn switch(
         until: period.after,
         ended,
     });
-    grain.spec = version.applied_to(grain.spec.clone());
+    grain.spec = spec;
     (grain.app.present, grain.app.has_postgres, grain.health_error) = (period, None, None);
     (grain.generation, grain.modified) = (grain.generation.saturating_add(1), index);
     let old = grain.app.earlier.len().saturating_sub(PERIODS_KEPT);

@@ -8,7 +8,7 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::grains::{known_policy, not_trashed};
 use super::policies::shortens_limit_of_copies;
-use super::{app_data, secrets, sync, updates};
+use super::{app_data, hosts, secrets, sync, updates};
 use crate::cluster::Outcome;
 use crate::refusal::Refusal;
 use crate::rules::changes_needing_restart;
@@ -36,6 +36,7 @@ pub(super) fn update(
     }
     known_policy(change, spec)?;
     secrets::require_secrets(change, &wanted.secrets)?;
+    hosts::require_free(change.cluster, id, wanted)?;
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
     sync::check_supported(change.cluster, &grain.name, spec, &new)?;

@@ -14,7 +14,7 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
-use super::{app_data, secrets, sync};
+use super::{app_data, hosts, secrets, sync};
 use crate::cluster::{
     AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
     SyncState,
@@ -37,6 +37,7 @@ pub(super) fn insert(
     }
     known_policy(change, &definition.spec)?;
     secrets::require_secrets(change, &definition.spec.secrets)?;
+    hosts::require_free(change.cluster, id, &definition.spec)?;
     let allocation = Allocation::of(change.cluster, id, None, &definition.spec)?;
     let policy = change.cluster.policy_of_spec(&definition.spec);
     sync::check_supported(change.cluster, &definition.name, &definition.spec, &policy)?;
@@ -284,13 +285,21 @@ pub(super) fn undelete(change: &mut StateChange<'_>, id: GrainId) -> Result<Outc
     if change.cluster.names.contains_key(&name) {
         return Err(Refusal::name_taken("grain", &name));
     }
+    let spec = hosts::without_taken(change.cluster, id, grain.spec.clone());
+    let has_lost = spec != grain.spec;
     let index = change.index;
     let grain = change.grain_mut(id)?;
     grain.trashed_until = None;
     grain.former_names.clear();
+    (grain.spec, grain.generation) = (spec, grain.generation.saturating_add(has_lost.into()));
     grain.modified = index;
     claim(change, &name, id)?;
-    let message = format!("grain {name} is out of the trash");
+    let lost = if has_lost {
+        ", without the host names or the role of the proxy that another grain has taken"
+    } else {
+        ""
+    };
+    let message = format!("grain {name} is out of the trash{lost}");
     change.emit_info(EventCode::GrainUndeleted, EventSubject::grain(id), message);
     Ok(Outcome::Done)
 }

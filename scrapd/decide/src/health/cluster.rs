@@ -177,6 +177,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));
     reasons.extend(super::zones::reasons(input));
+    reasons.extend(super::routes::reasons(input));
     reasons
 }
 

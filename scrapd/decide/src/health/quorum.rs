@@ -59,6 +59,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         copies::notices(input),
         child_datasets::notices(input),
         super::notifiers::notices(input),
+        super::routes::notices(input),
     ];
     let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
     no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten()).collect()

@@ -26,6 +26,7 @@ mod maintenance;
 mod memory;
 mod platforms;
 mod restarts;
+mod routes;
 mod world;
 mod zones;
 

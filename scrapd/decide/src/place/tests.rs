@@ -57,7 +57,7 @@ fn every_refusal_names_what_is_missing() {
     check(|world| node(world, 2).facts.runtimes.clear(), Copy, "");
     let network = |world: &mut TestCluster| {
         let name = "grains".parse().unwrap();
-        grain(world, WEB).spec.network = Some(GrainNetwork { name, address: None, address6: None });
+        grain(world, WEB).spec.network = Some(GrainNetwork::named(name));
     };
     check(network, Run, "has no network for grains");
     check(network, Copy, "");
@@ -84,9 +84,8 @@ fn grain_runs_only_where_both_networks_are() {
             let facts = &mut node(world, 2).facts;
             facts.network = Some("eth0".to_owned());
             facts.second_networks = [offered.parse().unwrap()].into();
-            let [first, second] = [first, second].map(|name| {
-                Some(GrainNetwork { name: name.parse().unwrap(), address: None, address6: None })
-            });
+            let [first, second] =
+                [first, second].map(|name| Some(GrainNetwork::named(name.parse().unwrap())));
             let spec = &mut grain(world, WEB).spec;
             (spec.network, spec.second_network) = (first, second);
         }

@@ -62,7 +62,7 @@ pub(crate) fn policy_for<'a>(
 pub fn describe_grain(grain: &Grain) -> SeriesRecord {
     let with_addresses = |network: &GrainNetwork| {
         let addresses = grain.addresses_in(&network.name);
-        GrainNetwork { name: network.name.clone(), address: addresses.v4, address6: addresses.v6 }
+        GrainNetwork { address: addresses.v4, address6: addresses.v6, ..network.clone() }
     };
     SeriesRecord {
         id: series_id(grain),
@@ -130,5 +130,12 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
 #[must_use]
 pub fn isolated(spec: GrainSpec) -> GrainSpec {
     let running = spec.running && spec.template.is_isolated();
-    GrainSpec { network: None, second_network: None, ingress: Vec::new(), running, ..spec }
+    GrainSpec {
+        network: None,
+        second_network: None,
+        ingress: Vec::new(),
+        proxy: None,
+        running,
+        ..spec
+    }
 }

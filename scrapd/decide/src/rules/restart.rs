@@ -1,7 +1,7 @@
 //! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
 
 use scrap_schema::feature::Feature;
-use scrap_schema::spec::{GrainSpec, Resources};
+use scrap_schema::spec::{GrainSpec, ProxySpec, Resources};
 
 use crate::cluster::{Cluster, Grain};
 
@@ -28,6 +28,7 @@ pub(crate) fn changes_needing_restart(
         network,
         second_network,
         resources,
+        proxy,
         template: _,
         ingress: _,
         egress: _,
@@ -41,6 +42,8 @@ pub(crate) fn changes_needing_restart(
     let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
     // Nodes of version 0.1.0 set these limits only when a grain starts.
     let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
+    // The other settings of the proxy are part of its routes.
+    let acme = |proxy: &Option<ProxySpec>| proxy.as_ref().map(|it| it.acme.clone());
     let changes = [
         ("/spec/app", old.app != *app),
         ("/spec/command", old.command != *command),
@@ -48,6 +51,7 @@ pub(crate) fn changes_needing_restart(
         ("/spec/secrets", old.secrets != *secrets),
         ("/spec/network", old.network != *network),
         ("/spec/secondNetwork", old.second_network != *second_network),
+        ("/spec/proxy/acme", acme(&old.proxy) != acme(proxy)),
         ("/spec/resources/cpu", has_fixed_limits && old.resources.cpu != *cpu),
         ("/spec/resources/memory", has_fixed_limits && old.resources.memory != *memory),
         ("/spec/resources/pids", has_fixed_limits && old.pids() != new.pids()),

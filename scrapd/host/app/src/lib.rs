@@ -30,6 +30,8 @@ mod linux;
 pub const INSIDE: &str = "/run/app";
 /// The path of `scrap-keeper` in the container.
 pub const PROGRAM: &str = "/run/app/scrap-keeper";
+/// The file in that folder with further lines for `/etc/hosts` of the services. The node can replace it at any time.
+pub const NAMES: &str = "names";
 
 #[cfg(not(target_os = "linux"))]
 const NEEDS_LINUX: &str = "applications from OCI images run only on Linux";
@@ -41,6 +43,12 @@ pub struct Plan {
     pub app: App,
     /// The image of each service, by the name of the service.
     pub images: BTreeMap<String, PlannedImage>,
+    /// Folders of the container that the services can read at the same path.
+    #[serde(default)]
+    pub shared: Vec<String>,
+    /// JSON files that a service overwrites in place, as paths below the volumes. Its start restores an incomplete one.
+    #[serde(default)]
+    pub guarded: Vec<String>,
 }
 
 /// An unpacked image.

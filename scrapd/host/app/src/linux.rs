@@ -15,6 +15,7 @@ use crate::{INSIDE, Plan};
 
 mod bundle;
 mod commands;
+mod guarded;
 mod image;
 mod limits;
 mod network;
@@ -24,6 +25,7 @@ mod stage;
 mod status;
 mod supervisor;
 mod volumes;
+mod watcher;
 
 use image::Image;
 pub(crate) use stage::{missing_programs, stage};

@@ -7,8 +7,8 @@ use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::GrainId;
 
 use super::{
-    Attachment, ClusterAddresses, Interface, NetError, NetProblem, NetSettings, PlatformNet,
-    interface,
+    Attachment, ClusterAddresses, Interface, LocalNetwork, NetError, NetProblem, NetSettings,
+    PlatformNet, interface,
 };
 
 /// Network of the grains on this node, if it is configured.
@@ -135,6 +135,16 @@ impl AnyNet {
         match self {
             Self::Host(net) => net.find_problems(attachments).await,
             Self::Off => Vec::new(),
+        }
+    }
+
+    /// Returns the networks and the routers of the uplink. Only Linux reports them.
+    #[must_use]
+    pub fn local_network(&self) -> LocalNetwork {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::Host(net) => net.local_network(),
+            _ => LocalNetwork::default(),
         }
     }
 

@@ -180,6 +180,7 @@ mod tests {
             second: None,
             ingress: vec![],
             egress: vec![],
+            links: Default::default(),
         }
     }
 

@@ -13,6 +13,7 @@ use self::arp_ndp::NeighbourProbe;
 use self::drops::DropCounters;
 use self::held::HeldInterfaces;
 use self::kernel::Kernel;
+use self::link_layer::LinkState;
 use self::netlink::NetlinkMonitor;
 pub(super) use self::netlink::NetlinkWatcher;
 use self::plan::{NetworkPlan, grain_interfaces};
@@ -24,8 +25,8 @@ use super::program::NetProgram;
 use super::routing::{self, PresentRouting, RoutingRequirements};
 use super::second_networks::announcing_interface;
 use super::{
-    Attachment, ClusterAddresses, Interface, NetChanges, NetSettings, check, host_name, interface,
-    name_servers,
+    Attachment, ClusterAddresses, Interface, LocalNetwork, NetChanges, NetSettings, check,
+    host_name, interface, name_servers,
 };
 
 mod arp_ndp;
@@ -33,6 +34,7 @@ mod drops;
 mod filter;
 mod held;
 mod kernel;
+mod link_layer;
 mod links;
 mod netlink;
 mod other_firewalls;
@@ -69,6 +71,7 @@ struct HostNetState {
     /// Interfaces with a filter: their index at the time when it was installed, and its commands.
     filtered: BTreeMap<String, (usize, [String; 2])>,
     drops: DropCounters,
+    links: LinkState,
     /// The last plan that was applied without an error, unless a check has found a difference since.
     applied: Option<NetworkPlan>,
     /// When that plan was applied.
@@ -186,6 +189,12 @@ impl HostNet {
         tokio::task::spawn_blocking(move || probe.in_use(address)).await.map_err(failed)?
     }
 
+    /// Returns the networks and the routers of the uplink.
+    #[must_use]
+    pub fn local_network(&self) -> LocalNetwork {
+        LocalNetwork::read(&self.settings.uplink)
+    }
+
     /// Subscribes to the changes that can damage the network. Call it inside a runtime of tokio.
     #[must_use]
     pub fn changes(&self) -> NetChanges {
@@ -211,13 +220,15 @@ impl HostNet {
     /// If there are still interfaces of grains, in which case nothing is changed, or if something cannot be removed.
     pub async fn restore_host(&self) -> Result<(), NetError> {
         let mut state = self.state.lock().await;
-        let interfaces = grain_interfaces(&Interfaces::read()?);
+        let present = Interfaces::read()?;
+        let interfaces = grain_interfaces(&present);
         if !interfaces.is_empty() {
             return Err(NetError::Attached { interfaces: interfaces.into_iter().collect() });
         }
         state.loaded = None;
         state.filtered.clear();
         state.applied = None;
+        state.links.remove(&self.settings.table, &present).await;
         // First, because the machine must not forward packets when the policies are gone.
         self.kernel.restore()?;
         let families: &[bool] = if self.kernel.has_v6() { &[true, false] } else { &[true] };
@@ -267,8 +278,9 @@ impl HostNet {
     /// Changes everything that differs from the plan. Returns the errors of all steps.
     async fn apply_plan(&self, state: &mut HostNetState, plan: &NetworkPlan) -> Vec<NetError> {
         let new = &plan.grain_interfaces - &state.known_interfaces(plan);
-        let HostNetState { loaded, filtered, drops, .. } = state;
-        let (blocks, filters, table, upgrade4, upgrade6, ()) = tokio::join!(
+        let HostNetState { loaded, filtered, drops, links, .. } = state;
+        let (link_errors, blocks, filters, table, upgrade4, upgrade6, ()) = tokio::join!(
+            links.apply(&self.settings.table, &plan.links, &plan.interfaces),
             apply_blocks(&plan.blocks),
             apply_filters(filtered, plan),
             self.apply_table(loaded, drops, plan),
@@ -297,6 +309,7 @@ impl HostNet {
             errors.extend(self.kernel.apply(&plan.uplink_settings).err());
         }
         errors.extend(self.kernel.apply(&plan.settings_of(&plan.grain_interfaces)).err());
+        errors.extend(link_errors);
         if !plan.interfaces.all.contains_key(&self.settings.uplink) {
             errors.push(NetError::NoUplink { uplink: self.settings.uplink.clone() });
         }

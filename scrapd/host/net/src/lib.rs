@@ -16,6 +16,8 @@
 //! A grain can have addresses in a second network. They are on the same interface, and the node answers for them on its
 //! own interface to that network. Only the grains of a second network can reach it.
 //!
+//! A third table (`link_rules`) exists only for grains with [`LinkOptions`]. It changes and copies frames.
+//!
 //! All rules use the *name* of the grain's interface, which stays the same when the runtime creates the interface again
 //! at a restart. The runtime installs the filter then, and the daemon restores some settings of the interface. This
 //! module adds queries to the name servers of the node where a rule allows the internet.
@@ -36,6 +38,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use scrap_schema::id::{GrainId, Name};
+use scrap_schema::spec::Discovery;
 
 mod any;
 mod broadcast;
@@ -47,6 +50,10 @@ mod frames;
 mod hold;
 mod interfaces;
 mod jail;
+#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+mod link_rules;
+#[cfg_attr(not(target_os = "linux"), allow(dead_code))]
+mod local_network;
 mod lxc;
 mod name_servers;
 mod packet_queue;
@@ -71,6 +78,7 @@ pub use freebsd::{Bpf, FreeBsd, PlatformNet};
 #[cfg(target_os = "linux")]
 pub use host::{HostNet, HostNet as PlatformNet};
 pub use jail::{jail_connect_commands, jail_disconnect_commands};
+pub use local_network::LocalNetwork;
 pub use lxc::lxc_keys;
 pub use packet_queue::{PacketQueue, QueuedPacket};
 pub use prefix::Prefix;
@@ -102,6 +110,17 @@ pub struct Attachment {
     /// Allowed outgoing connections. If this is empty, the grain cannot open any. Replies always pass. If a rule allows
     /// connections to the internet, the grain can also query the name servers of its node.
     pub egress: Vec<AllowRule>,
+    /// The options for the first and for the second network.
+    pub links: [LinkOptions; 2],
+}
+
+/// What passes between a grain and one network below the routing. Only Linux supports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LinkOptions {
+    /// Whether the network sees the MAC address of the grain instead of that of its node.
+    pub keeps_mac: bool,
+    /// The multicasts and broadcasts that pass.
+    pub discovery: BTreeSet<Discovery>,
 }
 
 /// Addresses of a grain in its second network.
@@ -296,6 +315,7 @@ mod tests {
             second: None,
             ingress: vec![],
             egress: vec![],
+            links: Default::default(),
         };
         let interface = interface(&attachment);
         assert_eq!(interface.host.len(), 15);

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Interface, filter, source_addresses};
+use super::{Interface, Prefix, filter, source_addresses};
 
 /// Returns the keys below `lxc.net.0.` with their values. LXC requires that `type` is the first one.
 ///
@@ -28,12 +28,12 @@ pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
         ("hwaddr", mac_text(interface.mac)),
     ];
     if let Some((address, length)) = interface.v4 {
-        keys.push(("ipv4.address", format!("{address}/{length}")));
+        keys.push(("ipv4.address", address_text(address.into(), length)));
     }
     let second = |v4: bool| {
         let addresses = interface.second.iter().filter(move |(address, _)| address.is_ipv4() == v4);
         let key = if v4 { "ipv4.address" } else { "ipv6.address" };
-        addresses.map(move |(address, length)| (key, format!("{address}/{length}")))
+        addresses.map(move |(address, length)| (key, address_text(*address, *length)))
     };
     // The kernel prefers the first IPv4 address and the last IPv6 address for connections to other networks.
     keys.extend(second(true));
@@ -50,13 +50,21 @@ pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
     keys
 }
 
+/// Formats an address. LXC 5 calculates a wrong broadcast address for an IPv4 network, so this follows it.
+fn address_text(address: IpAddr, length: u8) -> String {
+    match Prefix::new(address, length).filter(|it| it.is_v4() && length < 31) {
+        Some(network) => format!("{address}/{length} {}", network.last()),
+        None => format!("{address}/{length}"),
+    }
+}
+
 /// Returns the command that installs the filter. The shell ignores the arguments that LXC appends.
 fn filter_script(interface: &Interface) -> String {
     let v4 = interface.v4.map(|(address, _)| IpAddr::V4(address));
     let v6 = interface.v6.map(|(address, _)| IpAddr::V6(address));
     let second = interface.second.iter().map(|(address, _)| *address);
     let sources = source_addresses(v4.into_iter().chain(v6).chain(second), interface.mac);
-    let [queue, filter] = filter::commands(&interface.host, sources.into_iter());
+    let [queue, filter] = filter::commands(&interface.host, sources.into_iter(), &[]);
     format!("/bin/sh -c 'PATH=/usr/sbin:/usr/bin:/sbin:/bin; tc {queue} && exec tc {filter}'")
 }
 
@@ -100,7 +108,7 @@ mod tests {
             vec![("10.0.20.40".parse().unwrap(), 24), ("fd20::5".parse().unwrap(), 128)];
         let both = text(&interface);
         assert!(
-            both.contains("ipv4.address=192.168.60.40/32 ipv4.address=10.0.20.40/24"),
+            both.contains("ipv4.address=192.168.60.40/32 ipv4.address=10.0.20.40/24 10.0.20.255"),
             "{both}"
         );
         assert!(both.contains("ipv6.address=fd20::5/128 ipv6.address=fd00::5/128"), "{both}");

@@ -136,6 +136,7 @@ mod tests {
             second: None,
             ingress: Vec::new(),
             egress: vec![AllowRule { protocol: FirewallProtocol::Udp, ports, peers }],
+            links: Default::default(),
         };
         let network = HostNetwork {
             uplink: "eth0".to_owned(),

@@ -49,7 +49,14 @@ impl Policy {
         let problem = |grain| second_network_problem(settings, interfaces, grain);
         errors.extend(grains.values().filter_map(problem));
         let second = second_lans(settings, interfaces, &grains);
-        let network = host_network(&settings.uplink, interfaces, node.cluster_addresses, second);
+        let mut network =
+            host_network(&settings.uplink, interfaces, node.cluster_addresses, second);
+        for grain in grains.values() {
+            if let Some(lan) = discovered_network(&network, grain) {
+                network.discovered.networks.insert(lan);
+                network.discovered.grains.insert(interface(grain).host);
+            }
+        }
         (Self { grains, network }, errors)
     }
 }
@@ -67,6 +74,8 @@ pub struct HostNetwork {
     pub never: BTreeSet<Prefix>,
     /// Networks in which grains have a second address, by the interface of the node.
     pub second: BTreeMap<String, SecondLan>,
+    /// The network of the uplink, with the grains that discover devices in it.
+    pub discovered: SecondLan,
     /// Interfaces of other programs whose names begin like those of grains.
     pub similar_interfaces: BTreeSet<String>,
 }
@@ -81,6 +90,11 @@ pub struct SecondLan {
 }
 
 impl HostNetwork {
+    /// Returns the networks that some grains take for their own link, so that they ask for its machines by ARP.
+    pub(super) fn direct(&self) -> impl Iterator<Item = &SecondLan> {
+        self.second.values().chain([&self.discovered])
+    }
+
     /// Returns all interfaces on which the node answers for grains.
     pub(super) fn uplinks(&self) -> impl Iterator<Item = &str> {
         [self.uplink.as_str()].into_iter().chain(self.second.keys().map(String::as_str))
@@ -164,9 +178,18 @@ pub(super) fn host_network(
         uplink: uplink.to_owned(),
         lans: interfaces.uplink_networks(uplink),
         second,
+        discovered: SecondLan::default(),
         pools: cluster_addresses.pools.clone(),
         never,
     }
+}
+
+/// Returns the IPv4 network of the uplink, if a grain discovers devices in it. Such programs ignore machines outside of
+/// the network of their interface.
+fn discovered_network(network: &HostNetwork, grain: &Attachment) -> Option<Prefix> {
+    let [first, _] = &grain.links;
+    let address = grain.v4.filter(|_| !first.discovery.is_empty())?;
+    network.lans.iter().copied().find(|lan| lan.contains(address.into()))
 }
 
 /// Returns the interface of a grain on this node, with the name servers in these lists that it may query. Servers in a
@@ -179,7 +202,9 @@ pub(super) fn interface_on_node(
     cluster_addresses: &ClusterAddresses,
 ) -> Interface {
     let network = host_network(&settings.uplink, interfaces, cluster_addresses, BTreeMap::new());
+    let length = discovered_network(&network, attachment).map_or(32, Prefix::length);
     Interface {
+        v4: attachment.v4.map(|address| (address, length)),
         second: second_addresses(settings, interfaces, attachment),
         name_servers: name_servers::grain_servers(lists, attachment, &network),
         ..interface(attachment)

@@ -27,9 +27,12 @@ pub const REFUSING_CHAIN: &str = "refuse_";
 /// Beginning of the names of the sets with the latest destinations of these packets.
 pub const DESTINATION_SETS: &str = "refused";
 
-/// Returns the second networks of one family, each with the interfaces of its grains.
-fn second_networks(network: &HostNetwork, v4: bool) -> impl Iterator<Item = (&Prefix, String)> {
-    network.second.values().flat_map(move |lan| {
+/// Returns the networks of one family, each with the interfaces of its grains.
+fn with_grains<'a>(
+    lans: impl Iterator<Item = &'a SecondLan>,
+    v4: bool,
+) -> impl Iterator<Item = (&'a Prefix, String)> {
+    lans.flat_map(move |lan| {
         let networks = lan.networks.iter().filter(move |network| network.is_v4() == v4);
         networks.map(move |network| (network, quoted_set(lan.grains.iter())))
     })
@@ -96,17 +99,17 @@ fn replace_names(text: &str, network: &HostNetwork) -> String {
 fn second_lan_rules(network: &HostNetwork) -> String {
     let rules = |v4: bool| {
         let family = if v4 { "ip" } else { "ip6" };
-        second_networks(network, v4).map(move |(lan, grains)| {
+        with_grains(network.second.values(), v4).map(move |(lan, grains)| {
             format!("\n\t\tiifname != {grains} {family} daddr {lan} goto refuse")
         })
     };
     rules(true).chain(rules(false)).collect()
 }
 
-/// Returns the rules that let grains ask for the addresses of machines in their second network. The node answers for
-/// these machines.
+/// Returns the rules that let grains ask for the addresses of machines in a network that they take for their link.
+/// The node answers for these machines.
 fn second_neighbour_rules(network: &HostNetwork) -> String {
-    let rules = second_networks(network, true).map(|(lan, grains)| {
+    let rules = with_grains(network.direct(), true).map(|(lan, grains)| {
         format!("\n\t\tiifname {grains} arp operation request arp daddr ip {lan} accept")
     });
     rules.collect()

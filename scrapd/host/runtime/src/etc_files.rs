@@ -1,7 +1,7 @@
 //! Writes the host name, the name servers and a setting for `/tmp` into `/etc` of a container or jail before every
-//! start.
+//! start. Also keeps the names of other grains in its `hosts`.
 //!
-//! **Invariant:** a file that was changed inside the grain stays as it is.
+//! **Invariant:** a file that was changed inside the grain stays as it is, except for the marked lines of `hosts`.
 //!
 //! **Never:** follow a symbolic link.
 
@@ -26,10 +26,12 @@ use crate::keepers::blocking;
 /// File beside the root file system with the texts that SCRAP has written, by file name. A clone gets it with the data.
 const RECORD: &str = ".scrap-etc";
 /// Maximum size of a file that is read. A larger one is not changed.
-const SIZE_MAX: u64 = 64 << 10;
+const SIZE_MAX: u64 = 1 << 20;
 
 const HOSTNAME: &str = "hostname";
 const HOSTS: &str = "hosts";
+/// End of the lines in `hosts` that [`set_names`] replaces.
+const NAME_MARK: &str = " # SCRAP updates this line";
 const RESOLVER: &str = "resolv.conf";
 /// A drop-in of systemd's unit `tmp.mount`.
 const TMP: &str = "scrap-on-disk.conf";
@@ -60,7 +62,7 @@ ConditionPathExists=|/etc/systemd/system/tmp.mount
 /// Texts by file name. For `hosts`, the line with the host name.
 type WrittenTexts = BTreeMap<String, String>;
 
-/// The folder `/etc` of a container that does not run, or a folder below it.
+/// The folder `/etc` of a container, or a folder below it.
 struct EtcFolder(OwnedFd);
 
 /// Updates the files. Only logs errors, because the container also starts without them.
@@ -70,6 +72,24 @@ pub(crate) async fn update(data: &Path, system: &System) {
         let data = data.display();
         tracing::warn!(%data, %error, "cannot update the files in /etc of the container");
     }
+}
+
+/// Replaces the marked lines of `hosts` by these, and keeps all others. The container may run. Blocks.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn set_names(data: &Path, lines: &[String]) -> io::Result<()> {
+    // A link or a special file belongs to a service of the container.
+    let Ok(etc) = EtcFolder::open(data) else { return Ok(()) };
+    let Ok(present) = etc.read(HOSTS) else { return Ok(()) };
+    let (marked, own): (Vec<&str>, Vec<&str>) =
+        present.as_deref().unwrap_or(LOCALHOST).lines().partition(|line| line.ends_with(NAME_MARK));
+    let required: Vec<String> = lines.iter().map(|line| format!("{line}{NAME_MARK}")).collect();
+    if marked == required {
+        return Ok(());
+    }
+    let all = own.into_iter().chain(required.iter().map(String::as_str));
+    etc.write(HOSTS, &all.flat_map(|line| [line, "\n"]).collect::<String>())
 }
 
 fn update_files(data: &Path, system: &System) -> io::Result<()> {

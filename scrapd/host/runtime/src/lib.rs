@@ -11,6 +11,7 @@ use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+pub use etc_files::set_names;
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::Usage;
 use scrap_schema::api::ServiceRestarts;

@@ -140,6 +140,7 @@ impl Node {
             second: None,
             ingress: rules.clone(),
             egress: rules,
+            links: Default::default(),
         };
         self.grains.insert(grain.grain, grain.clone());
         self.net.apply_for(grain.grain, &self.grains).await.unwrap();

@@ -285,6 +285,7 @@ pub(crate) fn attachment(last: u8, ingress: Vec<AllowRule>, egress: Vec<AllowRul
         second: None,
         ingress,
         egress,
+        links: Default::default(),
     }
 }
 

@@ -19,6 +19,8 @@ mod lab;
 #[cfg(target_os = "linux")]
 mod lifecycle;
 #[cfg(target_os = "linux")]
+mod link_options;
+#[cfg(target_os = "linux")]
 mod lxc;
 #[cfg(target_os = "linux")]
 mod moves;

@@ -77,7 +77,11 @@ impl AppBench {
         }
         let app: App =
             serde_json::from_value(json!({"services": services, "secret": "values"})).unwrap();
-        let bench = Self { lxc, plan: Plan { app, images }, interface: None };
+        let bench = Self {
+            lxc,
+            plan: Plan { app, images, shared: Vec::new(), guarded: Vec::new() },
+            interface: None,
+        };
         fs::create_dir(bench.path("secrets")).unwrap();
         bench.set_secret(&json!({}));
         bench

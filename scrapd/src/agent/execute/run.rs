@@ -16,7 +16,7 @@ use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
-use crate::grains::apps;
+use crate::grains::{apps, names};
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::datasets::id_range;
 use crate::local::grain_network::{after_start, before_start};
@@ -85,6 +85,7 @@ pub(super) async fn start(
         None => (desired.spec.command.clone(), Vec::new()),
     };
     prepare(local, grain).await?;
+    names::write(local, grain).await;
     let users = local.consensus.read(|cluster| id_range(cluster, grain));
     let secrets = match desired.spec.secrets.is_empty() {
         true => None,

@@ -19,6 +19,7 @@ fn renewal_contains_only_changed_reports() {
             killed: false,
             start_fails: false,
             egress_drops: None,
+            routes: Default::default(),
             sync: None,
             migration,
         }
@@ -71,6 +72,7 @@ fn stream_progress_does_not_count_as_report_change() {
             killed: false,
             start_fails: false,
             egress_drops: None,
+            routes: Default::default(),
             sync: None,
             migration,
         }

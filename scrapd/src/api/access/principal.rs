@@ -1,12 +1,12 @@
 //! The client of a request, with its role and the grains that it may access.
 
 use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::refusal::{HOST, Refusal};
 use scrap_schema::access::Role;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::problem::Code;
 use scrap_schema::spec::app::{App, Service};
-use scrap_schema::spec::{Labels, has_all, selector};
+use scrap_schema::spec::{Discovery, GrainSpec, Labels, has_all, selector};
 
 use crate::api::error::{ApiError, ApiResult};
 
@@ -147,6 +147,9 @@ impl Principal {
             Refusal::AddressTaken { address, .. } if !self.grains.is_empty() => {
                 Refusal::AddressTaken { address, by: "another grain".to_owned() }
             }
+            Refusal::InUse { what, name, .. } if what == HOST && !self.grains.is_empty() => {
+                Refusal::InUse { what, name, by: "another grain".to_owned() }
+            }
             refusal => refusal,
         }
     }
@@ -169,6 +172,33 @@ impl Principal {
         let (who, grains) = (&self.who, selector(&self.grains));
         let detail =
             format!("{who} is limited to grains with {grains}, and may not add images to them");
+        Err(ApiError::new(Code::Forbidden, detail)
+            .hint("let an operator whose token is not limited to some grains do it"))
+    }
+
+    /// Checks that the client may set what concerns other grains and machines: the proxy sees all their requests, and a
+    /// DHCP server can redirect them. `has` is the present spec.
+    ///
+    /// # Errors
+    /// If it may not.
+    pub(crate) fn check_shared(
+        &self,
+        wanted: &GrainSpec,
+        has: Option<&GrainSpec>,
+    ) -> ApiResult<()> {
+        let serves_dhcp =
+            |spec: &GrainSpec| spec.networks().any(|it| it.discovery.contains(&Discovery::Dhcp));
+        let key = if self.grains.is_empty() {
+            return Ok(());
+        } else if wanted.proxy.as_ref() != has.and_then(|spec| spec.proxy.as_ref()) {
+            "proxy"
+        } else if serves_dhcp(wanted) && !has.is_some_and(serves_dhcp) {
+            "discovery: [dhcp]"
+        } else {
+            return Ok(());
+        };
+        let (who, grains) = (&self.who, selector(&self.grains));
+        let detail = format!("{who} is limited to grains with {grains}, and may not set `{key}`");
         Err(ApiError::new(Code::Forbidden, detail)
             .hint("let an operator whose token is not limited to some grains do it"))
     }

@@ -1,6 +1,6 @@
 //! Hints for objects that an operation or another object is using.
 
-use scrap_decide::refusal::{ORPHANS, UNCOPIED_DATA};
+use scrap_decide::refusal::{HOST, ORPHANS, UNCOPIED_DATA};
 
 /// Returns a hint for an object that is still in use.
 pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
@@ -20,6 +20,7 @@ pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
     }
     match kind {
         "node" => format!("empty it first: `scrapctl node drain {name}`"),
+        HOST => "choose another name, or first remove it from `ingress` of that grain".to_owned(),
         "name" => "choose another name".to_owned(),
         _ => "change or remove the objects that use it first".to_owned(),
     }

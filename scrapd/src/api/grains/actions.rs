@@ -15,7 +15,7 @@ use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::snapshot::Snapshot;
-use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::{Discovery, GrainSpec};
 
 use super::{child_datasets, grain_definition};
 use crate::api::error::{ApiError, ApiResult};
@@ -385,10 +385,14 @@ pub(crate) async fn clone(
     start_operation(&api, &closing, &request, work, Some(definition)).await
 }
 
-/// Removes the addresses from a copied spec. An address belongs to one grain, so the new grain gets its own.
+/// Removes from a copied spec what belongs to one grain: its addresses, its host names, and the role of the proxy.
 pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
+    spec.remove_hosts(|_| true);
+    spec.proxy = None;
     for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
         (network.address, network.address6) = (None, None);
+        // Two DHCP servers would assign the same addresses.
+        network.discovery.remove(&Discovery::Dhcp);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
 use scrap_decide::health::{
-    ViewInput, conditions, grain_backups, grain_state, limits_error, sync_view,
+    ViewInput, conditions, grain_backups, grain_state, limits_error, route_views, sync_view,
 };
 use scrap_decide::place::stores_only;
 use scrap_schema::api::{
@@ -75,6 +75,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         sync: sync_view(input, grain),
         usage: usage(input, grain),
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
+        routes: route_views(input, grain),
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),

@@ -48,6 +48,7 @@ pub(super) fn begin(
     match definition {
         Some(definition) => {
             let spec = source.backup.with_own_images(definition.spec.clone());
+            let spec = crate::apply::hosts::without_taken(change.cluster, grain, spec);
             let definition = GrainDefinition { spec, ..definition.clone() };
             create(change, operation, grain, &definition, &record)?;
         }

@@ -78,6 +78,7 @@ pub(super) fn running() -> GrainReport {
         killed: false,
         start_fails: false,
         egress_drops: None,
+        routes: Default::default(),
         sync: None,
         migration: Default::default(),
     }

@@ -357,8 +357,7 @@ fn recovered_health_is_reported_once() {
 fn on_a_network() -> TestCluster {
     let mut world = TestCluster::web(&[2]);
     let web = grain(&mut world);
-    web.spec.network =
-        Some(GrainNetwork { name: "lan".parse().unwrap(), address: None, address6: None });
+    web.spec.network = Some(GrainNetwork::named("lan".parse().unwrap()));
     (web.mac, web.address) = (Some([2, 0, 0, 0, 0, 1]), Some("10.0.0.9".parse().unwrap()));
     world
 }

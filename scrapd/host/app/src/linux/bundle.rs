@@ -49,12 +49,13 @@ pub(super) struct Bundle<'a> {
     service: &'a Service,
     image: Image,
     values: PrivateValues,
+    shared: &'a [String],
 }
 
 impl<'a> Bundle<'a> {
     pub(super) fn new(plan: &'a Plan, name: &'a str) -> Result<Self> {
         let (service, image) = plan.service(name)?;
-        Ok(Self { name, service, image, values: plan.private_values()? })
+        Ok(Self { name, service, image, values: plan.private_values()?, shared: &plan.shared })
     }
 
     /// Writes `config.json`, and the files of the project that the service mounts.
@@ -172,6 +173,7 @@ impl<'a> Bundle<'a> {
                 Some(bind(&folder.join(name), target, self.service.process.read_only)),
             );
         }
+        binds.extend(self.shared.iter().map(|it| (it, Some(bind(Path::new(it), it, true)))));
         for (number, it) in own.iter().enumerate() {
             binds.insert(&it.target, self.own_mount(it, &folder.join(format!("files/{number}")))?);
         }

@@ -18,7 +18,8 @@ use serde_json::{Value, json};
 
 use super::bundle::Bundle;
 use super::{
-    Context as _, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of, limits, read_pid, remove, write,
+    Context as _, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of, guarded, limits, read_pid,
+    remove, volumes, write,
 };
 use crate::Plan;
 
@@ -37,7 +38,16 @@ pub(super) fn exec_file(client: u32, extension: &str) -> PathBuf {
 
 /// Starts a service in the background. Its first process becomes a child of the supervisor.
 pub(super) fn run(name: &str) -> Result<ExitCode> {
-    Bundle::new(&Plan::load()?, name)?.write()?;
+    let plan = Plan::load()?;
+    for file in &plan.guarded {
+        if guarded::restore(&volumes::path_of(file)?).cannot(format_args!("check {file}"))? {
+            let _ = writeln!(
+                io::stderr(),
+                "{file} was incomplete, and is replaced by its last complete version"
+            );
+        }
+    }
+    Bundle::new(&plan, name)?.write()?;
     remove(&Path::new(RUN).join("crun").join(name))?;
     let (mut crun, folder) = (crun(), folder_of(name));
     crun.args(["run", "--detach", "--no-new-keyring", "--pid-file"]).arg(folder.join("pid"));

@@ -20,6 +20,7 @@ use super::network::Network;
 use super::output::log;
 use super::service::Unit;
 use super::status::{self, Activity, State};
+use super::watcher::Watcher;
 use super::{Context as _, RUN, Result, SOCKET, bundle, folder_of, limits, read_pid, volumes};
 use crate::Plan;
 
@@ -37,6 +38,7 @@ struct Supervisor {
     unclaimed: Vec<(Pid, WaitStatus)>,
     published: Vec<State>,
     is_ending: bool,
+    watcher: Watcher,
     _network: Network,
 }
 
@@ -127,6 +129,7 @@ impl Supervisor {
             unclaimed,
             published,
             is_ending: false,
+            watcher: Watcher::new(&plan)?,
             _network: network,
         })
     }
@@ -138,6 +141,7 @@ impl Supervisor {
                 unit.output.read();
                 unit.check_output.read();
             }
+            self.watcher.read();
             self.reap();
             self.read_requests();
             self.advance();
@@ -149,6 +153,7 @@ impl Supervisor {
             }
             let pipes = self.units.iter().flat_map(|it| [&it.output, &it.check_output]);
             let files = pipes.map(|output| output.reader.as_fd()).chain([signals.as_fd()]);
+            let files = files.chain(self.watcher.as_fd());
             let files = files.chain(self.clients.iter().map(|(socket, _)| socket.as_fd()));
             let files =
                 files.chain((self.clients.len() < CLIENTS_MAX).then(|| self.listener.as_fd()));

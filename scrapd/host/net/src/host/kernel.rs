@@ -297,9 +297,9 @@ pub(super) fn uplink_settings(uplinks: &[&str], v6: bool) -> Vec<Setting> {
 }
 
 /// Returns the settings for a grain's interface on the host. They prevent packets of the grain from changing the
-/// configuration of this machine. If the grain has a second network, this node answers its requests for the machines
-/// there.
-pub(super) fn grain_settings(interface: &str, v6: bool, has_second: bool) -> Vec<Setting> {
+/// configuration of this machine. With `asks_lan`, this node answers the ARP requests of the grain for other
+/// machines.
+pub(super) fn grain_settings(interface: &str, v6: bool, asks_lan: bool) -> Vec<Setting> {
     let mut all = vec![
         (format!("ipv4/conf/{interface}/rp_filter"), "1"),
         (format!("ipv4/conf/{interface}/accept_redirects"), "0"),
@@ -308,7 +308,7 @@ pub(super) fn grain_settings(interface: &str, v6: bool, has_second: bool) -> Vec
         (format!("ipv4/conf/{interface}/accept_source_route"), "0"),
         (format!("ipv4/conf/{interface}/forwarding"), "1"),
     ];
-    if has_second {
+    if asks_lan {
         all.extend([
             (format!("ipv4/conf/{interface}/proxy_arp"), "1"),
             (format!("ipv4/neigh/{interface}/proxy_delay"), "0"),

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use scrap_schema::id::GrainId;
 
 use super::kernel::{self, Kernel, Setting};
+use super::link_layer::LinkPlan;
 use super::xfrm::{self, Block};
 use crate::error::NetError;
 use crate::interfaces::Interfaces;
@@ -23,6 +24,7 @@ pub(super) struct NetworkPlan {
     pub(super) interfaces: Interfaces,
     /// Text of the nftables tables.
     pub(super) table: String,
+    pub(super) links: LinkPlan,
     /// The interfaces whose packets the table holds.
     pub(super) held: BTreeSet<String>,
     /// The policies that block packets without the mark of the table.
@@ -77,14 +79,15 @@ impl NetworkPlan {
             routing.push(requirements(false));
             blocks.extend((!kernel.is_router6()?).then(|| xfrm::forwarding_block(false)));
         }
-        let has_second = |name: &str| network.second.values().any(|lan| lan.grains.contains(name));
-        let settings_of = |name: &String| kernel::grain_settings(name, has_v6, has_second(name));
+        let asks_lan = |name: &str| network.direct().any(|lan| lan.grains.contains(name));
+        let settings_of = |name: &String| kernel::grain_settings(name, has_v6, asks_lan(name));
         let grain_settings =
             grain_interfaces.iter().map(|name| (name.clone(), settings_of(name))).collect();
         let uplinks: Vec<&str> = network.uplinks().collect();
         let plan = Self {
             table: rules::transaction(&settings.table, &network, &valid)
                 + &hold::chains(&settings.table, &held),
+            links: LinkPlan::compute(settings, &interfaces, &network, &valid),
             held,
             blocks,
             sources,
@@ -109,7 +112,8 @@ impl NetworkPlan {
 
     /// Returns the commands that install the filter of an interface. That of an unknown grain lets no IP packet pass.
     pub(super) fn filter_of(&self, interface: &str) -> [String; 2] {
-        filter::commands(interface, self.sources.get(interface).into_iter().flatten().copied())
+        let sources = self.sources.get(interface).into_iter().flatten().copied();
+        filter::commands(interface, sources, &self.links.multicasts_of(interface))
     }
 
     /// Returns the index that the kernel has given an interface. It changes when the interface is created again.

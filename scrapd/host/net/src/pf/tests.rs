@@ -57,6 +57,7 @@ fn grain(last: u8, ingress: Vec<AllowRule>, egress: Vec<AllowRule>) -> Attachmen
         second: None,
         ingress,
         egress,
+        links: Default::default(),
     }
 }
 

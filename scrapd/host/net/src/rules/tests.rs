@@ -17,6 +17,7 @@ fn grain(id: u128, ingress: Vec<AllowRule>, egress: Vec<AllowRule>) -> (GrainId,
         second: None,
         ingress,
         egress,
+        links: Default::default(),
     };
     (GrainId(id), attachment)
 }

@@ -37,6 +37,7 @@ fn start(data: &tempfile::TempDir, hostname: &str, servers: &[&str]) {
         second: None,
         ingress: Vec::new(),
         egress: Vec::new(),
+        links: Default::default(),
     };
     let name_servers = servers.iter().map(|server| server.parse().unwrap()).collect();
     let system = System {
@@ -153,4 +154,16 @@ fn setting_for_tmp_is_not_written_through_a_link() {
         fs::remove_dir(outside.path().join("system")).unwrap();
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0, "{link}");
     }
+}
+
+#[test]
+fn names_replace_only_the_marked_lines() {
+    let data = container();
+    set_names(data.path(), &["10.0.0.1\ta.grain.internal".to_owned()]).unwrap();
+    write(&data, HOSTS, &(read(&data, HOSTS) + "10.0.0.9 nas"));
+    set_names(data.path(), &["10.0.0.2\tb.grain.internal".to_owned()]).unwrap();
+    let own = "127.0.0.1 localhost\n10.0.0.9 nas\n";
+    assert_eq!(read(&data, HOSTS), format!("{own}10.0.0.2\tb.grain.internal{NAME_MARK}\n"));
+    set_names(data.path(), &[]).unwrap();
+    assert_eq!(read(&data, HOSTS), own);
 }

@@ -1,0 +1,254 @@
+//! Translates the host names of a service: simple labels for Traefik, and its block `x-scrap`.
+//!
+//! **Invariant:** a label never makes a name public. A name gets no route if a label for it is not understood, because
+//! this label may protect the service.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::spec::app::PublishedPort;
+use scrap_schema::spec::{HostName, Ingress, Protocol};
+use scrap_schema::strict::Validate as _;
+use serde_json::{Map, Value as Json, json};
+
+use crate::Reader;
+use crate::yaml::{Node, Value};
+
+const KEYS: &str = "host port public scheme tls auth authPath proxyProtocol";
+/// Middlewares that keep no client out, so a service is safe without them.
+const HARMLESS: [&str; 4] = ["redirectscheme", "compress", "headers", "buffering"];
+const BY_HAND: &str = "add `x-scrap: {host: NAME, port: PORT}` to the service, with `auth` if a middleware was its login: docs/ingress.md#compose-files";
+
+/// The labels for Traefik, by their key in small letters.
+type Labels<'n> = BTreeMap<String, (String, &'n Node)>;
+
+/// Returns the names in a rule such as ``Host(`a.example`) || Host(`b.example`)``, unless it has other conditions.
+fn simple_hosts(rule: &str) -> Option<Vec<HostName>> {
+    let mut hosts = Vec::new();
+    for part in rule.split("||") {
+        for quoted in part.trim().strip_prefix("Host(")?.strip_suffix(')')?.split(',') {
+            hosts.push(
+                quoted.trim().strip_prefix(['`', '"'])?.strip_suffix(['`', '"'])?.parse().ok()?,
+            );
+        }
+    }
+    Some(hosts)
+}
+
+/// Returns the routers of HTTP, each with its rule.
+fn routers<'a, 'n>(
+    labels: &'a Labels<'n>,
+) -> impl Iterator<Item = (&'a str, &'a (String, &'n Node))> {
+    labels.iter().filter_map(|(key, rule)| {
+        Some((key.strip_prefix("traefik.http.routers.")?.strip_suffix(".rule")?, rule))
+    })
+}
+
+fn value<'a>(labels: &'a Labels, key: &str) -> Option<&'a str> {
+    labels.get(&format!("traefik.{key}")).map(|(value, _)| value.trim())
+}
+
+/// Returns whether a router has only middlewares that these labels define as harmless.
+fn is_open(labels: &Labels, router: &str) -> bool {
+    let names = value(labels, &format!("http.routers.{router}.middlewares")).unwrap_or_default();
+    names.split(',').map(str::trim).filter(|name| !name.is_empty()).all(|name| {
+        let start = format!(
+            "traefik.http.middlewares.{}.",
+            name.trim_end_matches("@docker").to_lowercase()
+        );
+        let mut kinds = labels.keys().filter_map(|key| key.strip_prefix(&start)?.split('.').next());
+        kinds.next().is_some_and(|kind| HARMLESS.contains(&kind))
+    })
+}
+
+/// Returns a setting of the server behind a router.
+fn server<'a>(labels: &'a Labels, router: &str, key: &str) -> Option<&'a str> {
+    let ending = format!(".loadbalancer.server.{key}");
+    match value(labels, &format!("http.routers.{router}.service")) {
+        Some(name) => value(
+            labels,
+            &format!("http.services.{}{ending}", name.trim_end_matches("@docker").to_lowercase()),
+        ),
+        None => {
+            let is_it =
+                |key: &str| key.starts_with("traefik.http.services.") && key.ends_with(&ending);
+            labels.iter().find(|(key, _)| is_it(key)).map(|(_, (value, _))| value.trim())
+        }
+    }
+}
+
+impl Reader<'_> {
+    fn traefik_labels<'n>(&mut self, service: &'n Node) -> Labels<'n> {
+        let entries = self.entries(service, "labels").into_iter();
+        let labels = entries.filter_map(|(key, node)| {
+            let Value::Scalar(text) = &node.value else { return None };
+            key.starts_with("traefik.").then(|| (key.to_lowercase(), (text.plain(), node)))
+        });
+        let labels: Labels = labels.collect();
+        if value(&labels, "enable") == Some("false") { Labels::new() } else { labels }
+    }
+
+    /// Adds the routes of all services. Their ports must be published already.
+    pub(crate) fn routes(&mut self, services: &crate::project::Services) {
+        let labels: Vec<Labels> = services.values().map(|it| self.traefik_labels(it)).collect();
+        let mut others = Vec::new();
+        for own in &labels {
+            let is_simple = |(name, (rule, _)): &(&str, &(String, _))| {
+                simple_hosts(rule).is_some() && is_open(own, name)
+            };
+            others.extend(routers(own).filter(|it| !is_simple(it)).map(|it| it.1.0.to_lowercase()));
+        }
+        for ((name, node), labels) in services.iter().zip(&labels) {
+            self.state.service = (*name).to_owned();
+            let blocks = match node.get("x-scrap") {
+                Some(Node { value: Value::List(items), .. }) => items.iter().collect(),
+                block => Vec::from_iter(block),
+            };
+            let (named, options): (Vec<&Node>, Vec<_>) =
+                blocks.into_iter().partition(|it| it.get("host").is_some());
+            let mut rules = match named.is_empty() {
+                true => self.labelled_rules(labels, &others),
+                false => named.into_iter().map(|it| (self.rule(it), it)).collect(),
+            };
+            for block in options {
+                let options = self.rule(block);
+                rules.iter_mut().for_each(|(rule, _)| rule.extend(options.clone()));
+                if rules.is_empty() {
+                    self.invalid(
+                        block,
+                        "`x-scrap` has no `host`",
+                        "add for example `host: photos.example.org`",
+                    );
+                }
+            }
+            rules.into_iter().for_each(|(rule, at)| self.add_route(node, rule, at));
+        }
+    }
+
+    fn rule(&mut self, block: &Node) -> Map<String, Json> {
+        self.check_keys(block, KEYS);
+        let known = block.entries().filter(|(key, _)| KEYS.split(' ').any(|it| it == *key));
+        known.map(|(key, node)| (key.to_owned(), crate::project::json(node))).collect()
+    }
+
+    /// Returns the rules for the labels of a service. `others` are the rules of all routers that are not understood.
+    fn labelled_rules<'n>(
+        &mut self,
+        labels: &Labels<'n>,
+        others: &[String],
+    ) -> Vec<(Map<String, Json>, &'n Node)> {
+        let mut rules: BTreeMap<HostName, (Map<String, Json>, &Node)> = BTreeMap::new();
+        for (router, (rule, at)) in routers(labels) {
+            let is_affected = |host: &HostName| {
+                others.iter().any(|other| other.split(['`', '"']).any(|it| it == host.as_str()))
+            };
+            let Some(hosts) = simple_hosts(rule).filter(|all| !all.iter().any(is_affected)) else {
+                let message = "a name gets no route if its routers have a middleware, or more than `Host(…)` with a valid name. These are left out";
+                self.note_item(at, message, &rule.replace('`', ""), BY_HAND);
+                continue;
+            };
+            for host in hosts {
+                let new = Map::from_iter([("host".to_owned(), json!(host))]);
+                let (rule, _) = rules.entry(host).or_insert((new, at));
+                let port = server(labels, router, "port").and_then(|it| it.parse::<u16>().ok());
+                let scheme =
+                    server(labels, router, "scheme").filter(|it| ["https", "h2c"].contains(it));
+                rule.extend(port.map(|port| ("port".to_owned(), json!(port))));
+                rule.extend(scheme.map(|scheme| ("scheme".to_owned(), json!(scheme))));
+            }
+        }
+        let mut of_tcp = labels
+            .iter()
+            .filter(|(key, _)| key.starts_with("traefik.tcp.") || key.starts_with("traefik.udp."));
+        if let Some((_, (_, at))) = of_tcp.next() {
+            self.note(at, "labels for TCP and UDP have no effect", "publish the port in `ports`");
+        }
+        rules.into_values().collect()
+    }
+
+    /// Adds a route of the present service. The `port` of the rule is that of the service.
+    fn add_route(&mut self, service: &Node, mut rule: Map<String, Json>, at: &Node) {
+        let is_label = !at.is_map();
+        let fail = |reader: &mut Self, message: &str, hint: &str| match is_label {
+            true => reader.note(at, &format!("a name gets no route: {message}"), hint),
+            false => reader.invalid(at, message, hint),
+        };
+        if let Some(port) = self.only_port(service) {
+            rule.entry("port").or_insert(json!(port));
+        }
+        let rule: Ingress = match serde_json::from_value(rule.into()) {
+            Ok(rule) => rule,
+            Err(error) => {
+                return self.invalid(at, &format!("`x-scrap`: {error}"), "correct this value");
+            }
+        };
+        let (Some(host), Some(target)) = (rule.host.clone(), rule.port) else {
+            return fail(
+                self,
+                "the port of the service is unknown",
+                "add `x-scrap: {port: PORT}` to the service",
+            );
+        };
+        if let Some(fault) = rule.validate().first() {
+            return self.invalid(
+                at,
+                &fault.detail,
+                fault.hint.as_deref().unwrap_or("correct `x-scrap`"),
+            );
+        }
+        if self.state.routes.iter().any(|it| it.host == rule.host && it.scheme == rule.scheme) {
+            return fail(
+                self,
+                &format!("another service has the name {host}"),
+                "give each service its own name",
+            );
+        }
+        let Some(port) = self.grain_port(target) else {
+            return fail(self, "the service has no network", "remove `network_mode`");
+        };
+        if is_label && !rule.public {
+            let hint = "for the internet, add `x-scrap: {public: true}` to the service";
+            self.note_item(at, "these names answer only in the local network", host.as_str(), hint);
+        }
+        self.state.routes.push(Ingress { port: Some(port), ..rule });
+    }
+
+    /// Returns the TCP port of the present service, if `ports` and `expose` name only one.
+    fn only_port(&self, service: &Node) -> Option<u16> {
+        let published = self.state.app.services.get(&self.state.service)?.ports.iter();
+        let mut ports: Vec<u16> =
+            published.filter(|it| it.protocol == Protocol::Tcp).map(|it| it.target).collect();
+        if let Some(Node { value: Value::List(items), .. }) = service.get("expose") {
+            ports.extend(items.iter().filter_map(|item| {
+                let Value::Scalar(text) = &item.value else { return None };
+                text.plain().trim_end_matches("/tcp").parse::<u16>().ok()
+            }));
+        }
+        ports.first().copied().filter(|first| ports.iter().all(|it| it == first))
+    }
+
+    /// Returns the port of the grain that leads to a port of the present service. A new one is open only to the proxy.
+    fn grain_port(&mut self, target: u16) -> Option<u16> {
+        let services = &mut self.state.app.services;
+        let owner = match services.get(&self.state.service)?.network.mode.as_deref() {
+            Some("grain") => return Some(target),
+            Some(mode) => mode.strip_prefix("service:")?.to_owned(),
+            None => self.state.service.clone(),
+        };
+        let is_tcp = |it: &&PublishedPort| it.protocol == Protocol::Tcp;
+        if let Some(published) =
+            services.get(&owner)?.ports.iter().filter(is_tcp).find(|it| it.target == target)
+        {
+            return Some(published.port);
+        }
+        let taken: Vec<u16> =
+            services.values().flat_map(|it| &it.ports).filter(is_tcp).map(|it| it.port).collect();
+        let port = (target..=u16::MAX).chain(1024..target).find(|port| !taken.contains(port))?;
+        services.get_mut(&owner)?.ports.push(PublishedPort {
+            port,
+            target,
+            protocol: Protocol::Tcp,
+        });
+        self.state.local_ports.insert((port, Protocol::Tcp));
+        Some(port)
+    }
+}

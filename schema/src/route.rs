@@ -1,0 +1,76 @@
+//! The state of the names that the proxy serves.
+//!
+//! **Invariant:** all times of one check come from the clock of the proxy's node.
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::Name;
+use crate::spec::{HostName, Scheme};
+use crate::time::Timestamp;
+
+/// The result of a request for a name, which the node of the proxy has sent through it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RouteCheck {
+    /// When it was sent.
+    pub at: Timestamp,
+    /// The HTTP status for the path `/`. Absent after an error, and for other protocols.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub status: Option<u16>,
+    /// Why there was no answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Since when all checks have found no answer, or one of the statuses 502 to 504.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Timestamp>,
+    /// The last certificate that the proxy has presented, if it is for this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<RouteCertificate>,
+    /// Since when the proxy has presented no certificate for this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_certificate_since: Option<Timestamp>,
+    /// Whether the proxy has just ordered the missing certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
+    /// When the proxy orders the missing certificate again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_order: Option<Timestamp>,
+}
+
+/// The certificate of a name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RouteCertificate {
+    /// The end of its validity.
+    pub expires: Timestamp,
+    /// The name of the authority that has signed it.
+    pub issuer: String,
+}
+
+/// A name of a grain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RouteView {
+    /// The name.
+    pub host: HostName,
+    /// The link for a browser. Absent for other protocols than HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    /// The grain.
+    pub grain: Name,
+    /// Its port.
+    pub port: u16,
+    /// How the proxy connects to it.
+    pub scheme: Scheme,
+    /// Whether the internet gets an answer.
+    pub public: bool,
+    /// The name of the login service in front of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth: Option<HostName>,
+    /// The last check. Absent while the proxy does not run, and for the scheme `acme`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<RouteCheck>,
+    /// Why the name does not work, or its certificate needs attention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}

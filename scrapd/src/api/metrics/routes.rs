@@ -1,0 +1,31 @@
+//! The metrics about host names. Pure.
+
+use scrap_decide::health::{ViewInput, route_views};
+use scrap_schema::route::{RouteCheck, RouteView};
+
+use super::exposition::MetricType::Gauge;
+use super::exposition::{Exposition, sample};
+
+pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
+    let all: Vec<RouteView> =
+        input.cluster.grains.values().flat_map(|grain| route_views(input, grain)).collect();
+    let samples = |value: fn(&RouteCheck) -> Option<i64>| {
+        all.iter().filter_map(move |route| {
+            let labels = [("host", route.host.as_str()), ("grain", route.grain.as_str())];
+            Some(sample(labels, value(route.check.as_ref()?)?))
+        })
+    };
+    let help = "Whether a name has answered its last check through the proxy";
+    metrics.add(
+        "scrap_route_up",
+        Gauge,
+        help,
+        samples(|it| Some(it.failing_since.is_none().into())),
+    );
+    let help = "End of the certificate of a name; 0 while it is missing";
+    let end = samples(|it| {
+        let end = it.certificate.as_ref().map(|certificate| certificate.expires.0 / 1000);
+        end.or(it.no_certificate_since.map(|_| 0))
+    });
+    metrics.add("scrap_route_certificate_expiry_timestamp_seconds", Gauge, help, end);
+}

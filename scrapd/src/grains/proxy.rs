@@ -1,0 +1,124 @@
+//! Serves the proxy while it is on this node: writes its routes from the replicated state, checks each name through it,
+//! and times the orders of missing certificates (`docs/decisions/0050-traefik-as-a-grain.md`).
+//!
+//! **Invariant:** the routes exist before the proxy starts, and need neither a leader nor a token.
+
+mod checks;
+mod probe;
+pub(crate) mod traefik;
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use scrap_decide::routes::{self, local_clients};
+use scrap_host::app::{self, Plan};
+use scrap_host::net::{GATEWAY4, LocalNetwork};
+use scrap_host::os::clock;
+use scrap_host::runtime::secrets;
+use scrap_schema::id::GrainId;
+use scrap_schema::spec::{Cidr, HostName, PROXY_SERVICE};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use self::checks::{Checks, Targets};
+use crate::local::LocalNode;
+use crate::local::app_files::replace_file;
+use crate::local::host_alerts::report_problem;
+
+/// The folder with the routes, beside the roots of the proxy.
+const FOLDER: &str = "routes";
+/// Longest time until the routes follow a new IPv6 prefix of the network.
+const REFRESH: Duration = Duration::from_secs(30);
+
+/// Completes the plan of the proxy, and writes its routes. Does nothing for other grains.
+pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io::Result<()> {
+    let spec = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.proxy.clone());
+    let Some((spec, service)) = spec.zip(plan.app.services.get_mut(PROXY_SERVICE)) else {
+        return Ok(());
+    };
+    let inside = format!("{}/{FOLDER}", app::INSIDE);
+    plan.guarded = traefik::configure(service, &spec, &inside);
+    plan.shared = vec![inside];
+    if local
+        .consensus
+        .read(|it| it.grains.get(&grain).is_some_and(|it| !it.spec.secrets.is_empty()))
+    {
+        plan.shared.push(secrets::INSIDE.to_owned());
+    }
+    fs::create_dir_all(folder(local, grain))?;
+    fs::set_permissions(folder(local, grain), Permissions::from_mode(0o755))?;
+    write_routes(local, grain, &BTreeSet::new())
+}
+
+fn folder(local: &LocalNode, grain: GrainId) -> PathBuf {
+    local.host.apps.folder(grain).join(FOLDER)
+}
+
+/// Returns the addresses that count as local for a proxy in the network of this node.
+pub(crate) fn local_addresses(local: &LocalNode) -> Vec<Cidr> {
+    let LocalNetwork { networks, routers } = local.host.net.local_network();
+    local.consensus.read(|cluster| local_clients(cluster, &networks, &routers))
+}
+
+/// Writes the routes of the present state. No certificate is ordered for the names in `paused`.
+fn write_routes(local: &LocalNode, grain: GrainId, paused: &BTreeSet<HostName>) -> io::Result<()> {
+    // Otherwise a start could replace the routes by older ones.
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut clients = local_addresses(local);
+    // The checks of the node can have this source.
+    clients.push(std::net::IpAddr::V4(GATEWAY4).into());
+    let document = local.consensus.read(|cluster| {
+        let (_, spec) = routes::proxy(cluster).filter(|(proxy, _)| proxy.id == grain)?;
+        Some(traefik::document(cluster, &clients, traefik::Certificates::Own(spec, paused)))
+    });
+    let Some(document) = document else { return Ok(()) };
+    match replace_file(&folder(local, grain).join("scrap.yml"), &format!("{document:#}\n")) {
+        // The proxy has not started here yet.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+/// Keeps the routes and their checks up to date, until `shutdown` is cancelled.
+pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    let mut changes = local.consensus.applied_index();
+    let (mut checks, mut probes) = (Checks::default(), JoinSet::new());
+    while !shutdown.is_cancelled() {
+        changes.mark_unchanged();
+        let (owned, targets) = local.consensus.read(|cluster| {
+            let owned = routes::proxy(cluster).filter(|(proxy, _)| proxy.owner == Some(local.me));
+            (owned.map(|it| it.0.id), owned.and_then(|it| Targets::of(cluster, it)))
+        });
+        let now = clock::now();
+        checks.follow(targets, now);
+        for request in checks.take_due(now) {
+            probes.spawn(async move { (probe::send(&request).await, request) });
+        }
+        local.agent.with(|state| state.routes = checks.results(now));
+        if let Some(grain) = owned
+            && let Err(error) = write_routes(&local, grain, &checks.paused_orders(now))
+        {
+            let message =
+                format!("it cannot write the routes, so the proxy keeps the old ones: {error}");
+            report_problem(&local, "routes", message).await;
+        }
+        let pause = checks.time_until_due(now).map_or(REFRESH, |it| it.min(REFRESH));
+        tokio::select! {
+            () = tokio::time::sleep(pause), if owned.is_some() => (),
+            Some(ended) = probes.join_next() => {
+                let others = std::iter::from_fn(|| probes.try_join_next());
+                for (answer, request) in [ended].into_iter().chain(others).flatten() {
+                    checks.record(&request, answer, clock::now());
+                }
+            }
+            changed = changes.changed() => if changed.is_err() { return },
+            () = shutdown.cancelled() => (),
+        }
+    }
+}

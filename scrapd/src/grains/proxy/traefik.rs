@@ -1,0 +1,297 @@
+//! Translates the routes and the settings of the proxy for Traefik 3. Pure.
+//!
+//! **Invariant:** the routes contain only validated names, paths, numbers and addresses, because Traefik runs the file
+//! as a template. A route that lacks its address or its login service gets no server, so it fails alone and closed.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::routes::{self, Route};
+use scrap_host::runtime::secrets::INSIDE as SECRETS;
+use scrap_schema::id::Name;
+use scrap_schema::spec::app::Service;
+use scrap_schema::spec::{Acme, Cidr, HostName, ProxySpec, Scheme};
+use serde_json::{Map, Value, json};
+
+/// The entry points for HTTP and HTTPS, with the names that the examples of Traefik use.
+const WEB: &str = "web";
+const SECURE: &str = "websecure";
+/// The resolvers. Each has a file of its own, because they would overwrite a shared one.
+const RESOLVERS: [&str; 2] = ["http", "dns"];
+const CHALLENGE: &str = "PathPrefix(`/.well-known/acme-challenge/`)";
+/// The headers in which login services name the user. Only a login service may set them.
+const IDENTITY: [&str; 19] = [
+    "Remote-User",
+    "Remote-Groups",
+    "Remote-Name",
+    "Remote-Email",
+    "X-Remote-User",
+    "X-Forwarded-User",
+    "X-Forwarded-Email",
+    "X-Forwarded-Groups",
+    "X-Webauth-User",
+    "X-Auth-Request-User",
+    "X-Auth-Request-Email",
+    "X-Auth-Request-Groups",
+    "X-Auth-Request-Preferred-Username",
+    "X-Authentik-Username",
+    "X-Authentik-Groups",
+    "X-Authentik-Email",
+    "X-Authentik-Name",
+    "X-Authentik-Uid",
+    "X-Authentik-Jwt",
+];
+const OPTIONS: [&str; 13] = [
+    "--global.checkNewVersion=false",
+    "--global.sendAnonymousUsage=false",
+    "--log.level=INFO",
+    "--log.noColor=true",
+    "--providers.providersThrottleDuration=200ms",
+    "--entryPoints.web.address=:80",
+    "--entryPoints.web.allowACMEByPass=true",
+    "--entryPoints.websecure.address=:443",
+    // By default, an upload ends after a minute.
+    "--entryPoints.web.transport.respondingTimeouts.readTimeout=12h",
+    "--entryPoints.websecure.transport.respondingTimeouts.readTimeout=12h",
+    // Each open connection would otherwise delay a move by ten seconds.
+    "--entryPoints.web.transport.lifeCycle.graceTimeOut=1s",
+    "--entryPoints.websecure.transport.lifeCycle.graceTimeOut=1s",
+    "--serversTransport.forwardingTimeouts.dialTimeout=5s",
+];
+
+/// Where the routes get their certificates.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Certificates<'a> {
+    /// From the settings of the cluster's proxy, which orders none for these names now.
+    Own(&'a ProxySpec, &'a BTreeSet<HostName>),
+    /// From this resolver of another proxy, or from its own files.
+    Other(Option<&'a Name>),
+}
+
+/// Adds the static configuration to the service. `folder` has the routes. Returns the files with the certificates, as
+/// paths below the volumes.
+pub(super) fn configure(service: &mut Service, spec: &ProxySpec, folder: &str) -> Vec<String> {
+    let mut options: Vec<String> = OPTIONS.map(str::to_owned).into();
+    options.push(format!("--providers.file.directory={folder}"));
+    if let Some(acme) = &spec.acme {
+        options.extend(resolver_options(acme));
+        for (variable, secret) in acme.dns.iter().flat_map(|dns| &dns.secrets) {
+            service.env.insert(format!("{variable}_FILE"), format!("{SECRETS}/{secret}"));
+        }
+    }
+    // The options of the user come last, so they replace these.
+    options.extend(service.command.take().unwrap_or_default());
+    service.command = Some(options);
+    let data = service.mounts.iter().filter(|mount| mount.target == "/data");
+    data.flat_map(|mount| RESOLVERS.map(|name| format!("{}/{name}.json", mount.source))).collect()
+}
+
+fn resolver_options(acme: &Acme) -> Vec<String> {
+    let mut shared = vec!["keyType=EC256".to_owned()];
+    shared.extend(acme.email.iter().map(|email| format!("email={email}")));
+    shared.extend(acme.server.iter().map(|url| format!("caServer={url}")));
+    shared.extend(acme.server_root.iter().map(|name| format!("caCertificates={SECRETS}/{name}")));
+    let by_dns = acme.dns.as_ref().map(|dns| {
+        let servers: Vec<String> = dns.resolvers.iter().map(SocketAddr::to_string).collect();
+        let servers =
+            (!servers.is_empty()).then(|| format!("dnsChallenge.resolvers={}", servers.join(",")));
+        [format!("dnsChallenge.provider={}", dns.provider)].into_iter().chain(servers).collect()
+    });
+    let challenges = [Some(vec![format!("httpChallenge.entryPoint={WEB}")]), by_dns];
+    let mut options = Vec::new();
+    for (name, own) in RESOLVERS.into_iter().zip(challenges) {
+        let Some(own) = own else { continue };
+        let all =
+            own.into_iter().chain(shared.clone()).chain([format!("storage=/data/{name}.json")]);
+        options.extend(all.map(|it| format!("--certificatesResolvers.{name}.acme.{it}")));
+    }
+    options
+}
+
+/// Returns the dynamic configuration. `clients` are the addresses that count as local.
+pub(crate) fn document(
+    cluster: &Cluster,
+    clients: &[Cidr],
+    certificates: Certificates<'_>,
+) -> Value {
+    let is_own = matches!(certificates, Certificates::Own(..));
+    let proxy = routes::proxy(cluster).filter(|_| is_own).map(|(proxy, _)| proxy);
+    let mut builder = Builder { cluster, proxy, certificates, document: Map::new() };
+    builder.add_shared(clients);
+    for route in routes::routes(cluster) {
+        match route.rule.scheme {
+            Scheme::Http | Scheme::Https | Scheme::H2c => builder.add_http(route),
+            Scheme::Tcp | Scheme::Passthrough => builder.add_tcp(route),
+            Scheme::Acme => builder.add_challenge(route),
+        }
+    }
+    if let Certificates::Own(spec, _) = certificates
+        && !spec.certificates.is_empty()
+    {
+        let files = spec.certificates.iter().map(|name| format!("{SECRETS}/{name}"));
+        let files: Vec<Value> = files.map(|it| json!({"certFile": it, "keyFile": it})).collect();
+        builder.document.insert("tls".to_owned(), json!({"certificates": files}));
+    }
+    builder.document.into()
+}
+
+struct Builder<'a> {
+    cluster: &'a Cluster,
+    proxy: Option<&'a Grain>,
+    certificates: Certificates<'a>,
+    document: Map<String, Value>,
+}
+
+/// Returns the name for a part of a route. No host name has `_`, so the names of two routes differ.
+fn name_of(kind: &str, host: &HostName) -> String {
+    format!("scrap-{kind}-{}", host.as_str().replace('.', "_"))
+}
+
+/// Returns all spellings of a header with `-` and `_`. PHP and other CGI programs do not distinguish them.
+fn spellings(header: &str) -> Vec<String> {
+    let Some((first, rest)) = header.split_once('-') else { return vec![header.to_owned()] };
+    let join = |rest: String| ['-', '_'].map(|sign| format!("{first}{sign}{rest}"));
+    spellings(rest).into_iter().flat_map(join).collect()
+}
+
+impl Builder<'_> {
+    /// Adds an object. So the document has no empty section, for which Traefik would keep its old routes.
+    fn add(&mut self, [protocol, section]: [&str; 2], name: &str, object: Value) {
+        self.document.entry(protocol).or_insert(Value::Null)[section][name] = object;
+    }
+
+    fn add_shared(&mut self, clients: &[Cidr]) {
+        // Traefik rejects an empty list.
+        let nobody = [Cidr::from(std::net::IpAddr::from([0, 0, 0, 0]))];
+        let local = json!({"ipAllowList": {"sourceRange": if clients.is_empty() { &nobody } else { clients }}});
+        self.add(["tcp", "middlewares"], "scrap-local", local.clone());
+        // Traefik sets the address of the client only in these spellings.
+        let of_client = ["X-Forwarded-For", "X-Real-Ip"];
+        let all = IDENTITY.into_iter().chain(of_client).chain(["Forwarded"]).flat_map(spellings);
+        let removed: Map<_, _> =
+            all.filter(|it| !of_client.contains(&it.as_str())).map(|it| (it, json!(""))).collect();
+        for (name, middleware) in [
+            ("scrap-local", local),
+            ("scrap-anonymous", json!({"headers": {"customRequestHeaders": removed}})),
+            ("scrap-https", json!({"redirectScheme": {"scheme": "https"}})),
+        ] {
+            self.add(["http", "middlewares"], name, middleware);
+        }
+        // Traefik connects to an address, which the certificates of grains do not contain.
+        self.add(
+            ["http", "serversTransports"],
+            "scrap-unverified",
+            json!({"insecureSkipVerify": true}),
+        );
+        self.add(
+            ["tcp", "serversTransports"],
+            "scrap-proxy-protocol",
+            json!({"proxyProtocol": {"version": 2}}),
+        );
+    }
+
+    fn address(&self, route: Route<'_>) -> Option<SocketAddr> {
+        Some(SocketAddr::new(route.address(self.proxy)?, route.port))
+    }
+
+    fn url(&self, route: Route<'_>) -> Option<String> {
+        let scheme = if route.rule.scheme.is_http() { route.rule.scheme } else { Scheme::Http };
+        Some(format!("{scheme}://{}", self.address(route)?))
+    }
+
+    fn tls(&self, host: &HostName) -> Value {
+        let [http, dns] = RESOLVERS;
+        match self.certificates {
+            Certificates::Other(Some(resolver)) => json!({"certResolver": resolver}),
+            Certificates::Own(spec @ ProxySpec { acme: Some(acme), .. }, paused)
+                if !paused.contains(host) =>
+            {
+                match spec.wildcard_of(host) {
+                    Some(domain) => {
+                        json!({"certResolver": dns, "domains": [{"main": format!("*.{domain}"), "sans": [domain]}]})
+                    }
+                    None if acme.dns.is_some() && spec.has_domain_of(host) => {
+                        json!({"certResolver": dns})
+                    }
+                    None => json!({"certResolver": http}),
+                }
+            }
+            Certificates::Other(None) | Certificates::Own(..) => json!({}),
+        }
+    }
+
+    /// Adds the service of a route. Without a URL, it answers 503.
+    fn add_service(&mut self, name: &str, route: Route<'_>, url: Option<String>) {
+        let mut balancer = json!({"passHostHeader": true});
+        if let Some(url) = url {
+            balancer["servers"] = json!([{"url": url}]);
+        }
+        if route.rule.scheme == Scheme::Https {
+            balancer["serversTransport"] = json!("scrap-unverified");
+        }
+        self.add(["http", "services"], name, json!({"loadBalancer": balancer}));
+    }
+
+    /// Adds the middleware for a login service, and returns its name. `None`: there is no such service.
+    fn add_login(&mut self, host: &HostName) -> Option<String> {
+        let ((login, path), name) = (routes::login(self.cluster, host)?, name_of("auth", host));
+        let scheme = if login.rule.scheme == Scheme::Https { "https" } else { "http" };
+        let settings = json!({
+            "address": format!("{scheme}://{}{path}", self.address(login)?),
+            "authResponseHeaders": IDENTITY,
+            "trustForwardHeader": false,
+            "maxResponseBodySize": 1 << 20,
+            "tls": {"insecureSkipVerify": true},
+        });
+        self.add(["http", "middlewares"], &name, json!({"forwardAuth": settings}));
+        Some(name)
+    }
+
+    fn add_http(&mut self, route: Route<'_>) {
+        let (Route { host, rule, .. }, name) = (route, name_of("web", route.host));
+        let local = (!rule.public).then_some("scrap-local");
+        let login = rule.auth.as_ref().map(|auth| self.add_login(auth));
+        let url = self.url(route).filter(|_| login != Some(None));
+        self.add_service(&name, route, url);
+        let login = login.flatten();
+        let middlewares = Vec::from_iter(
+            [local, Some("scrap-anonymous"), login.as_deref()].into_iter().flatten(),
+        );
+        let mut router = json!({"rule": format!("Host(`{host}`)"), "entryPoints": [WEB], "middlewares": middlewares, "service": name});
+        if rule.tls {
+            (router["entryPoints"], router["tls"]) = (json!([SECURE]), self.tls(host));
+            let middlewares = Vec::from_iter(local.into_iter().chain(["scrap-https"]));
+            // Traefik answers the challenges only if no route matches them.
+            let rule = format!("Host(`{host}`) && !{CHALLENGE}");
+            let redirect = json!({"rule": rule, "entryPoints": [WEB], "middlewares": middlewares, "service": "noop@internal"});
+            self.add(["http", "routers"], &name_of("redirect", host), redirect);
+        }
+        self.add(["http", "routers"], &name, router);
+    }
+
+    fn add_challenge(&mut self, route: Route<'_>) {
+        let name = name_of("acme", route.host);
+        self.add_service(&name, route, self.url(route));
+        let rule = format!("Host(`{}`) && {CHALLENGE}", route.host);
+        let router = json!({"rule": rule, "entryPoints": [WEB], "middlewares": ["scrap-anonymous"], "service": name});
+        self.add(["http", "routers"], &name, router);
+    }
+
+    fn add_tcp(&mut self, route: Route<'_>) {
+        let (Route { host, rule, .. }, name) = (route, name_of("tcp", route.host));
+        let Some(address) = self.address(route) else { return };
+        let mut balancer = json!({"servers": [{"address": address}]});
+        if rule.proxy_protocol {
+            balancer["serversTransport"] = json!("scrap-proxy-protocol");
+        }
+        self.add(["tcp", "services"], &name, json!({"loadBalancer": balancer}));
+        let is_passed = rule.scheme == Scheme::Passthrough;
+        let tls = if is_passed { json!({"passthrough": true}) } else { self.tls(host) };
+        let mut router = json!({"rule": format!("HostSNI(`{host}`)"), "entryPoints": [SECURE], "service": name, "tls": tls});
+        if !rule.public {
+            router["middlewares"] = json!(["scrap-local"]);
+        }
+        self.add(["tcp", "routers"], &name, router);
+    }
+}
