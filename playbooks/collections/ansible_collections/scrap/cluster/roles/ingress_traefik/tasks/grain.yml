@@ -22,7 +22,7 @@
     - name: Create or change the proxy
       ansible.builtin.command:
         argv: >-
-          {{ ingress_traefik_scrapctl + ['--output=json', 'proxy', 'create'] + ingress_traefik_options
+          {{ ingress_traefik_scrapctl + ['--output=json', 'proxy', 'create', '--replace'] + ingress_traefik_options
           + (['--dry-run'] if ingress_traefik_real_run is skipped else []) + ingress_traefik_arguments }}
         expand_argument_vars: false
       register: ingress_traefik_proxy
