@@ -5,6 +5,7 @@
 pub mod docker;
 pub mod leftovers;
 pub mod post;
+pub mod proxy;
 pub mod single_instance_check;
 pub mod template;
 pub mod watcher;

@@ -16,6 +16,7 @@ mod files;
 mod full;
 mod groups;
 mod health;
+mod ingress;
 mod isolation;
 mod kernels;
 mod lab;

@@ -8,6 +8,8 @@ mod backups;
 #[cfg(target_os = "linux")]
 mod image;
 #[cfg(target_os = "linux")]
+mod ingress;
+#[cfg(target_os = "linux")]
 mod launch;
 #[cfg(target_os = "linux")]
 mod moves;
@@ -27,8 +29,8 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 8] =
-    ["stream", "increment", "migrate", "launch", "many", "backup", "image", "sync"];
+const ALL: [&str; 9] =
+    ["stream", "increment", "migrate", "launch", "many", "backup", "image", "sync", "ingress"];
 
 /// Returns the median.
 #[cfg(target_os = "linux")]
@@ -75,6 +77,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
 
     if name == "image" {
         return image::image().await;
+    }
+    if name == "ingress" {
+        return ingress::ingress().await;
     }
     if name == "sync" {
         return sync::sync().await;

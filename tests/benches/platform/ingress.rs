@@ -1,0 +1,132 @@
+//! Measures the proxy: the time until a new name answers, its failover, and its throughput.
+
+use std::time::Instant;
+
+use anyhow::Context as _;
+use scrap_schema::api::ClusterView;
+use scrap_schema::timing::Timing;
+use scrap_tests::platform::proxy::{ADDRESS, ProxyLab, TRAEFIK};
+use scrap_tests::platform::{LabSpec, NAMES};
+
+use super::median;
+
+const HOSTS: [&str; 5] =
+    ["a.home.test", "b.home.test", "c.home.test", "d.home.test", "e.home.test"];
+const DOWNLOAD_MIB: u32 = 256;
+const ROUNDS: usize = 9;
+
+pub(crate) async fn ingress() -> anyhow::Result<()> {
+    let it = ProxyLab::start(LabSpec::default()).await?;
+    it.create("").await?;
+    let serve = format!(
+        "truncate -s {DOWNLOAD_MIB}M /dev/shm/large; echo ok >/dev/shm/index.html; exec httpd -f -h /dev/shm"
+    );
+    it.lab
+        .ctl(&[
+            "launch",
+            "--image",
+            "echo",
+            "web",
+            "--publish",
+            "80",
+            "--disk",
+            "64MiB",
+            "--",
+            "sh",
+            "-c",
+            &serve,
+        ])
+        .await?;
+    let (mut times, mut serials) = (Vec::new(), Vec::new());
+    let mut rules = vec![serde_json::json!({"port": 80})];
+    for host in HOSTS {
+        rules.push(serde_json::json!({"port": 80, "host": host}));
+        let (patch, began) =
+            (serde_json::json!({"spec": {"ingress": rules}}).to_string(), Instant::now());
+        it.lab.ctl(&["api", "patch", "/v1/grains/web?force=true", "--data", &patch]).await?;
+        serials.push(it.serial(host).await?);
+        times.push(began.elapsed().as_secs_f64());
+    }
+    let slowest = times.iter().copied().fold(0.0, f64::max);
+    println!(
+        "   new name until trusted  {:.1} s, at most {slowest:.1} s (target: at most 10 s)",
+        median(times)
+    );
+    let leader = it.lab.api.get::<ClusterView>("/v1/cluster").await?.leader.context("no leader")?;
+    let followers: Vec<&str> = NAMES.into_iter().filter(|name| *name != leader.as_str()).collect();
+    let [follower, other] = followers[..] else { anyhow::bail!("the leader is unknown") };
+    place(&it, "web", other).await?;
+    place(&it, "proxy", follower).await?;
+    throughput(&it, follower).await?;
+    for (node, role) in [(follower, "follower"), (leader.as_str(), "leader")] {
+        place(&it, "proxy", node).await?;
+        it.lab.wait_for_copies("proxy", 2).await?;
+        fail_over(&it, node, role, &serials).await?;
+    }
+    it.lab.end().await
+}
+
+async fn place(it: &ProxyLab, grain: &str, node: &str) -> anyhow::Result<()> {
+    if it.lab.owner(grain).await? != node {
+        it.ctl(&format!("migrate {grain} --to {node}")).await?;
+    }
+    Ok(())
+}
+
+async fn fail_over(
+    it: &ProxyLab,
+    node: &str,
+    role: &str,
+    serials: &[String],
+) -> anyhow::Result<()> {
+    let (orders, began) = (it.script(&["orders"]).await?, Instant::now());
+    it.lab.run_command(&["kill", node]).await?;
+    let first = it.curl(ADDRESS, "-f --connect-timeout 0.3 https://a.home.test/");
+    it.until("client", &first, "ok").await?;
+    let mut are_same = true;
+    for (host, serial) in HOSTS.into_iter().zip(serials) {
+        are_same &= it.serial(host).await? == *serial;
+    }
+    let (took, fence) = (began.elapsed().as_secs_f64(), Timing::default().fenced_after());
+    let has_ordered = it.script(&["orders"]).await? != orders;
+    println!(
+        "   power cut of a {role:<8} {took:.1} s until all names answer (target: the fence time of {fence} + 5 s)"
+    );
+    println!("                           same certificates: {are_same}; new orders: {has_ordered}");
+    it.lab.run_command(&["start", node]).await?;
+    it.lab.is_online(node).await
+}
+
+/// Compares downloads with those through the same program on the same node.
+async fn throughput(it: &ProxyLab, node: &str) -> anyhow::Result<()> {
+    let backend = it.lab.api.grain("web").await?.status.address.context("no address")?;
+    let routes = it.lab.dir.join("routes.yml");
+    let router = "{rule: 'Host(`a.home.test`)', service: web, tls: {}}";
+    let service = format!("{{loadBalancer: {{servers: [url: 'http://{backend}']}}}}");
+    std::fs::write(
+        &routes,
+        format!("http: {{routers: {{web: {router}}}, services: {{web: {service}}}}}"),
+    )?;
+    let options = format!(
+        "--global.checkNewVersion=false --entryPoints.s.address=:443 --providers.file.filename={}",
+        routes.display()
+    );
+    it.lab.sh(node, &format!("setsid -f {TRAEFIK} {options} >/dev/null 2>&1")).await?;
+    let outside =
+        format!("10.99.0.{}", NAMES.iter().position(|name| *name == node).unwrap_or_default() + 1);
+    it.until("client", &it.curl(&outside, "-k https://a.home.test/"), "ok").await?;
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (address, rates) in [ADDRESS, &outside].into_iter().zip(&mut rates) {
+            let download = it
+                .curl(address, "-fk -o /dev/null -w '%{speed_download}' https://a.home.test/large");
+            rates.push(it.lab.sh("client", &download).await?.parse::<f64>()? / f64::from(1 << 20));
+        }
+    }
+    let [inside, plain] = rates.map(median);
+    println!(
+        "   download                {inside:.0} MiB/s, outside a grain {plain:.0} MiB/s; ratio {:.2} (target: at least 0.9)",
+        inside / plain
+    );
+    Ok(())
+}
