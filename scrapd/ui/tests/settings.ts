@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Node, Schemas } from '../src/api/types';
 import { card, checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see } from './browser';
-import { grain, read } from './cluster';
+import { apply, grain, read, shell } from './cluster';
 
 async function remove(name: string, button = 'Remove'): Promise<void> {
   await click(`${button}…`, row(name));
@@ -90,6 +90,16 @@ scenario('notifier_is_added_tested_from_every_voter_and_removed', async () => {
   await remove('phone');
   assert(!(await read<Schemas['SecretView'][]>('/v1/secrets')).some((it) => it.name === 'notifier-phone'));
   service.close();
+});
+
+scenario('notifier_is_removed_with_the_secret_from_ansible_but_with_no_other', async () => {
+  for (const [secret, stays] of [['notifier-chat-0123456789abcdef', false], ['notifier-chat-2', true]] as const) {
+    await shell(`echo no URL | scrapctl secret set ${secret}`);
+    await apply('Notifier', { name: 'chat' }, { service: 'webhook', secret });
+    await open('settings/notifications');
+    await remove('chat');
+    assert.equal((await read<Schemas['SecretView'][]>('/v1/secrets')).some((it) => it.name === secret), stays);
+  }
 });
 
 scenario('token_is_created_and_revoked', async () => {

@@ -34,6 +34,11 @@ function secretOf(notifier: string): string {
   return `notifier-${notifier}`;
 }
 
+/** Returns whether a secret was created for this notifier. The Ansible module adds a hash to the name. */
+function isSecretOf(notifier: string, secret: string): boolean {
+  return [secret, secret.replace(/-[0-9a-f]{16}$/, '')].includes(secretOf(notifier));
+}
+
 function testFrom(node: string, name: string, index: number): Promise<Schemas['NotifierTest']> {
   const test = api.POST('/v1/notifiers/{name}/test', { params: { path: { name }, query: { node, index } } });
   return body(test).catch((error: unknown) => ({ node, error: problemOf(error).detail }));
@@ -86,7 +91,7 @@ function AddNotifier({ existing }: { existing: string[] }) {
 }
 
 function Buttons({ notifier: { metadata: { name }, spec: { secret } }, all }: { notifier: Notifier; all: Notifier[] }) {
-  const ownsSecret = secret === secretOf(name) && all.filter((it) => it.spec.secret === secret).length === 1;
+  const ownsSecret = isSecretOf(name, secret) && all.filter((it) => it.spec.secret === secret).length === 1;
   const remove = async () => {
     await api.DELETE('/v1/notifiers/{name}', { params: { path: { name }, query: { force: true } } });
     if (!ownsSecret) return undefined;
