@@ -4,7 +4,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
 import type { Node } from '../src/api/types';
 import {
-  checkAccessibility, click, confirm, dialog, field, inNewPage, loaded, open, page, scenario, see,
+  checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, loaded, open, page, scenario, see,
 } from './browser';
 import { createToken, read, scrapctl } from './cluster';
 
@@ -85,7 +85,7 @@ scenario('limited_operator_creates_a_grain_with_its_labels', () => inNewPage(asy
   await see('team=a');
   await open('settings');
   await scrapctl('rm', 'job', '--purge', '--yes');
-}));
+}), EARLY_LOG);
 
 scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(async () => {
   await openNode();

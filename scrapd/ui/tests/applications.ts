@@ -4,16 +4,13 @@ import assert from 'node:assert/strict';
 import type { Route } from 'playwright-core';
 import type { Grain, GrainManifest, Node, Operation, Schemas } from '../src/api/types';
 import {
-  card, checkAccessibility, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, see,
+  answer, card, checkAccessibility, click, confirm, dialog, field, HOSTILE, leaveReplaced, open, page, row, scenario,
+  see, shownCommand,
 } from './browser';
-import { grain, read } from './cluster';
+import { apply, grain, read, scrapctl } from './cluster';
 
 const digestOf = (digit: string) => `sha256:${digit.repeat(64)}`;
 let sent: GrainManifest | undefined;
-
-async function answer(path: string, json: unknown): Promise<void> {
-  await page.route((url) => url.pathname === path, (route) => route.fulfill({ json }));
-}
 
 async function endedOperation(): Promise<Operation | undefined> {
   return (await read<Operation[]>('/v1/operations')).find((it) => it.state === 'succeeded');
@@ -75,8 +72,7 @@ scenario('image_form_pins_the_digest_and_keeps_variables_secret', async () => {
   await confirm('Create now', 'Succeeded');
   const { app } = await checkedSpec();
   assert.deepEqual([app?.services.site?.digest, app?.services.site?.env], [digestOf('a'), { PASSWORD: '${PASSWORD}' }]);
-  await page.goto('about:blank');
-  await page.unrouteAll();
+  await leaveReplaced();
 }, /status of 404 .*grains\/site/);
 
 scenario('application_is_updated_and_restarts_a_service', async () => {
@@ -105,8 +101,38 @@ scenario('application_is_updated_and_restarts_a_service', async () => {
   assert.deepEqual([image, digest], ['localhost:5000/nginx:1.28', digestOf('b')]);
   await click('Undo update');
   await confirm('Undo now', 'Succeeded');
-  await page.unrouteAll();
+  await leaveReplaced();
 });
+
+scenario('forms_give_a_name_that_opens_no_other_port', async () => {
+  await apply('Network', { name: 'lan' }, { v4: '10.99.1.0/24' });
+  await pretendContainers(digestOf('a'));
+  await page.route('**/v1/grains', keepManifest(await endedOperation()));
+  await answer('/v1/templates', [{ metadata: { name: 'debian' } }]);
+  await open('new');
+  await field('Name').fill('site');
+  await field('Host name').fill('site.example.org');
+  await click('Review');
+  await see(/ingress:\s+- port: 80\s+host: site.example.org\s+resources/, dialog());
+  assert.equal(await shownCommand(), 'scrapctl launch debian site --network lan --host site.example.org');
+
+  await open('new/image');
+  await field('Name').fill('site');
+  await field('Image').fill('localhost:5000/nginx:1.27');
+  await field('Ports').fill('22 25');
+  await field('Host name').fill('site.example.org');
+  assert.equal(await field('Host name').and(page.locator(':invalid')).count(), 1);
+  await field('Host name').fill('site.example.org:8080');
+  await page.getByLabel('Public').check();
+  await click('Review');
+  assert.match(await shownCommand(), / --host site.example.org:8080 --public$/);
+  await confirm('Create now', 'Succeeded');
+  const { app, ingress } = await checkedSpec();
+  assert.deepEqual(app?.services.site?.ports?.map((it) => it.port), [22, 25, 8080]);
+  assert.deepEqual(ingress?.slice(2), [{ port: 8080, host: 'site.example.org', public: true }]);
+  await leaveReplaced();
+  await scrapctl('network', 'rm', 'lan');
+}, /status of 404 .*grains\/site/);
 
 scenario('compose_form_shows_errors_in_their_files_and_pins_the_images', async () => {
   const compose = (key: string) =>

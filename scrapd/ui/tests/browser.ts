@@ -11,6 +11,8 @@ export const HOSTILE = `<img src=x onerror=alert(1)> it's $(id) "שלום" \u202
 const USAGE_ERROR = 2;
 /** A dialog repeats its dry run, so the real request can overtake one and remove its object. */
 const LATE_DRY_RUN = /status of 404 .*[?&]dryRun=true/;
+/** The page of a new grain can read its log before the first start has created it. */
+export const EARLY_LOG = /status of 409 .*\/v1\/grains\/\w+\/logs\?tail=/;
 
 let browser: Browser | undefined;
 let errors: string[] = [];
@@ -95,6 +97,24 @@ export async function loaded(): Promise<void> {
 export async function open(path: string): Promise<void> {
   await page.goto(new URL(`/ui/${path}`, page.url().startsWith('http') ? page.url() : link).href);
   await loaded();
+}
+
+/** Replaces the responses for a path of the API. */
+export async function answer(path: string, json: unknown): Promise<void> {
+  await page.route((url) => url.pathname === path, (route) => route.fulfill({ json }));
+}
+
+/** Ends all replacements. It leaves the page first, which would ask the cluster for objects that only they had. */
+export async function leaveReplaced(): Promise<void> {
+  await page.goto('about:blank');
+  await page.unrouteAll();
+}
+
+export async function setHidden(value: boolean): Promise<void> {
+  await page.evaluate((value) => {
+    Object.defineProperty(document, 'hidden', { value, configurable: true });
+    document.dispatchEvent(new Event('visibilitychange'));
+  }, value);
 }
 
 export async function shownCommand(): Promise<string> {

@@ -5,6 +5,8 @@ import { card, checkAccessibility, click, confirm, dialog, field, open, page, ro
 import { apply, demo, grain, NODES, read, scrapctl, until } from './cluster';
 
 const OUTAGE = /status of 5\d\d|net::ERR_/;
+/** The page of a node reads its usage until the response to its removal has arrived. */
+const LATE_USAGE = /status of 404 .*\/v1\/nodes\/\w+\/usage\?/;
 let victim = '';
 
 async function servingNode(): Promise<string> {
@@ -108,4 +110,4 @@ scenario('drained_node_is_removed', async () => {
   await click('Remove…');
   await confirm('Remove now');
   await see('2 of 2 online');
-}, OUTAGE);
+}, new RegExp(`${OUTAGE.source}|${LATE_USAGE.source}`));

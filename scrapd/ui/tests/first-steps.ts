@@ -1,7 +1,8 @@
 // From an empty cluster to the grains `wiki`, `mail` and `photos`, with backups.
 import assert from 'node:assert/strict';
 import {
-  checkAccessibility, click, confirm, dialog, field, HOSTILE, link, open, page, row, scenario, see, shownCommand,
+  checkAccessibility, click, confirm, dialog, EARLY_LOG, field, HOSTILE, link, open, page, row, scenario, see,
+  shownCommand,
 } from './browser';
 import { folder, grain, shell } from './cluster';
 
@@ -61,7 +62,7 @@ scenario('form_creates_a_grain_from_a_template', async () => {
   await confirm('Create now', 'Succeeded');
   await page.getByRole('heading', { name: 'wiki', level: 1 }).waitFor();
   assert.deepEqual((await grain('wiki')).metadata.labels, { owner: 'ana' });
-});
+}, EARLY_LOG);
 
 scenario('shown_command_keeps_quotes_and_markup', async () => {
   await open('new');

@@ -4,6 +4,7 @@ import './overview';
 import './grains';
 import './data';
 import './applications';
+import './routes';
 import './settings';
 import './access';
 import './failures';

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import type { Grain, Node, Schemas } from '../src/api/types';
 import {
   card, checkAccessibility, click, confirm, dialog, field, open, page, PHONE, row, scenario, screenshot, see,
+  setHidden,
 } from './browser';
 import { apply, grain, read, scrapctl, until } from './cluster';
 
@@ -100,10 +101,6 @@ scenario('theme_stays_after_a_reload', async () => {
 });
 
 scenario('hidden_tab_closes_its_stream', async () => {
-  const setHidden = (value: boolean) => page.evaluate((value) => {
-    Object.defineProperty(document, 'hidden', { value, configurable: true });
-    document.dispatchEvent(new Event('visibilitychange'));
-  }, value);
   const isStream = (it: { url(): string }) => it.url().endsWith('/v1/events');
   await Promise.all([page.waitForResponse(isStream), open('grains')]);
   await Promise.all([page.waitForEvent('requestfailed', isStream), setHidden(true)]);

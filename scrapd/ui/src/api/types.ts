@@ -19,4 +19,5 @@ export type Operation = Schemas['OperationView'];
 export type Orphan = Schemas['OrphanView'];
 export type Problem = Schemas['Problem'];
 export type Role = Schemas['Role'];
+export type Route = Schemas['RouteView'];
 export type Target = Schemas['TargetView'];

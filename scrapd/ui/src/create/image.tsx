@@ -10,6 +10,7 @@ import { NameField, onSubmit, TextField } from '../parts/fields';
 import { Loaded } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { linesIn, option, pairsIn, scrapctl } from '../text/command';
+import { HostFields, hostOf } from './host';
 import { LaunchDialog } from './launch';
 import { CONTAINER_RESOURCES, launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
 
@@ -42,20 +43,27 @@ function Form() {
   const settings = useSettings();
   const [image, portText, volumeText] = [useSignal(''), useSignal(''), useSignal('')];
   const network = useNetwork(settings);
+  const published = portText.value.split(' ').filter(Boolean);
+  const ports = published.map(portOf);
+  const tcpPorts = ports.filter((it) => it.protocol === 'tcp').map((it) => it.port);
 
   const review = () => {
     const name = settings.name.value;
-    const [published, volumes] = [portText.value.split(' ').filter(Boolean), linesIn(volumeText.value)];
-    const [ports, variables] = [published.map(portOf), pairsIn(settings.env.value)];
+    const [volumes, variables] = [linesIn(volumeText.value), pairsIn(settings.env.value)];
+    const host = hostOf(settings, network, tcpPorts);
+    // Only the proxy reaches a port that has nothing but a name.
+    const named = host.rules.filter((it) => !tcpPorts.includes(it.port)).map((it) => portOf(`${it.port}`));
     const env = Object.fromEntries(Object.keys(variables).map((key) => [key, `\${${key}}`]));
+    const service = { image: image.value.trim(), env, ports: [...ports, ...named], mounts: volumes.map(volumeOf) };
     const manifest = manifestWith(settings, {
-      app: { services: { [name]: { image: image.value.trim(), env, ports, mounts: volumes.map(volumeOf) } } },
+      app: { services: { [name]: service } },
       network: network ? { name: network } : undefined,
-      ingress: network ? ports.map(({ port, protocol }) => ({ port, protocol })) : undefined,
+      ingress: network ? [...ports.map(({ port, protocol }) => ({ port, protocol })), ...host.rules] : undefined,
       resources: { ...CONTAINER_RESOURCES, disk: DISK },
     });
     const options = [
       option('--network', network), published.map((it) => ['--publish', it]), volumes.map((it) => ['--volume', it]),
+      host.options,
     ];
     const command = scrapctl('launch', '--image', image.value.trim(), name, launchOptions(settings), options);
     const notes = network ? [] : ['the cluster has no network, so only `scrapctl forward` reaches the application'];
@@ -77,6 +85,7 @@ function Form() {
           <TextField label="Volumes" value={volumeText} rows={1}
             help="One path in each line, besides those of the image" />
         </div>
+        {network && <HostFields settings={settings} ports={tcpPorts} />}
         <SettingsFields settings={settings} isContainer />
       </div>
       <footer><button class="btn main">Review…</button></footer>

@@ -9,16 +9,17 @@ import { SelectField, TextField } from '../parts/fields';
 import { option, pairOptions, pairsIn } from '../text/command';
 
 export const SIZE = '[0-9]+(\\.[0-9]{1,3})?(B|KiB|MiB|GiB|TiB)';
-const FIELDS = ['name', 'policy', 'network', 'cpu', 'memory', 'disk', 'env', 'labels'] as const;
+const FIELDS = ['name', 'policy', 'network', 'cpu', 'memory', 'disk', 'env', 'labels', 'host'] as const;
 
-export type Settings = Record<(typeof FIELDS)[number], Signal<string>>;
+type Texts = Record<(typeof FIELDS)[number], Signal<string>>;
+export type Settings = Texts & { isPublic: Signal<boolean> };
 
 export function useSettings(): Settings {
   return useMemo(() => {
-    const settings = Object.fromEntries(FIELDS.map((it) => [it, signal('')])) as Settings;
+    const settings = Object.fromEntries(FIELDS.map((it) => [it, signal('')])) as Texts;
     // A limited token can only create grains with its labels.
     settings.labels.value = Object.entries(session.value?.user?.grains ?? {}).map((it) => it.join('=')).join('\n');
-    return settings;
+    return { ...settings, isPublic: signal(false) };
   }, []);
 }
 

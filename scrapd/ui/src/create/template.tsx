@@ -5,6 +5,7 @@ import { useResource } from '../live/resource';
 import { openDialog } from '../parts/dialog';
 import { NameField, onSubmit, SelectField, TextField } from '../parts/fields';
 import { option, pairsIn, scrapctl } from '../text/command';
+import { HostFields, hostOf } from './host';
 import { LaunchDialog } from './launch';
 import { CONTAINER_RESOURCES, launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
 
@@ -20,18 +21,21 @@ export function TemplateForm() {
   const review = () => {
     const command = script.value.trim() ? ['sh', '-c', script.value.trim()] : undefined;
     const exposed = network && port.value;
+    const host = hostOf(settings, network);
+    const rules = [...(exposed ? [{ port: Number(exposed), protocol: 'tcp' as const }] : []), ...host.rules];
     const manifest = manifestWith(settings, {
       template,
       command,
       env: settings.env.value.trim() ? pairsIn(settings.env.value) : undefined,
       health: port.value ? { tcp: { port: Number(port.value) } } : undefined,
       network: network ? { name: network } : undefined,
-      ingress: exposed ? [{ port: Number(exposed), protocol: 'tcp' }] : undefined,
+      ingress: rules.length > 0 ? rules : undefined,
       resources: isContainer ? CONTAINER_RESOURCES : undefined,
     });
     const options = [
       option('--network', network),
       option('--expose', exposed && `${exposed}/tcp`),
+      host.options,
       option('--health-port', port.value),
       command && ['--', command],
     ];
@@ -58,6 +62,7 @@ export function TemplateForm() {
           <TextField label="Port" value={port} pattern="[0-9]{1,5}"
             help={network ? 'It is opened, and the health check connects to it' : 'The health check connects to it'} />
         </div>
+        {network && <HostFields settings={settings} />}
         <SettingsFields settings={settings} isContainer={isContainer} />
       </div>
       <footer><button class="btn main">Review…</button></footer>

@@ -17,6 +17,7 @@ import { LabelList, Name, Sentence } from '../parts/text';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { Log } from './log';
+import { ProxyNote, RouteLink } from './routes';
 import { SnapshotsAndBackups } from './snapshots';
 import { GRAIN_TONES } from './status';
 import { Summary } from './summary';
@@ -53,6 +54,7 @@ function HeadFacts({ grain: { metadata, spec, status } }: { grain: Grain }) {
   const { node, started, state, movingTo } = status;
   return (
     <>
+      {status.routes?.map((it) => it.url && <RouteLink key={it.host} route={it} />)}
       {node && (
         <span>
           On {may('readNodes') ? <Name kind="nodes" name={node} /> : node}
@@ -104,6 +106,7 @@ function Content({ grain }: { grain: Grain }) {
         <Actions grain={grain} />
       </Head>
       <Notes grain={grain} />
+      <ProxyNote grain={grain} />
       <Tabs base={`/ui/grains/${name}`} label="Grain" tabs={[
         { id: '', title: 'Summary', content: () => <Summary grain={grain} /> },
         { id: 'logs', title: 'Logs', isShown: may('readLogs'), content: () => <Log kind="grains" name={name} /> },

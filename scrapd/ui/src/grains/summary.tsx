@@ -19,6 +19,7 @@ import { grainAnswers } from './answers';
 import { Downtime } from './downtime';
 import { LatestOutput } from './log';
 import { Orphans } from './orphans';
+import { Routes } from './routes';
 
 interface PlaceProps {
   icon: IconName;
@@ -147,6 +148,7 @@ export function Summary({ grain }: { grain: Grain }) {
   return (
     <>
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
+      {status.routes?.[0] && <Routes from={{ data: status.routes }} />}
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
       {hasServices && may('readServices') && <Services name={name} app={grain.spec.app} />}

@@ -6,6 +6,8 @@ import { Resource } from './resource';
 
 export const grains = new Resource((query) => body(api.GET('/v1/grains', { params: { query } })));
 
+export const routes = new Resource((query) => body(api.GET('/v1/routes', { params: { query } })));
+
 export const cluster = new Resource((query) => body(api.GET('/v1/cluster', { params: { query } })), {
   needs: 'readCluster',
 });

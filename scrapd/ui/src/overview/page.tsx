@@ -1,12 +1,13 @@
-// The overview: one sentence, the reasons, four answers, the forecast, and the lists in short.
+// The overview: one sentence, the reasons, the host names, four answers, the forecast, and the lists in short.
 import { EventFeed } from '../activity/events';
 import { may } from '../api/roles';
 import type { Cluster, Grain } from '../api/types';
 import { Orphans } from '../grains/orphans';
+import { Routes } from '../grains/routes';
 import { urgency } from '../grains/status';
 import { GrainTable } from '../grains/table';
 import { isLive } from '../live/connection';
-import { cluster, forecast, grains } from '../live/lists';
+import { cluster, forecast, grains, routes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { NodesCard } from '../nodes/list';
 import { Badge } from '../parts/icon';
@@ -63,16 +64,19 @@ function Grains({ all }: { all: Grain[] }) {
 }
 
 function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
-  const failures = useResource(forecast);
+  const [failures, names] = [useResource(forecast), useResource(routes)];
+  const hasNames = Boolean(names.data?.length);
   return (
     <>
       <Hero all={all} view={view} />
       {view && <Reasons view={view} all={all} />}
+      {hasNames && <Routes from={names} />}
       {all.length === 0 ? view && <NextSteps view={view} /> : <Answers answers={overviewAnswers(all, failures)} />}
       {all.length > 0 && isLive.value && !failures.problem && failures.data && (
         <Forecast failures={failures.data.failures} all={all} />
       )}
       <div class="two narrow">{all.length > 0 && <Grains all={all} />}{may('readEvents') && <EventFeed />}</div>
+      {!hasNames && all.length > 0 && <Routes from={names} />}
       <Orphans rows={all.flatMap((it) => it.status.orphans ?? [])} />
       {may('readNodes') && <NodesCard />}
       {view && <Notices view={view} all={all} />}
@@ -83,6 +87,7 @@ function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
 export function OverviewPage() {
   const [all, view] = [useResource(grains), useResource(cluster)];
   useResource(forecast);
+  useResource(routes);
   const show = (list: Grain[]) =>
     may('readCluster')
       ? <Loaded from={view}>{(it) => <Content all={list} view={it} />}</Loaded>

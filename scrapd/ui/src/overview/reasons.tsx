@@ -22,7 +22,7 @@ function subjectsOf({ subjects }: Finding, kind: string): string[] {
 }
 
 /** Returns the text and the path of the screen that explains a finding. */
-function linkOf(finding: Finding): [string, string] | undefined {
+function linkOf(finding: Finding, all: Grain[]): [string, string] | undefined {
   const [grains, [node]] = [subjectsOf(finding, 'grains'), subjectsOf(finding, 'nodes')];
   const { code } = finding;
   if (/^(backup|target|restore-test)/.test(code) && may('readBackups')) return ['Show backups', 'backups'];
@@ -31,6 +31,8 @@ function linkOf(finding: Finding): [string, string] | undefined {
   }
   if (/^(notifier|no-ping)/.test(code) && may('readNotifiers')) return ['Show notifiers', 'settings/notifications'];
   if (code === 'grain-unhealthy' && grains[0] && may('readLogs')) return ['Show log', `grains/${grains[0]}/logs`];
+  const proxy = code.startsWith('certificate') && may('readLogs') && all.find((it) => it.spec.proxy);
+  if (proxy) return ['Show log of the proxy', `grains/${proxy.metadata.name}/logs`];
   if (node && !code.startsWith('grain')) return [`Show ${node}`, `nodes/${node}`];
   if (grains[0]) return [`Show ${grains[0]}`, `grains/${grains[0]}`];
   return code === 'quorum-at-risk' || code.startsWith('too-few') ? ['Show nodes', 'nodes'] : undefined;
@@ -63,7 +65,7 @@ function Remedy({ finding, all }: FindingProps) {
 function Reason({ finding, all }: FindingProps) {
   const { severity, message, hint, since } = finding;
   const tone = SEVERITY_TONES[severity];
-  const link = linkOf(finding);
+  const link = linkOf(finding, all);
   const command = hint && /^scrapctl( [\w@./:=-]+)+$/.test(hint) ? hint : undefined;
   return (
     <li class={`note ${tone}`}>

@@ -1,0 +1,100 @@
+// The host names of grains: their links, their certificates, and the last answers through the proxy.
+import { may } from '../api/roles';
+import type { Grain, Route, Schemas } from '../api/types';
+import { isLive } from '../live/connection';
+import { grains } from '../live/lists';
+import type { Reading } from '../live/resource';
+import type { Tone } from '../parts/icon';
+import { Card, Check, Empty, Loaded } from '../parts/layout';
+import { Sentence } from '../parts/text';
+import { ago, count, day, span } from '../text/format';
+
+const LISTED_ROUTES = 12;
+/** The node of the proxy checks each name every five minutes. An older check than this proves nothing. */
+const CHECK_VALID_MS = 11 * 60_000;
+const CREATE_PROXY = '`scrapctl proxy create --domain DOMAIN`';
+const GIVE_NAME = 'a service gets a name and HTTPS with `scrapctl launch --host NAME`';
+
+export function RouteLink({ route: { host, url } }: { route: Route }) {
+  const name = <bdi>{host}</bdi>;
+  return url ? <a class="host" href={url} target="_blank" rel="noopener noreferrer">{name}</a> : name;
+}
+
+function toneOf({ check, problem, grain }: Route, isCurrent: boolean): Tone {
+  if (problem) return 'warn';
+  if (!check || !isCurrent || Date.now() - Date.parse(check.at) > CHECK_VALID_MS) return 'dim';
+  // The last check can be older than the stop of the grain.
+  if (grains.reading.value.data?.find((it) => it.metadata.name === grain)?.status.state !== 'running') return 'dim';
+  const status = check.status ?? 0;
+  if (check.error || status >= 500) return 'warn';
+  if (check.noCertificateSince) return check.ordered ? 'plan' : 'warn';
+  return status >= 400 ? 'dim' : 'ok';
+}
+
+function answerOf({ at, error, status }: Schemas['RouteCheck']): string {
+  return `${error ? 'No answer' : `Answered ${status ?? 'with TLS'},`} ${ago(at)}`;
+}
+
+function certificateOf({ certificate, ordered, nextOrder, noCertificateSince }: Schemas['RouteCheck']) {
+  if (certificate) return `Certificate until ${day(certificate.expires)}`;
+  if (ordered) return 'Certificate ordered';
+  const wait = nextOrder ? Date.parse(nextOrder) - Date.now() : 0;
+  return wait > 0 ? `Certificate missing, next order in ${span(wait)}` : noCertificateSince && 'Certificate missing';
+}
+
+function List({ routes, isCurrent }: { routes: Route[]; isCurrent: boolean }) {
+  const show = (route: Route) => {
+    const { host, url, grain, port, scheme, auth, check, problem } = route;
+    const facts = [`port ${port}`, !url && scheme, route.public ? 'public' : 'local', auth && 'login'];
+    return (
+      <Check key={`${host} ${scheme}`} tone={toneOf(route, isCurrent)} title={<RouteLink route={route} />}>
+        <span><a href={`/ui/grains/${grain}`}>{grain}</a>, {facts.filter(Boolean).join(', ')}</span>
+        <span>{check ? answerOf(check) : 'Not checked'}</span>
+        <span>{check && certificateOf(check)}</span>
+        {problem && <span class="warn"><Sentence text={problem} /></span>}
+      </Check>
+    );
+  };
+  return <ul class="checks routes">{routes.map(show)}</ul>;
+}
+
+/** Lists names. Without any, it explains how a service gets one. */
+export function Routes({ from }: { from: Reading<Route[]> }) {
+  const all = grains.reading.value.data;
+  const hasProxy = all?.some((it) => it.spec.proxy);
+  // The list of a limited token can lack the proxy.
+  const lacksProxy = hasProxy === false && may('readCluster');
+  const isCurrent = isLive.value && !from.problem;
+  const show = (routes: Route[]) => {
+    if (routes.length === 0) {
+      const text = hasProxy ? `${GIVE_NAME}.` : `${GIVE_NAME}, once ${CREATE_PROXY} has created the proxy.`;
+      return <Empty><Sentence text={text} /></Empty>;
+    }
+    const rest = routes.slice(LISTED_ROUTES);
+    return (
+      <>
+        <List routes={routes.slice(0, LISTED_ROUTES)} isCurrent={isCurrent} />
+        {rest.length > 0 && (
+          <details>
+            <summary class="more">{count(rest.length, 'more name')}</summary>
+            <List routes={rest} isCurrent={isCurrent} />
+          </details>
+        )}
+        {lacksProxy && <p class="remark"><Sentence text={`${CREATE_PROXY} creates the proxy for these names.`} /></p>}
+      </>
+    );
+  };
+  return <Card title="Names" aside={!isCurrent && 'Last known state'}><Loaded from={from}>{show}</Loaded></Card>;
+}
+
+export function ProxyNote({ grain: { spec: { proxy } } }: { grain: Grain }) {
+  if (!proxy) return null;
+  return (
+    <div class="note">
+      <div>
+        <b>This grain is the proxy, which serves the names of the others.</b>
+        <p><Sentence text="`scrapctl proxy info` prints the lines for your router and your name server." /></p>
+      </div>
+    </div>
+  );
+}
