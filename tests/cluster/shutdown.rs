@@ -76,7 +76,7 @@ async fn shutdown_of_a_machine_hands_its_grains_over_without_loss() -> anyhow::R
 #[tokio::test]
 async fn restart_of_a_daemon_waits_for_no_stream_and_keeps_its_grains() -> anyhow::Result<()> {
     let ms = Span::from_ms;
-    let (suspect, stop, lease, tick) = (ms(2000), ms(3000), ms(4000), ms(1000));
+    let (suspect, stop, lease, tick) = (ms(2000), ms(3000), ms(4000), ms(1400));
     let timing = Timing { suspect, stop, lease, tick, ..LocalClusterSpec::new(4).timing };
     let spec = LocalClusterSpec { worker: Some("dan"), ..LocalClusterSpec::new(4).timing(timing) };
     let mut cluster = LocalCluster::start(spec).await?;

@@ -73,7 +73,7 @@ impl LocalClusterSpec {
             stop: ms(1500),
             lease: ms(2200),
             kill: ms(2000),
-            tick: ms(500),
+            tick: ms(900),
             ticks: 9,
         };
         Self {

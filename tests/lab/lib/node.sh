@@ -67,7 +67,7 @@ suspect = "1s"
 stop = "1500ms"
 lease = "2200ms"
 kill = "2s"
-tick = "500ms"
+tick = "900ms"
 ticks = 9
 
 [raft]
