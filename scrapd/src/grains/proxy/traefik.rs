@@ -162,9 +162,9 @@ impl Builder<'_> {
     }
 
     fn add_shared(&mut self, clients: &[Cidr]) {
-        // Traefik rejects an empty list.
-        let nobody = [Cidr::from(std::net::IpAddr::from([0, 0, 0, 0]))];
-        let local = json!({"ipAllowList": {"sourceRange": if clients.is_empty() { &nobody } else { clients }}});
+        // Traefik rejects an empty list, and no client has this address.
+        let no_client = [Cidr::from(std::net::IpAddr::from([0, 0, 0, 0]))];
+        let local = json!({"ipAllowList": {"sourceRange": if clients.is_empty() { &no_client } else { clients }}});
         self.add(["tcp", "middlewares"], "scrap-local", local.clone());
         // Traefik sets the address of the client only in these spellings.
         let of_client = ["X-Forwarded-For", "X-Real-Ip"];
