@@ -41,6 +41,7 @@ mod tokens;
 mod trash;
 mod upgrade;
 mod usage;
+mod volumes;
 
 pub use backups::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView,
@@ -77,6 +78,7 @@ pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
 pub use quorum::{MemberView, QuorumView};
 pub use session::{LinkBody, LinkView, SessionBody, SessionUser, SessionView};
 pub use usage::UsageView;
+pub use volumes::{GrainDeviceView, NodeDeviceView, VolumeUser, VolumeView};
 
 pub use snapshots::{FileKind, FileView, FolderView, SnapshotPurpose, SnapshotView, SnapshotsView};
 

@@ -427,6 +427,8 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         datasets: Option<ChildDatasets>,
     },
+    /// Reports the devices and directories that a node offers now.
+    OfferChanged { node: NodeId, offer: crate::node::NodeOffer },
     /// Changes the synchronous copy of a grain. `after` is the log index of the change before it. The command is
     /// rejected if there was another one.
     AdvanceSync { grain: GrainId, epoch: Epoch, after: u64, step: SyncStep },

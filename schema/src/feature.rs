@@ -67,6 +67,8 @@ features! {
         Notifiers: "notifications",
         Routes: "host names and the proxy",
         LinkOptions: "`keepMac` and `discovery`",
+        Volumes: "volumes",
+        Devices: "devices",
     }
 }
 

@@ -17,7 +17,7 @@ mod built_in;
 mod notifier;
 mod object;
 
-pub use built_in::{Grains, Networks, Nodes, Policies, Targets};
+pub use built_in::{Grains, Networks, Nodes, Policies, Targets, Volumes};
 pub use notifier::{
     Notification, NotifierService, NotifierSpec, NotifierStatus, NotifierTest, NotifierView,
     Notifiers,
@@ -28,7 +28,7 @@ pub use object::{ObjectSpec, ObjectStatus};
 #[macro_export]
 macro_rules! for_each_kind {
     (|$k:ident| $body:expr) => {
-        $crate::for_each_kind!($k, $body, Grains Policies Nodes Networks Targets Notifiers)
+        $crate::for_each_kind!($k, $body, Grains Volumes Policies Nodes Networks Targets Notifiers)
     };
     ($k:ident, $body:expr, $($kind:ident)+) => {
         [$({ type $k = $crate::kind::$kind; $body }),+]

@@ -15,10 +15,11 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::for_each_kind;
 use crate::id::Name;
-use crate::kind::{Grains, Kind, Networks, Nodes, ObjectSpec, Policies, Targets};
+use crate::kind::{Grains, Kind, Networks, Nodes, ObjectSpec, Policies, Targets, Volumes};
 use crate::problem::FieldError;
 use crate::spec::{
-    GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, TargetSpec, bad_key, validate_labels,
+    GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, TargetSpec, VolumeSpec, bad_key,
+    validate_labels,
 };
 use crate::strict::{
     Decoded, DocumentStream, FAULTS_MAX, KeyName, PathSegment, SourceTree, SourceValue,
@@ -61,7 +62,7 @@ pub struct Manifest {
     reason = "most manifests are grains, and few are in memory at a time"
 )]
 pub enum ManifestKind {
-    /// A user's service.
+    /// A user's service, or a volume in its stored form.
     Grain(GrainSpec),
     /// Rules for the copies, the failover, the snapshots and the backups of a class of grains.
     Policy(Policy),
@@ -95,6 +96,7 @@ impl ManifestKind {
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
+            Self::Grain(spec) if spec.is_volume() => Volumes::NAME,
             Self::Grain(_) => Grains::NAME,
             Self::Policy(_) => Policies::NAME,
             Self::Node(_) => Nodes::NAME,
@@ -114,6 +116,9 @@ impl Serialize for Manifest {
         document.serialize_field("kind", self.kind.name())?;
         document.serialize_field("metadata", &self.metadata)?;
         match &self.kind {
+            ManifestKind::Grain(spec) if spec.is_volume() => {
+                document.serialize_field("spec", &VolumeSpec::from(spec))?
+            }
             ManifestKind::Grain(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Policy(spec) => document.serialize_field("spec", spec)?,
             ManifestKind::Node(spec) => document.serialize_field("spec", spec)?,

@@ -18,6 +18,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 
 mod child_datasets;
 mod migration_facts;
+mod offer;
 mod pool;
 mod power;
 mod restart;
@@ -26,6 +27,7 @@ mod sync;
 
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
+pub use offer::{DeviceKind, NodeDevice, NodeOffer};
 pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;

@@ -146,6 +146,12 @@ impl Work {
         }
     }
 
+    /// Returns whether the work is done as soon as the grain answers.
+    #[must_use]
+    pub fn only_starts(&self) -> bool {
+        matches!(self, Self::Create { .. } | Self::Start { .. } | Self::Restart { .. })
+    }
+
     /// Returns whether the operation only changes whether a grain runs. A newer request of this kind replaces it.
     #[must_use]
     pub fn only_starts_or_stops(&self) -> bool {

@@ -19,6 +19,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 pub mod app;
 mod backup;
 mod check;
+mod device;
 mod env;
 mod firewall;
 mod health;
@@ -29,10 +30,12 @@ mod sync;
 mod target;
 mod template;
 mod updates;
+mod volume;
 
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
 pub use check::{validate_labels, validate_program};
+pub use device::{DeviceSource, GPUS, GrainDevice, InvalidDevice, UsbId, is_plain_path};
 pub use firewall::{Egress, Ingress, Peers, Ports, Protocol};
 pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, ServiceCheck, TcpCheck};
 pub use network::{Cidr, Discovery, GrainNetwork, InvalidAddress, NetworkSpec, Range, number};
@@ -46,6 +49,7 @@ pub use target::{
 };
 pub use template::{PROCESS, Template};
 pub use updates::UpdateWindow;
+pub use volume::{Adoption, VolumeMount, VolumeSpec};
 
 /// Labels: short texts by which objects are selected.
 pub type Labels = BTreeMap<String, String>;
@@ -89,6 +93,12 @@ pub struct GrainSpec {
     /// Reserved resources and limits.
     #[serde(default)]
     pub resources: Resources,
+    /// Volumes, and directories of the node, that the grain mounts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<VolumeMount>,
+    /// Devices of the node that the grain gets. Only an admin can add one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<GrainDevice>,
     /// The network in which the grain has addresses.
     /// Without a network a container cannot connect to other machines, and they cannot connect to it. A program of the
     /// template `process` uses the addresses of its node.
@@ -126,6 +136,9 @@ pub struct GrainSpec {
     /// Whether the grain should run.
     #[serde(default = "default_running")]
     pub running: bool,
+    /// Only for a volume, which the API also shows as a grain of the template `VOLUME`: its dataset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopt: Option<Adoption>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -295,7 +308,7 @@ impl Stop {
     #[must_use]
     pub fn default_for(template: &Template) -> Self {
         match template {
-            Template::Process => Self::default(),
+            Template::Process | Template::Volume => Self::default(),
             Template::Named(_) | Template::Oci => Self { timeout: Span::from_secs(90), order: 0 },
         }
     }

@@ -24,7 +24,7 @@ use crate::grains::{
     of_applications, of_facts, of_maintenance, of_names, of_operations, of_orphans, of_owners,
     of_reports,
 };
-use crate::nodes::{of_nodes, of_power};
+use crate::nodes::{of_nodes, of_power, offer};
 use crate::objects::{of_people, of_systems};
 use crate::values::AT;
 
@@ -58,6 +58,7 @@ kinds! {
     Disarm "disarm"
     Arm "arm"
     ReportPower "report-power"
+    OfferChanged "offer-changed"
     SuspendGrain "suspend-grain"
     ResumeGrain "resume-grain"
     RecoverCluster "recover-cluster"
@@ -130,6 +131,7 @@ fn samples() -> Vec<Proposal> {
         .concat()
         .into_iter()
         .chain(of_applications())
+        .chain([offer()])
         .enumerate()
         .map(|(at, command)| Proposal {
             key: (at % 2 == 0).then(|| key.clone()),

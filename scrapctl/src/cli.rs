@@ -15,6 +15,7 @@ mod orphan;
 mod proxy;
 mod systems;
 mod ui;
+mod volume;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -38,6 +39,7 @@ pub(crate) use orphan::*;
 pub(crate) use proxy::*;
 pub(crate) use systems::*;
 pub(crate) use ui::*;
+pub(crate) use volume::*;
 
 /// Run your own services on a few machines: place, move, protect and recover grains
 #[derive(Debug, Parser)]
@@ -290,6 +292,9 @@ pub(crate) enum ScrapctlCommand {
     /// List and prune the OCI images of applications
     #[command(subcommand)]
     Image(ImageCommand),
+    /// Manage volumes, the files that several grains share
+    #[command(subcommand)]
+    Volume(VolumeCommand),
     /// Manage networks, the address ranges of grains
     #[command(subcommand)]
     Network(ObjectCommand<kind::Networks>),
@@ -358,7 +363,10 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Top(_)
             | ScrapctlCommand::Availability(_)
             | ScrapctlCommand::Cluster(ClusterArgs { command: None })
-            | ScrapctlCommand::Node(NodeCommand::Ls(_) | NodeCommand::Info(_))
+            | ScrapctlCommand::Node(
+                NodeCommand::Ls(_) | NodeCommand::Info(_) | NodeCommand::Devices(_)
+            )
+            | ScrapctlCommand::Volume(VolumeCommand::Ls(_) | VolumeCommand::Info(_))
             | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
             | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
             | ScrapctlCommand::Network(ObjectCommand::Ls(_) | ObjectCommand::Info(_))

@@ -49,6 +49,7 @@ mod trash;
 mod ui;
 mod update;
 mod upgrade;
+mod volume;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
@@ -182,7 +183,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Get(args) => object::get(ctx, &args).await,
         ScrapctlCommand::Edit(args) => object::edit(ctx, &args).await,
         ScrapctlCommand::Explain(args) => object::explain(ctx, &args.field),
-        ScrapctlCommand::Rm(args) => removal::rm(ctx, &args).await,
+        ScrapctlCommand::Rm(args) => removal::rm(ctx, &args, names::GRAIN).await,
         ScrapctlCommand::Undelete(args) => grain::undelete(ctx, &args).await,
         ScrapctlCommand::Rename(args) => rename::rename(ctx, &args).await,
         ScrapctlCommand::Start(args) => grain::power(ctx, "start", &args).await,
@@ -217,6 +218,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Template(command) => template::run(ctx, command).await,
         ScrapctlCommand::Compose(ComposeCommand::Check(args)) => compose::check(ctx, &args.files),
         ScrapctlCommand::Image(command) => image::run(ctx, command).await,
+        ScrapctlCommand::Volume(command) => volume::run(ctx, command).await,
         ScrapctlCommand::Network(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Proxy(command) => proxy::run(ctx, command).await,
         ScrapctlCommand::Routes(list) => proxy::routes(ctx, &list).await,

@@ -6,6 +6,7 @@ pub(crate) mod audit;
 pub(crate) mod availability;
 pub(crate) mod backups;
 pub(crate) mod changes;
+pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod failure;
 pub(crate) mod forecast;
@@ -31,6 +32,7 @@ pub(crate) mod templates;
 pub(crate) mod text;
 pub(crate) mod tokens;
 pub(crate) mod top;
+pub(crate) mod volumes;
 
 #[cfg(test)]
 mod tests;

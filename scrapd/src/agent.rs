@@ -51,7 +51,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::backup;
-use crate::grains::{names, proxy};
+use crate::grains::{names, proxy, shared};
 use crate::local::agent_state::handle::Handle;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::scan_datasets;
@@ -181,6 +181,7 @@ fn start_loops(
     crate::grains::apps::start(local, tasks, shutdown);
     tasks.spawn(names::update_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(proxy::maintain(local.clone(), shutdown.clone()));
+    tasks.spawn(shared::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(backup::run(local.clone(), shutdown.clone()));
 }
 

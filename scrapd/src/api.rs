@@ -46,6 +46,7 @@ mod state;
 mod templates;
 mod usage;
 mod view;
+mod volumes;
 
 use std::sync::{Arc, OnceLock};
 
@@ -249,6 +250,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .router
         .merge(access_routes())
         .merge(backup_routes())
+        .merge(volume_routes())
 }
 
 /// Returns the endpoints for tokens, logins and the audit log that the leader handles.
@@ -263,6 +265,18 @@ fn access_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Nothing, routes!(access::login::end))
         .add(RequiredRole::Some(Role::Integration), routes!(access::login::logout))
         .add(ADMIN, routes!(access::audit::audit))
+        .router
+}
+
+/// Returns the endpoints for volumes, which the leader handles.
+fn volume_routes() -> OpenApiRouter<Api> {
+    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
+    router
+        .add(RequiredRole::Some(Role::Integration), routes!(volumes::list))
+        .add(RequiredRole::Some(Role::Operator), routes!(volumes::create))
+        .add(RequiredRole::Grain(Role::Integration), routes!(volumes::get))
+        .add(GRAIN_OPERATOR, routes!(volumes::put, volumes::delete))
+        .add(ADMIN, routes!(volumes::release))
         .router
 }
 

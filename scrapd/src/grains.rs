@@ -7,6 +7,7 @@ pub(crate) mod grain_log;
 pub(crate) mod names;
 pub mod orphans;
 pub(crate) mod proxy;
+pub(crate) mod shared;
 pub mod snapshots;
 pub mod templates;
 pub mod transfer;

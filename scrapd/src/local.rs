@@ -8,6 +8,7 @@ pub mod facts;
 pub(crate) mod gates;
 pub(crate) mod grain_network;
 pub(crate) mod host_alerts;
+pub mod offer;
 pub(crate) mod restarts;
 pub mod stream_limiter;
 pub(crate) mod usage_history;
@@ -47,6 +48,8 @@ pub struct Host {
     pub backups: BackupDirs,
     /// The images, and the roots of applications.
     pub apps: app_files::AppFiles,
+    /// The devices and directories for grains.
+    pub offer: offer::Offer,
 }
 
 /// The node on which this daemon runs.

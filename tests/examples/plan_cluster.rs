@@ -181,6 +181,8 @@ fn member(id: u64) -> Node {
         drain: None,
         battery: None,
         battery_drain: None,
+        offer: Default::default(),
+        offer_changed: None,
         modified: 1,
         created: NOW.wall,
     }
@@ -188,6 +190,8 @@ fn member(id: u64) -> Node {
 
 fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
     Grain {
+        former_volumes: Default::default(),
+        moves_with: None,
         app: Default::default(),
         backups: Default::default(),
         id: GrainId(u128::from(id) + 1),
@@ -237,6 +241,9 @@ fn spec(id: u64) -> GrainSpec {
     let apart = Labels::from([("app".to_owned(), format!("a{}", id + 1))]);
     let apart_from = if id.is_multiple_of(100) { vec![apart] } else { Vec::new() };
     GrainSpec {
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        adopt: None,
         backup: None,
         template: Template::Process,
         app: None,

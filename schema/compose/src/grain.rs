@@ -46,7 +46,7 @@ impl Project {
         let secrets =
             document.pointer("/spec/secrets").and_then(Value::as_array).into_iter().flatten();
         let secrets: Vec<_> = secrets.filter(|name| **name != before["secret"]).collect();
-        let rest = json!({"secrets": secrets, "ingress": null, "app": null});
+        let rest = json!({"secrets": secrets, "ingress": null, "app": null, "volumes": self.volumes, "devices": self.devices});
         merge(&mut document, &json!({"spec": rest}));
         merge(&mut document, &json!({"spec": {"app": services}}));
         if self.extension.contains_key("network") || !document["spec"]["network"].is_null() {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::Name;
 use scrap_schema::spec::app::{App, PrivateValues};
-use scrap_schema::spec::{Ingress, Protocol};
+use scrap_schema::spec::{GrainDevice, Ingress, Protocol, VolumeMount};
 use serde_json::{Map, Value};
 
 mod dotenv;
@@ -26,6 +26,7 @@ mod project;
 mod remarks;
 mod routes;
 mod service;
+mod shared;
 mod text;
 mod values;
 mod yaml;
@@ -73,7 +74,11 @@ pub struct Project {
     pub routes: Vec<Ingress>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
-    /// The top-level block `x-scrap`.
+    /// The shared volumes and the directories of nodes.
+    pub volumes: Vec<VolumeMount>,
+    /// The devices of all services.
+    pub devices: Vec<GrainDevice>,
+    /// The other keys of the top-level block `x-scrap`.
     pub extension: Map<String, Value>,
     /// What behaves differently from Docker.
     pub notices: Vec<Remark>,
@@ -114,11 +119,25 @@ pub fn translate(
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let State { app, local_ports, routes, private, errors, notices, missing, .. } = reader.state;
+    let State {
+        app, local_ports, routes, private, volumes, devices, errors, notices, missing, ..
+    } = reader.state;
     match translated {
         Some((name, extension)) if errors.is_empty() => {
             let (notices, missing) = (notices.finish(), missing.finish());
-            Ok(Project { name, app, local_ports, routes, private, extension, notices, missing })
+            let volumes = volumes.into_iter().map(|it| it.mount).collect();
+            Ok(Project {
+                name,
+                app,
+                local_ports,
+                routes,
+                private,
+                volumes,
+                devices,
+                extension,
+                notices,
+                missing,
+            })
         }
         _ => Err(errors.finish()),
     }
@@ -151,6 +170,10 @@ struct State {
     idle: BTreeSet<String>,
     /// The networks that services use.
     networks: BTreeSet<String>,
+    volumes: Vec<shared::Mapping>,
+    devices: Vec<GrainDevice>,
+    /// How many of the first `devices` are from `x-scrap`.
+    own_devices: usize,
     ports: Vec<ports::Request>,
     routes: Vec<Ingress>,
     local_ports: BTreeSet<(u16, Protocol)>,

@@ -11,7 +11,8 @@ use scrap_schema::spec::app::{MountKind, ServiceMount, is_service_name, is_volum
 use scrap_schema::unit::Bytes;
 
 use crate::load::join;
-use crate::service::{NO_DEVICES, NO_DOCKER, RUN_DOCKER, WITHOUT_DEVICE};
+use crate::service::{NO_DOCKER, RUN_DOCKER};
+use crate::shared::SHARE;
 use crate::values::{is_among, locate, size};
 use crate::yaml::Node;
 use crate::{Entry, Reader};
@@ -73,10 +74,13 @@ impl Reader<'_> {
         }
         let mut mounts = Vec::new();
         for (mount, at) in written.into_values() {
+            let mount = self.shared_mount(&mount, at).unwrap_or(mount);
             let mount = match mount.kind {
                 MountKind::Folder => self.bind(mount, at),
                 MountKind::Volume => self.volume(root, mount, at),
-                MountKind::Tmpfs | MountKind::Project | MountKind::TimeZone => Some(mount),
+                MountKind::Shared | MountKind::Tmpfs | MountKind::Project | MountKind::TimeZone => {
+                    Some(mount)
+                }
             };
             mounts.extend(mount.inspect(|mount| self.compare_mount(mount, at)));
         }
@@ -206,7 +210,8 @@ impl Reader<'_> {
             self.refuse(definition, &format!("`{name}` is not a name for a volume"), hint);
         }
         self.unused(definition, "volumes.", "labels name");
-        let push = "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/NAME`";
+        let push =
+            &format!("copy existing data with `scrapctl push DIR/. GRAIN:/volumes/NAME`; {SHARE}");
         if self.is_external(definition) {
             self.note_item(
                 definition,
@@ -267,7 +272,7 @@ impl Reader<'_> {
             self.add_file(at, &mount.source, 0o666, &[]);
             return Some(ServiceMount { kind: MountKind::Project, ..mount });
         }
-        if !self.is_replaceable(known, at) {
+        if !self.is_replaceable(known, &mount.target, at) {
             return None;
         }
         if !is_volume_path(&mount.source) {
@@ -282,13 +287,13 @@ impl Reader<'_> {
     }
 
     /// Returns whether data of the grain can stand for a path of the host. Records the reason if not.
-    fn is_replaceable(&mut self, path: &str, at: &Node) -> bool {
+    fn is_replaceable(&mut self, path: &str, target: &str, at: &Node) -> bool {
         if path.ends_with("docker.sock") || path.ends_with("podman.sock") {
             self.refuse(at, NO_DOCKER, RUN_DOCKER);
         } else if is_below(path, LEFT_OUT) || is_among(path, LEFT_OUT_FOLDERS) {
             self.note_item(at, "these files of the host are left out", path, "");
         } else if is_below(path, "/dev") {
-            self.refuse(at, &format!("`{path}`: {NO_DEVICES}"), WITHOUT_DEVICE);
+            self.device(at, path, target);
         } else if is_below(path, SYSTEM)
             || is_among(path, SYSTEM_FOLDERS)
             || path.ends_with(".sock")
@@ -337,7 +342,7 @@ impl Reader<'_> {
             _ => {
                 let area = if path.starts_with('/') { "_host" } else { "_home" };
                 let hint = format!(
-                    "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/{area}/PATH`"
+                    "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/{area}/PATH`; {SHARE}"
                 );
                 self.note_item(at, "these folders of the host become empty volumes", path, &hint);
                 return Some(mount);

@@ -8,7 +8,7 @@ use scrap_schema::spec::app::ServiceProcess;
 use scrap_schema::unit::MilliCpu;
 
 use crate::Reader;
-use crate::service::{NO_DEVICES, WITHOUT_DEVICE};
+use crate::service::{NO_DRIVERS, WITHOUT_DRIVER};
 use crate::values::{is_among, scale, suggest};
 use crate::yaml::Node;
 
@@ -34,7 +34,7 @@ impl Reader<'_> {
         let unused = "cpus memory generic_resources";
         if let Some(reserved) = self.block(node, "deploy.resources.reservations", "devices", unused)
         {
-            self.refuse_keys(reserved, "devices", NO_DEVICES, WITHOUT_DEVICE);
+            self.refuse_keys(reserved, "devices", NO_DRIVERS, WITHOUT_DRIVER);
         }
         let limits = self.block(node, "deploy.resources.limits", "cpus memory pids", "");
         let limit = |key, own| limits.and_then(|limits| limits.get(key)).or(node.get(own));
@@ -65,7 +65,7 @@ impl Reader<'_> {
         for (key, harmless, reason, hint) in [
             ("pid", "private", own, monitor),
             ("ipc", "private shareable none", own, "remove the key, and set `shm_size` if needed"),
-            ("runtime", "runc crun", "services run with crun, and without a GPU", WITHOUT_DEVICE),
+            ("runtime", "runc crun", "services run with crun", WITHOUT_DRIVER),
         ] {
             match self.string(node, key) {
                 Some(value) if is_among(&value, harmless) => self.unused(node, "", key),

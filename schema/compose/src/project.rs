@@ -40,7 +40,7 @@ const ORIGINS: [(&str, &str); 7] = [
 const SERVICES_MAX: usize = 65;
 
 impl Reader<'_> {
-    /// Fills the application and its private values. Returns the block `x-scrap`.
+    /// Fills the application and its private values. Returns the rest of the block `x-scrap`.
     pub(crate) fn project(&mut self, root: &Node) -> Map<String, Json> {
         self.check_keys(
             root,
@@ -52,6 +52,7 @@ impl Reader<'_> {
                 self.check_keys(definition, keys);
             }
         }
+        self.read_shared(root);
         let services = self.active_services(root);
         for (name, node) in &services {
             self.state.service = (*name).to_owned();
@@ -70,13 +71,17 @@ impl Reader<'_> {
         }
         self.state.service.clear();
         self.check_networks(root);
+        self.finish_shared(root);
         self.fill_folders(root);
         self.require_variables();
         self.validate(root, &services);
         let lost = "what a service writes outside of its volumes is lost at a move or an update";
         self.note(&Node::at(&root.source, 0), lost, "");
         self.check_discovery(root);
-        let extension = self.entries(root, "x-scrap").into_iter();
+        let extension = self
+            .entries(root, "x-scrap")
+            .into_iter()
+            .filter(|it| !["volumes", "devices"].contains(&it.0));
         extension.map(|(key, node)| (key.to_owned(), json(node))).collect()
     }
 

@@ -14,7 +14,7 @@ use crate::text::Text;
 use crate::yaml::{Node, Value};
 
 const TRANSLATED: &str = "build cap_add cap_drop command configs container_name cpus depends_on \
-    deploy dns entrypoint env_file environment extends extra_hosts group_add healthcheck hostname \
+    deploy devices dns entrypoint env_file environment extends extra_hosts group_add healthcheck hostname \
     image init ipc labels links mem_limit network_mode networks pid pids_limit platform ports \
     privileged profiles read_only restart runtime scale secrets security_opt shm_size \
     stop_grace_period stop_signal sysctls tmpfs ulimits use_api_socket user volumes volumes_from \
@@ -26,7 +26,7 @@ const UNUSED: &str = "annotations attach blkio_config cgroup cgroup_parent cpu_c
     pull_refresh_after stdin_open storage_opt tty userns_mode uts";
 /// Keys with the reason and the way out.
 const REFUSED: [(&str, &str, &str); 4] = [
-    ("devices gpus", NO_DEVICES, WITHOUT_DEVICE),
+    ("gpus", NO_DRIVERS, WITHOUT_DRIVER),
     (
         "pre_start post_start pre_stop",
         "hooks are not supported",
@@ -35,9 +35,10 @@ const REFUSED: [(&str, &str, &str); 4] = [
     ("models provider", "plugins of Docker are not supported", "run it as a service with `image`"),
     ("credential_spec", "accounts of Windows are not supported", "remove the key"),
 ];
-pub(crate) const NO_DEVICES: &str = "services cannot use devices of the node";
-pub(crate) const WITHOUT_DEVICE: &str =
-    "remove this if the application also works without the device, or run it outside of SCRAP";
+pub(crate) const NO_DRIVERS: &str =
+    "Docker's drivers for devices, such as that of NVIDIA, are not supported";
+pub(crate) const WITHOUT_DRIVER: &str =
+    "remove this; for a GPU of Intel or AMD, write `devices: [/dev/dri]`";
 pub(crate) const NO_DOCKER: &str = "there is no Docker socket in an application";
 pub(crate) const RUN_DOCKER: &str = "remove this if the application also works without it, or run Docker in an ordinary grain: docs/containers.md#docker-in-a-grain";
 /// Stands for an image that is wrong or lacks a variable, so that the rest of the service can be validated.
@@ -66,6 +67,7 @@ impl Reader<'_> {
                 "",
             );
         }
+        self.devices(node);
         self.platform(node);
         let network = self.network(root, node, services);
         self.request_ports(node, network.mode.is_none());

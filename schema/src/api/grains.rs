@@ -112,6 +112,15 @@ pub struct GrainStatus {
     /// Its names at the proxy.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub routes: Vec<crate::route::RouteView>,
+    /// For a volume: the grains that mount it.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub used_by: Vec<super::VolumeUser>,
+    /// The other grains and the volumes that move and fail over with it.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub group: Vec<Name>,
+    /// Its devices.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub devices: Vec<super::GrainDeviceView>,
     /// Why the leader has postponed an action for this grain.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub waiting: Option<WaitingView>,

@@ -87,6 +87,18 @@ pub struct NodeStatus {
     pub shutdown_waits_for: Vec<Name>,
     /// Grains that the node owns.
     pub grains: Vec<Name>,
-    /// Grains of which the node keeps copies.
+    /// Volumes that the node owns.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub volumes: Vec<Name>,
+    /// Grains and volumes of which the node keeps copies.
     pub copies: Vec<Name>,
+    /// Its devices, as it has last reported them.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub devices: Vec<super::NodeDeviceView>,
+    /// The names of the directories that it offers to grains.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub directories: Vec<Name>,
+    /// Why its containers cannot write to volumes. Absent if they can.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub cannot_write_volumes: Option<String>,
 }

@@ -23,6 +23,7 @@ code_list! {
             NodeOnline: "A node is online, for the first time or again.",
             NodeChanged: "The labels or the spec of a node were changed.",
             NodeRenamed: "A node has a new name.",
+            NodeDevicesChanged: "A device was plugged into a node, or removed from it.",
             NodeCordoned: "A node takes no new grains or copies.",
             NodeUncordoned: "A node takes grains and copies again.",
             NodeUndrained: "The drain of a node was ended.",

@@ -71,6 +71,7 @@ code_list! {
             GrainStarting: "A grain does not run yet." => "scrapctl info {}",
             MigrationBlocked: "A grain cannot move." => "scrapctl op ls",
             OperationStalled: "An operation makes no progress." => "scrapctl op attach {}",
+            DeviceMissing: "A grain runs without a device that it requires." => "scrapctl node devices",
             GrainDiskFull: "A grain is near or above its disk limit." => "raise `resources.disk`: scrapctl edit grain {}",
             GrainAboveMemoryLimit: "A grain uses more than its new memory limit." => "raise `resources.memory`: scrapctl edit grain {}",
             Disarmed: "Automatic failover is switched off.",

@@ -78,12 +78,20 @@ impl ApplyItem {
     #[must_use]
     pub fn kind_and_name(&self) -> (&str, &Name) {
         match self {
-            Self::Grain { definition, .. } => ("Grain", &definition.name),
+            Self::Grain { definition, .. } => (definition.kind(), &definition.name),
             Self::Policy { name, .. } => ("Policy", name),
             Self::Node { name, .. } => ("Node", name),
             Self::Network { name, .. } => ("Network", name),
             Self::Target { name, .. } => ("BackupTarget", name),
             Self::Object { name, object } => (&object.kind, name),
         }
+    }
+}
+
+impl GrainDefinition {
+    /// Returns its kind in manifests: `Grain` or `Volume`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        if self.spec.is_volume() { "Volume" } else { "Grain" }
     }
 }

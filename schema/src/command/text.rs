@@ -183,6 +183,9 @@ impl fmt::Display for Command {
             Self::ChildDatasetsFound { grain, node, datasets: None } => {
                 write!(f, "node {node} has no other datasets of grain {grain} any more")
             }
+            Self::OfferChanged { node, offer } => {
+                write!(f, "node {node} has {} devices", offer.devices.len())
+            }
             Self::PutNetwork { name, .. } => write!(f, "put network {name}"),
             Self::DeleteNetwork { name, .. } => write!(f, "delete network {name}"),
             Self::PutObject { name, object, .. } => {

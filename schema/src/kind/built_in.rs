@@ -1,10 +1,12 @@
 //! The kinds that placement, fencing or failover must know. Each has commands and rows of its own.
 
 use super::{Kind, Noun};
-use crate::api::{GrainView, NetworkView, NodeView, PolicyView, TargetView};
+use crate::api::{GrainView, NetworkView, NodeView, PolicyView, TargetView, VolumeView};
 use crate::feature::Feature;
 use crate::manifest::ManifestKind;
-use crate::spec::{GrainSpec, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, app};
+use crate::spec::{
+    GrainSpec, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, VolumeSpec, app,
+};
 
 /// The kind `Grain`.
 #[derive(Debug)]
@@ -33,6 +35,25 @@ impl Kind for Grains {
 
     fn wrap(spec: GrainSpec) -> ManifestKind {
         ManifestKind::Grain(spec)
+    }
+}
+
+/// The kind `Volume`.
+#[derive(Debug)]
+pub struct Volumes;
+
+impl Kind for Volumes {
+    const NAME: &str = "Volume";
+    const NOUN: Noun = Noun { word: "volume", plural: "volumes" };
+    const DESCRIPTION: &str =
+        "Files that several grains share. They run on its node, and move and fail over with it.";
+    const SINCE: Option<Feature> = Some(Feature::Volumes);
+    const SPEC_IS_OPTIONAL: bool = true;
+    type Spec = VolumeSpec;
+    type View = VolumeView;
+
+    fn wrap(spec: VolumeSpec) -> ManifestKind {
+        ManifestKind::Grain(spec.into())
     }
 }
 

@@ -13,7 +13,9 @@ use utoipa::openapi::{RefOr, Schema};
 use super::{API_VERSION, Metadata};
 use crate::for_each_kind;
 use crate::kind::{KINDS, Kind, KindInfo};
-use crate::spec::{Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy};
+use crate::spec::{
+    Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy, VolumeSpec,
+};
 use crate::strict::{KEY_NAMES, KeyName};
 
 mod explain;
@@ -121,6 +123,7 @@ fn add_defaults(definitions: &mut Map<String, Value>) {
         ("Failover", of(&policy, "failover")),
         ("Keep", of(&policy, "snapshots")),
         ("Policy", policy),
+        ("VolumeSpec", with_defaults::<VolumeSpec>(json!({}))),
         ("NodeSpec", with_defaults::<NodeSpec>(json!({}))),
         ("NetworkSpec", with_defaults::<NetworkSpec>(json!({}))),
         ("Ingress", with_defaults::<Ingress>(json!({}))),

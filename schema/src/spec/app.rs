@@ -157,6 +157,8 @@ pub enum MountKind {
     Volume,
     /// Data of the grain. At its first use, it gets the files of the secret below `source`, if there are any.
     Folder,
+    /// An entry of `volumes` of the grain: `source` is its name, optionally with a path below it.
+    Shared,
     /// A file or folder of the secret. It is in memory, and new at each start.
     Project,
     /// An empty folder in memory.

@@ -18,6 +18,7 @@ mod backup;
 mod health;
 mod network;
 mod route;
+mod shared;
 mod sync;
 
 const LABELS_MAX: usize = 64;
@@ -46,6 +47,9 @@ const NAME_A_PROGRAM: &str = "write the program first, then its arguments";
 
 impl Validate for GrainSpec {
     fn validate(&self) -> Vec<FieldError> {
+        if self.is_volume() || self.adopt.is_some() {
+            return self.stored_volume();
+        }
         let mut faults = self.program();
         faults.extend(prefix_pointers("/env", environment(&self.env)));
         let twice = self.secrets.iter().take(SECRETS_MAX).enumerate();
@@ -66,6 +70,7 @@ impl Validate for GrainSpec {
             faults.push(FieldError::new("/resources/ids", detail).with_hint(hint));
         }
         faults.extend(self.addresses());
+        faults.extend(self.shared());
         faults.extend(self.routes());
         if let Some(health) = &self.health {
             faults.extend(prefix_pointers("/health", health.validate()));
@@ -98,7 +103,7 @@ impl GrainSpec {
                 faults.push(fault.with_hint("move it to a service in `app.services`"));
             }
             // The template has its own init.
-            (Template::Named(_) | Template::Oci, None) => {}
+            (Template::Named(_) | Template::Oci, None) | (Template::Volume, _) => {}
             (Template::Process, None) => {
                 let detail = "a grain of the template `process` needs a command";
                 let hint = "name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`";

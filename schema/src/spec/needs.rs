@@ -11,11 +11,11 @@ use super::app::{
     ServiceNetwork, ServiceProcess,
 };
 use super::{
-    Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup,
+    Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
     GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec,
     Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
     Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
-    TargetSpec, TcpCheck, UpdateWindow, ZfsTarget,
+    TargetSpec, TcpCheck, Template, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::availability::Availability;
@@ -61,9 +61,15 @@ macro_rules! needs {
 }
 
 needs! {
-    GrainSpec { template, command, env, secrets, policy, running }
-        uses(app, resources, network, second_network, ingress, egress, proxy, health, backup, placement, stop)
-        => { SecondNetwork if second_network.is_some() };
+    GrainSpec { template, command, env, secrets, policy, running, adopt }
+        uses(
+            app, resources, volumes, devices, network, second_network, ingress, egress, proxy, health, backup,
+            placement, stop
+        )
+        => { SecondNetwork if second_network.is_some(), Volumes if *template == Template::Volume };
+    VolumeSpec { size, policy, adopt } uses(placement) => { Volumes if true };
+    VolumeMount { name, directory, path, read_only, user, group } => { Volumes if true };
+    GrainDevice { source, path, optional } => { Devices if true };
     App { secret, pull_secret, architecture, subnet } uses(services, other_architectures) => { Apps if true };
     OtherArchitectures { allow } uses(after);
     ServiceCommand { service, command };

@@ -16,6 +16,8 @@ pub enum Template {
     Named(Name),
     /// A container without a system, in which the services of an application run.
     Oci,
+    /// No program at all: the grain is a volume.
+    Volume,
 }
 
 /// The text for [`Template::Process`]. No template can have this name.
@@ -23,13 +25,15 @@ pub const PROCESS: &str = "process";
 
 /// The text for [`Template::Oci`]. It has capital letters, so that it is not the name of a template.
 const OCI: &str = "OCI";
+/// The text for [`Template::Volume`].
+const VOLUME: &str = "VOLUME";
 
 impl Template {
     /// Returns the name of the template, or `None` if the grain needs no imported one.
     #[must_use]
     pub fn name(&self) -> Option<&Name> {
         match self {
-            Self::Process | Self::Oci => None,
+            Self::Process | Self::Oci | Self::Volume => None,
             Self::Named(name) => Some(name),
         }
     }
@@ -37,7 +41,7 @@ impl Template {
     /// Returns whether the grain has its own user ids, processes and addresses.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        *self != Self::Process
+        matches!(self, Self::Named(_) | Self::Oci)
     }
 
     /// Returns whether the grain has an init system, which knows services by name.
@@ -52,6 +56,7 @@ impl fmt::Display for Template {
         match self {
             Self::Process => f.pad(PROCESS),
             Self::Oci => f.pad(OCI),
+            Self::Volume => f.pad(VOLUME),
             Self::Named(name) => fmt::Display::fmt(name, f),
         }
     }
@@ -63,6 +68,7 @@ impl FromStr for Template {
         match text {
             PROCESS => Ok(Self::Process),
             OCI => Ok(Self::Oci),
+            VOLUME => Ok(Self::Volume),
             name => name.parse().map(Self::Named),
         }
     }

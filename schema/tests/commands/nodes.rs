@@ -77,3 +77,10 @@ pub(crate) fn of_power() -> Vec<Command> {
         Command::RecoverCluster { generation: 1, node: NODE },
     ]
 }
+
+pub(crate) fn offer() -> Command {
+    let stick = serde_json::json!({"kind": "serial", "files": ["/dev/ttyUSB0"], "usb": "usb:1a86:55d4:A1", "name": "zigbee"});
+    let offer =
+        serde_json::json!({"devices": [stick], "directories": ["nas"], "lacks_idmap": "is old"});
+    Command::OfferChanged { node: NODE, offer: serde_json::from_value(offer).unwrap() }
+}

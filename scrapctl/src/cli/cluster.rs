@@ -26,6 +26,8 @@ pub(crate) enum NodeCommand {
     /// Show the details of a node
     #[command(visible_alias = "show")]
     Info(NodeArgs),
+    /// List the devices of all nodes, and the grains that have them
+    Devices(ListArgs),
     /// Print the log of the daemon on a node
     Logs(NodeLogsArgs),
     /// Create an invitation for a new machine and print the command that joins it; shown once

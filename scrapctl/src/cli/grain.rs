@@ -8,11 +8,12 @@ use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 use scrap_schema::image::ImageReference;
 use scrap_schema::spec::app;
-use scrap_schema::spec::{HostName, Ports, Template};
+use scrap_schema::spec::{GrainDevice, HostName, Ports, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::app::parse_published;
 use super::proxy::parse_host;
+use super::volume::{LaunchVolume, parse_device, parse_directory, parse_volume};
 use super::{ListArgs, WaitArgs};
 use crate::cmd::names;
 use crate::complete;
@@ -20,10 +21,10 @@ use crate::complete;
 /// Arguments of `ls`.
 #[derive(Debug, Args)]
 pub(crate) struct LsArgs {
-    /// Only grains with these labels, such as `app=mail,tier!=test`
+    /// Only those with these labels, such as `app=mail,tier!=test`
     #[arg(short = 'l', long, value_name = "K=V")]
     pub(crate) selector: Option<String>,
-    /// List the grains in the trash instead
+    /// List those in the trash instead
     #[arg(long)]
     pub(crate) trashed: bool,
     #[command(flatten)]
@@ -98,9 +99,15 @@ pub(crate) struct LaunchArgs {
     /// Port of the image that accepts connections, such as `80`, `8080:80`, `53/udp`; may be repeated
     #[arg(long, value_name = "[PORT:]TARGET", value_parser = parse_published, requires = "image")]
     pub(crate) publish: Vec<app::PublishedPort>,
-    /// Path whose data are kept, in addition to the volumes that the image declares; may be repeated
-    #[arg(long, value_name = "PATH", requires = "image")]
-    pub(crate) volume: Vec<String>,
+    /// Shared volume: `photos:/photos`, `photos:/photos:ro,user=33`; or only a path of an image whose data the grain keeps; may be repeated
+    #[arg(long, value_name = "[NAME:]PATH[:OPTIONS]", value_parser = parse_volume)]
+    pub(crate) volume: Vec<LaunchVolume>,
+    /// Directory that nodes offer under this name, with the options of `--volume`; may be repeated
+    #[arg(long, value_name = "NAME:PATH[:OPTIONS]", value_parser = parse_directory)]
+    pub(crate) directory: Vec<VolumeMount>,
+    /// Device of the node (`node devices`): `usb:1a86:55d4:/dev/zigbee`, `/dev/dri,optional`; may be repeated
+    #[arg(long, value_name = "SOURCE[:PATH][,optional]", value_parser = parse_device)]
+    pub(crate) device: Vec<GrainDevice>,
     /// Secret with `user:password` for the registry
     #[arg(long, value_name = "SECRET", requires = "image", add = complete::name(names::SECRET))]
     pub(crate) pull_secret: Option<Name>,
@@ -200,7 +207,7 @@ pub(crate) struct RenameArgs {
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
 pub(crate) struct RmArgs {
-    /// Names or ids of the grains; `NAME@SNAPSHOT` deletes only this snapshot, permanently
+    /// Names or ids of the grains or volumes; `NAME@SNAPSHOT` deletes only this snapshot, permanently
     #[arg(required = true, value_name = "GRAIN", value_parser = parse_removed,
           add = ArgValueCandidates::new(complete::grains_or_snapshots))]
     pub(crate) targets: Vec<Removed>,

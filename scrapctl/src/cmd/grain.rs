@@ -86,7 +86,12 @@ pub(crate) async fn power(
 }
 
 /// Moves a grain to the trash, or deletes it permanently.
-pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, grain: &Name) -> Result<(), CommandFailure> {
+pub(super) async fn rm(
+    ctx: &Ctx,
+    args: &RmArgs,
+    noun: Noun,
+    grain: &Name,
+) -> Result<(), CommandFailure> {
     let mut key = grain.to_string();
     let mut read = ctx.client.send(&ApiCall::get(&["grains", &key])).await;
     if args.purge && is_missing(&read) {
@@ -96,9 +101,15 @@ pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, grain: &Name) -> Result<(), Com
             read = ctx.client.send(&ApiCall::get(&["grains", &key])).await;
         }
     }
-    let read = ctx.with_name_hint(read, &[(GRAIN, grain)]).await?;
+    let read = ctx.with_name_hint(read, &[(noun, grain)]).await?;
     let view: GrainView = read.json()?;
     let name = &view.metadata.name;
+    if noun != GRAIN && !view.spec.is_volume() {
+        return Err(CommandFailure::usage_with_hint(
+            format!("{name} is a grain"),
+            format!("to remove it: scrapctl rm {name}"),
+        ));
+    }
     let mut call = ApiCall::delete(&["grains", &key], read.etag.as_deref());
     if args.purge {
         // The node answers when the grain has stopped, or 30 s after its stop timeout.
@@ -122,7 +133,14 @@ pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, grain: &Name) -> Result<(), Com
     let answer = ctx.client.send(&call).await;
     if args.purge {
         accept_not_found(answer)?;
-        ctx.print.note(&format!("{name} is permanently deleted"));
+        ctx.print.note(&match &view.spec.adopt {
+            Some(it) => format!(
+                "{name} is removed; node {} keeps the dataset {}",
+                it.node,
+                clean(&it.dataset)
+            ),
+            None => format!("{name} is permanently deleted"),
+        });
         return Ok(());
     }
     let reply = answer?;
@@ -144,6 +162,11 @@ fn purge_question(grain: &GrainView, clock: &LocalClock) -> String {
     let mut question = format!(
         "This permanently deletes {name}: its data{used}, its {copies} copies and all its snapshots."
     );
+    if let Some(adopt) = &grain.spec.adopt {
+        let (node, dataset) = (&adopt.node, clean(&adopt.dataset));
+        question
+            .push_str(&format!("\nOnly the dataset {dataset} stays, as node {node} has it now."));
+    }
     if !status.orphans.is_empty() {
         question.push_str("\nIt also deletes data that the grain does not have, in these orphans:");
     }
@@ -161,8 +184,7 @@ fn is_missing(read: &Result<ApiResponse, CommandFailure>) -> bool {
 
 /// Returns the id of the grain with this name in the trash. Returns an error if there are several.
 async fn in_trash(ctx: &Ctx, name: &Name) -> Result<Option<String>, CommandFailure> {
-    let call = ApiCall::get(&["grains"]).query("trashed", true);
-    let trashed: Vec<GrainView> = ctx.client.send_for_json(&call).await?;
+    let trashed = trash::all(ctx, |call| call).await?;
     let ids: Vec<String> = trashed
         .into_iter()
         .filter(|grain| grain.metadata.name == *name)
@@ -242,12 +264,11 @@ pub(crate) async fn undelete(
     args: &crate::cli::GrainsArgs,
 ) -> Result<(), CommandFailure> {
     // The API also succeeds for a grain that is not in the trash, so that clients can repeat the request.
-    let trashed: Vec<GrainView> =
-        ctx.client.send_for_json(&ApiCall::get(&["grains"]).query("trashed", true)).await?;
+    let trashed: Vec<GrainView> = trash::all(ctx, |call| call).await?;
     for grain in &args.grains {
         let call = ApiCall::post(&["grains", grain.as_str(), "undelete"]);
         let view: GrainView = ctx.json_about(GRAIN, grain, &call).await?;
-        let (name, state) = (&view.metadata.name, grains::state(view.status.state).0);
+        let (name, state) = (&view.metadata.name, grains::state_of(&view).0);
         let was_trashed = trashed.iter().any(|it| it.metadata.id == view.metadata.id);
         let result = if was_trashed { "restored from" } else { "not in" };
         ctx.print.note(&format!("{name} is {result} the trash; it is {state}"));

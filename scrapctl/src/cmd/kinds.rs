@@ -1,8 +1,10 @@
 //! `ls`, `info` and `rm` for every kind whose objects consist of a name and a spec, and how each kind is shown.
 
-use scrap_schema::api::{GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView};
+use scrap_schema::api::{
+    GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView, VolumeView,
+};
 use scrap_schema::id::Name;
-use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Policies, Targets};
+use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Policies, Targets, Volumes};
 use scrap_schema::manifest::{Manifest, Metadata};
 
 use super::{Ctx, grain, show};
@@ -11,7 +13,7 @@ use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::grid::Grid;
 use crate::render::text::Theme;
-use crate::render::{grains, networks, nodes, policies, targets};
+use crate::render::{grains, networks, nodes, policies, targets, volumes};
 
 /// A kind for `get` and `edit`.
 pub(crate) trait Object: Kind {
@@ -99,6 +101,7 @@ macro_rules! objects {
 
 objects! {
     Grains: GrainView, grains::grid;
+    Volumes: VolumeView, volumes::grid;
     Nodes: NodeView, nodes::grid;
     Policies: PolicyView, policies::grid;
     Networks: NetworkView, networks::grid;

@@ -11,13 +11,13 @@ use scrap_schema::manifest::API_VERSION;
 use scrap_schema::spec::app::{
     App, MountKind, PrivateValues, PublishedPort, Service, ServiceMount, escape,
 };
-use scrap_schema::spec::{Ingress, Protocol, Resources, Template};
+use scrap_schema::spec::{Ingress, Protocol, Resources, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Map, Value, json};
 
 use super::names::POLICY;
 use super::{Ctx, app, image, operation, trash};
-use crate::cli::LaunchArgs;
+use crate::cli::{LaunchArgs, LaunchVolume};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::text::clean;
@@ -46,6 +46,7 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
         args.network = network.and_then(|name| name.parse().ok());
     }
     choose_host_ports(&mut args)?;
+    check_volumes(&args)?;
     let manifest = match args.image.clone() {
         Some(image) => image_manifest(ctx, &name, &image, args).await?,
         None => launch_manifest(&name, args),
@@ -85,6 +86,33 @@ fn choose_host_ports(args: &mut LaunchArgs) -> Result<(), CommandFailure> {
     Ok(())
 }
 
+fn own_paths(args: &LaunchArgs) -> impl Iterator<Item = &String> {
+    args.volume
+        .iter()
+        .filter_map(|it| if let LaunchVolume::Own(path) = it { Some(path) } else { None })
+}
+
+/// Checks that the values of `--volume` without a name or a path suit the kind of the grain.
+fn check_volumes(args: &LaunchArgs) -> Result<(), CommandFailure> {
+    if let Some(path) = own_paths(args).next().filter(|_| args.image.is_none()) {
+        let hint = format!(
+            "the grain keeps all its files; for a shared volume, write `--volume NAME:{path}`"
+        );
+        return Err(CommandFailure::usage_with_hint("`--volume PATH` needs `--image`", hint));
+    }
+    for volume in args.volume.iter().filter(|_| args.image.is_some()) {
+        // Without a path, it would be mounted nowhere.
+        if let LaunchVolume::Shared(mount @ VolumeMount { path: None, .. }) = volume {
+            let name = mount.source();
+            return Err(CommandFailure::usage_with_hint(
+                format!("`--volume {name}` has no path"),
+                format!("write `--volume {name}:/PATH`"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the port of a `--host`.
 fn host_port(port: Option<u16>) -> u16 {
     port.unwrap_or(80)
@@ -104,16 +132,6 @@ async fn image_manifest(
     }
     let values =
         PrivateValues { variables: args.env.drain(..).collect(), ..PrivateValues::default() };
-    if let Some((_, inside)) = args.volume.iter().find_map(|path| path.split_once(':')) {
-        let hint = format!(
-            "name only the path in the service: `--volume {}`",
-            inside.split(':').next().unwrap_or_default()
-        );
-        return Err(CommandFailure::usage_with_hint(
-            "a volume is a part of the grain, not a folder of this machine",
-            hint,
-        ));
-    }
     let volume = |path: &String| ServiceMount {
         kind: MountKind::Volume,
         source: path.trim_matches('/').to_owned(),
@@ -126,7 +144,7 @@ async fn image_manifest(
         image: image.to_owned(),
         command: Some(command).filter(|words| !words.is_empty()),
         env: values.variables.keys().map(|key| (key.clone(), format!("${{{key}}}"))).collect(),
-        mounts: args.volume.iter().map(volume).collect(),
+        mounts: own_paths(&args).map(volume).collect(),
         ports: args.publish.clone(),
         ..Service::default()
     };
@@ -196,21 +214,20 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
     if !args.expose.is_empty() || !args.host.is_empty() {
         set("ingress", ingress_rules(&args));
     }
-    let mut resources = Map::new();
-    let is_isolated = args.template.is_isolated();
-    let sizes = [
-        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
-        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
-        ("disk", args.disk.map(|size| json!(size))),
-        ("ids", args.ids.map(|ids| json!(ids))),
-    ];
-    for (key, value) in sizes {
-        if let Some(value) = value {
-            resources.insert(key.to_owned(), value);
-        }
+    let shared = args
+        .volume
+        .iter()
+        .filter_map(|it| if let LaunchVolume::Shared(mount) = it { Some(mount) } else { None });
+    let volumes: Vec<_> = shared.chain(&args.directory).collect();
+    if !volumes.is_empty() {
+        set("volumes", json!(volumes));
     }
-    if !resources.is_empty() {
-        set("resources", Value::Object(resources));
+    if !args.device.is_empty() {
+        set("devices", json!(args.device));
+    }
+    let is_isolated = args.template.is_isolated();
+    if let Some(resources) = resources(&args) {
+        set("resources", resources);
     }
     let pairs = |pairs: Vec<(String, String)>| {
         Value::Object(pairs.into_iter().map(|(key, value)| (key, json!(value))).collect())
@@ -241,6 +258,20 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
         metadata.insert("labels".to_owned(), pairs(args.label));
     }
     json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
+}
+
+/// Returns the section `resources` of a manifest, if it has any key.
+fn resources(args: &LaunchArgs) -> Option<Value> {
+    let is_isolated = args.template.is_isolated();
+    let sizes = [
+        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
+        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
+        ("disk", args.disk.map(|size| json!(size))),
+        ("ids", args.ids.map(|ids| json!(ids))),
+    ];
+    let set: Map<_, _> =
+        sizes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
+    (!set.is_empty()).then_some(Value::Object(set))
 }
 
 /// Returns the section `network` of a manifest.

@@ -1,7 +1,7 @@
 //! Adds "did you mean" hints to errors about names that do not exist.
 
 use scrap_schema::id::Name;
-use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Noun, Policies, Targets};
+use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Noun, Policies, Targets, Volumes};
 use scrap_schema::problem::Code;
 use scrap_schema::strict::nearest;
 use serde::Deserialize;
@@ -13,6 +13,7 @@ use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 
 pub(crate) const GRAIN: Noun = Grains::NOUN;
+pub(crate) const VOLUME: Noun = Volumes::NOUN;
 pub(crate) const NODE: Noun = Nodes::NOUN;
 pub(crate) const POLICY: Noun = Policies::NOUN;
 pub(crate) const NETWORK: Noun = Networks::NOUN;
@@ -102,7 +103,7 @@ impl Ctx {
         if known.iter().any(|name| name == wanted.as_str()) {
             return None;
         }
-        if noun == GRAIN
+        if [GRAIN, VOLUME].contains(&noun)
             && let Some(removed) = trash::removed_grains(self, wanted, true).await.first()
         {
             return Some(format!("it is in the trash: {}", trash::undelete_command(removed)));

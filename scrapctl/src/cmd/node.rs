@@ -8,13 +8,14 @@ use super::{Ctx, grain, logs, power, show, token};
 use crate::cli::{ConfirmOffArgs, DrainArgs, ListArgs, NodeCommand, NodeRenameArgs, NodeRmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-use crate::render::nodes;
+use crate::render::{devices, nodes};
 
 /// Runs a `node` command.
 pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<(), CommandFailure> {
     match command {
         NodeCommand::Ls(list) => ls(ctx, &list).await,
         NodeCommand::Info(args) => info(ctx, &args.node).await,
+        NodeCommand::Devices(list) => devices(ctx, &list).await,
         NodeCommand::Logs(args) => logs::node(ctx, &args).await,
         NodeCommand::Add(args) => token::invite(ctx, args).await,
         NodeCommand::Rename(args) => rename(ctx, &args).await,
@@ -41,6 +42,12 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
     ctx.client.store_node_addresses(&nodes);
     let grid = |theme| nodes::grid(&nodes, theme).with_states(ctx.is_stale());
     show::list(ctx, &nodes, grid, list, "there are no nodes")
+}
+
+async fn devices(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+    let nodes: Vec<NodeView> = ctx.read(ApiCall::get(&["nodes"])).await?;
+    let all: Vec<_> = nodes.iter().flat_map(devices::of_node).collect();
+    show::list(ctx, &all, |theme| devices::grid(&all, theme), list, "no node has reported a device")
 }
 
 async fn info(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {

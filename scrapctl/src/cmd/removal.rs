@@ -2,6 +2,7 @@
 
 use scrap_schema::api::DryRun;
 use scrap_schema::id::Name;
+use scrap_schema::kind::Noun;
 
 use super::names::GRAIN;
 use super::{Ctx, grain};
@@ -9,12 +10,18 @@ use crate::cli::{Removed, RmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 
-/// Removes grains and snapshots.
-pub(crate) async fn rm(ctx: &Ctx, args: &RmArgs) -> Result<(), CommandFailure> {
+/// Removes grains, volumes and snapshots. With the noun of volumes, it refuses grains.
+pub(crate) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun) -> Result<(), CommandFailure> {
     for Removed { grain, snapshot } in &args.targets {
         match snapshot {
-            Some(snapshot) => rm_snapshot(ctx, args, grain, snapshot).await?,
-            None => grain::rm(ctx, args, grain).await?,
+            Some(snapshot) => {
+                if noun != GRAIN {
+                    ctx.send_about(noun, grain, &ApiCall::get(&[noun.plural, grain.as_str()]))
+                        .await?;
+                }
+                rm_snapshot(ctx, args, grain, snapshot).await?;
+            }
+            None => grain::rm(ctx, args, noun, grain).await?,
         }
     }
     Ok(())

@@ -3,23 +3,39 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use scrap_schema::api::{GrainView, data_in_trash};
+use scrap_schema::api::{GrainView, VolumeView, data_in_trash};
 use scrap_schema::codes::ConditionReason;
 use scrap_schema::id::{GrainId, Name};
 
 use super::Ctx;
 use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
 use crate::render::text::clean;
 
 /// Time limit for a request that only adds a note or a hint.
 const WITHIN: Duration = Duration::from_secs(5);
 
+/// Returns the grains and the volumes in the trash.
+pub(crate) async fn all(
+    ctx: &Ctx,
+    adjust: impl Fn(ApiCall) -> ApiCall,
+) -> Result<Vec<GrainView>, CommandFailure> {
+    let list = |plural| adjust(ApiCall::get(&[plural]).query("trashed", true));
+    let mut removed: Vec<GrainView> = ctx.client.send_for_json(&list("grains")).await?;
+    // Nodes of earlier versions have no volumes.
+    let volumes: Vec<VolumeView> =
+        ctx.client.send_for_json(&list("volumes")).await.unwrap_or_default();
+    removed.extend(volumes.into_iter().map(GrainView::from));
+    Ok(removed)
+}
+
 /// Returns the removed grains with this name, the last one first. Returns none if no node answers. `stale`: a node may
 /// answer although it is behind.
 pub(crate) async fn removed_grains(ctx: &Ctx, name: &Name, stale: bool) -> Vec<GrainView> {
-    let call = ApiCall::get(&["grains"]).query("trashed", true).with_total_limit(WITHIN);
-    let call = if stale { call.query("stale", true) } else { call };
-    let mut removed: Vec<GrainView> = ctx.client.send_for_json(&call).await.unwrap_or_default();
+    let adjust = |call: ApiCall| {
+        if stale { call.query("stale", true) } else { call }.with_total_limit(WITHIN)
+    };
+    let mut removed = all(ctx, adjust).await.unwrap_or_default();
     removed.retain(|grain| grain.metadata.name == *name);
     removed.sort_by_key(|grain| Reverse(grain.status.trashed_until));
     removed

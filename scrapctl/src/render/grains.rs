@@ -6,13 +6,14 @@ use scrap_schema::api::{CopyView, GrainState, GrainStatus, GrainView, TRASH_KEPT
 use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
 
 use super::grid::{Cell, Column, Grid};
 use super::operations::loss;
 use super::text::{
     LocalClock, Theme, Tone, clean, labels, short_size, short_span, span, used_and_total, waiting,
 };
-use super::{backups, sync};
+use super::{backups, sync, volumes};
 
 static COLUMNS: [Column; 15] = columns(Column::new("ADDRESS", "address").wide());
 /// The same columns, with the address in the normal table if any grain has one.
@@ -50,6 +51,14 @@ pub(crate) fn state(state: GrainState) -> (&'static str, Tone) {
         GrainState::Moving => ("moving", Tone::Warn),
         GrainState::Lost => ("down", Tone::Bad),
         GrainState::Trashed => ("trashed", Tone::Dim),
+    }
+}
+
+/// Like [`state`], for a grain or a volume. A volume has no program that could be stopped.
+pub(crate) fn state_of(grain: &GrainView) -> (&'static str, Tone) {
+    match grain.spec.is_volume() && grain.status.state == GrainState::Stopped {
+        true => ("available", Tone::Good),
+        false => state(grain.status.state),
     }
 }
 
@@ -126,8 +135,8 @@ fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
 }
 
 /// Returns the state, and how long the maintenance of the grain lasts.
-fn state_cell(grain: &GrainView) -> Cell {
-    let (word, tone) = state(grain.status.state);
+pub(super) fn state_cell(grain: &GrainView) -> Cell {
+    let (word, tone) = state_of(grain);
     let maintenance = grain.status.maintenance.as_ref();
     let left = maintenance
         .map(|maintenance| format!(", maintenance {} left", short_span(maintenance.left_ms)));
@@ -158,7 +167,7 @@ fn is_replicated(grain: &GrainView) -> Option<bool> {
     found.filter(|condition| condition.reason != ConditionReason::TooFewNodes)?.status
 }
 
-fn node_cell(grain: &GrainView, theme: Theme) -> Cell {
+pub(super) fn node_cell(grain: &GrainView, theme: Theme) -> Cell {
     match (&grain.status.node, &grain.status.moving_to) {
         (Some(from), Some(to)) => Cell::raw(format!("{from}{}{to}", theme.arrow()), from),
         (Some(node), None) => Cell::new(node.as_str()),
@@ -168,7 +177,7 @@ fn node_cell(grain: &GrainView, theme: Theme) -> Cell {
 
 /// Returns the nodes of the copies with their lag. An exclamation mark indicates a problem with a copy, or data of the
 /// grain that is not copied. `(stored)` marks a copy whose node cannot run the grain.
-fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
+pub(super) fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
     let copies = &status.copies;
     if copies.is_empty() {
         return Cell::empty(theme);
@@ -237,7 +246,7 @@ pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> Strin
 }
 
 fn headline(grain: &GrainView, theme: Theme) -> String {
-    let (word, tone) = state(grain.status.state);
+    let (word, tone) = state_of(grain);
     let name = theme.paint(Tone::Strong, grain.metadata.name.as_str());
     let mut text = format!("{name}  {}", theme.paint(tone, word));
     match (&grain.status.node, &grain.status.moving_to) {
@@ -285,7 +294,10 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     if !metadata.annotations.is_empty() {
         field("annotations", &labels(&metadata.annotations));
     }
-    field("template", &spec.template.to_string());
+    if !spec.is_volume() {
+        field("template", &spec.template.to_string());
+    }
+    volumes::shared_facts(&mut field, grain);
     network_facts(&mut field, grain, clock);
     field("policy", spec.policy.as_str());
     if !spec.command.is_empty() {
@@ -343,7 +355,18 @@ fn running_since(status: &GrainStatus, started: Timestamp) -> Option<Timestamp> 
 fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (resources, status) = (&grain.spec.resources, &grain.status);
     let mut field = |name: &str, value: &str| field(text, name, value);
+    let snapshots = |size: Bytes| {
+        format!("{}; to list them: scrapctl snapshots {}", size.rounded(), grain.metadata.name)
+    };
     match status.usage {
+        Some(used) if grain.spec.is_volume() => {
+            let limit = Some(resources.disk)
+                .filter(|it| it.0 > 0)
+                .map(|it| format!(" of {}", it.rounded()));
+            field("used", &format!("{}{}", used.disk.rounded(), limit.unwrap_or_default()));
+            field("snapshots", &snapshots(used.snapshots));
+        }
+        None if grain.spec.is_volume() => (),
         Some(used) => {
             field("cpu", &format!("{} of {} cores", used.cpu, resources.cpu));
             let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());
@@ -352,8 +375,7 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
                 field("limits", &format!("do not apply: {}", clock.localize(why)));
             }
             field("disk", &format!("{} of {}", used.disk.rounded(), resources.disk.rounded()));
-            let (size, name) = (used.snapshots.rounded(), &grain.metadata.name);
-            field("snapshots", &format!("{size}; to list them: scrapctl snapshots {name}"));
+            field("snapshots", &snapshots(used.snapshots));
             let others = status
                 .last_health_restart
                 .as_ref()

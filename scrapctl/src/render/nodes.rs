@@ -130,6 +130,27 @@ fn power_fields(node: &NodeView, clock: &LocalClock, mut field: impl FnMut(&str,
     }
 }
 
+/// Adds the volumes of a node, and what it offers to grains.
+fn shared_fields(
+    NodeView { status, .. }: &NodeView,
+    theme: Theme,
+    mut field: impl FnMut(&str, &str),
+) {
+    for (word, all) in [("volumes", &status.volumes), ("directories", &status.directories)] {
+        if !all.is_empty() {
+            field(word, &names(all, theme));
+        }
+    }
+    if let Some(why) = &status.cannot_write_volumes {
+        field("limit", &format!("it {}", clean(why)));
+    }
+    let usable = status.devices.iter().filter(|it| it.device.refused.is_none());
+    let devices: Vec<_> = usable.map(|it| clean(&it.source)).collect();
+    if !devices.is_empty() {
+        field("devices", &devices.join(", "));
+    }
+}
+
 /// Returns all details of a node.
 pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String {
     let (word, tone) = state_text(node);
@@ -190,6 +211,7 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
         field("problem", &theme.paint(Tone::Bad, &clock.localize(problem)));
     }
     field("grains", &names(&status.grains, theme));
+    shared_fields(node, theme, &mut field);
     field("copies of", &names(&status.copies, theme));
     text
 }

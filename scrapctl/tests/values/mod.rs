@@ -78,6 +78,9 @@ pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
 pub(crate) fn grain(of: &str) -> GrainView {
     let spec = grain_spec();
     let status = GrainStatus {
+        used_by: Vec::new(),
+        group: Vec::new(),
+        devices: Vec::new(),
         backups: Vec::new(),
         state: GrainState::Running,
         node: Some(name("ada")),
@@ -204,6 +207,10 @@ pub(crate) fn node(of: &str) -> NodeView {
     };
     let usage = NodeUsage { cpu: MilliCpu(300), memory: Bytes(2 << 30), disk: Bytes(41 << 30) };
     let status = NodeStatus {
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        directories: Vec::new(),
+        cannot_write_volumes: None,
         battery: None,
         shutdown_waits_for: Vec::new(),
         state: NodeState::Online,
@@ -368,6 +375,9 @@ pub(crate) fn orphan() -> OrphanView {
 
 fn grain_spec() -> GrainSpec {
     GrainSpec {
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        adopt: None,
         backup: None,
         template: Template::Process,
         app: None,

@@ -36,6 +36,7 @@ mod policies;
 mod power;
 mod recover;
 mod secrets;
+mod shared;
 mod snapshots;
 mod sync;
 mod templates;
@@ -53,11 +54,12 @@ use crate::cluster::{Cluster, IdempotentResponse, Key, Outcome};
 use crate::refusal::Refusal;
 
 pub use crate::rules::{
-    cancellable, conversion, data_left_behind, orphan_gone_with, orphan_is_elsewhere, orphan_of,
-    uncopied_data, uncopied_data_hint,
+    NodeDevices, adopting_node, cancellable, conversion, data_left_behind, orphan_gone_with,
+    orphan_is_elsewhere, orphan_of, uncopied_data, uncopied_data_hint,
 };
 pub use change::EVENTS_MAX;
 pub use nodes::removal_refusals;
+pub use shared::require_unused;
 
 /// The result of an applied entry.
 #[derive(Debug, Clone, PartialEq)]
@@ -151,6 +153,7 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::ReportHostAlert { node, boot, what, harmless, crash } => {
             nodes::report_host_alert(change, *node, *boot, what, *harmless, crash.as_ref())
         }
+        Command::OfferChanged { node, offer } => shared::record_offer(change, *node, offer),
         Command::SetCordon { node, cordoned } => nodes::cordon(change, *node, *cordoned),
         Command::UpdateNode { node, if_index, labels, spec } => {
             nodes::update(change, *node, *if_index, labels, spec)

@@ -63,6 +63,10 @@ pub enum Contradiction {
     StaleDrain { node: NodeId, operation: OperationId },
     /// The cluster waits for a node that is online.
     AwaitedAndOnline { node: NodeId },
+    /// A grain outside the trash mounts a volume that does not exist.
+    VolumeUnknown { grain: GrainId },
+    /// Some members of a migrating group have their new owner, and others do not.
+    GroupTorn { grain: GrainId },
 }
 
 impl fmt::Display for Contradiction {
@@ -192,6 +196,17 @@ fn stage(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
     let id = grain.id;
     if matches!(grain.stage, Stage::Released { .. }) && grain.started.is_some() {
         found.push(Contradiction::RunsWhileReleased { grain: id });
+    }
+    if grain.trashed_until.is_none()
+        && grain.spec.volume_names().any(|it| cluster.volume_named(it).is_none())
+    {
+        found.push(Contradiction::VolumeUnknown { grain: id });
+    }
+    let lead = grain
+        .moves_with
+        .map(|lead| cluster.grains.get(&lead).map(|it| (it.stage.next_owner(), it.operation)));
+    if lead.is_some_and(|lead| lead != Some((grain.stage.next_owner(), grain.stage.operation()))) {
+        found.push(Contradiction::GroupTorn { grain: id });
     }
     let to = grain.stage.next_owner();
     let of = grain.stage.operation();

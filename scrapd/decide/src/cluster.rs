@@ -32,6 +32,7 @@ mod app;
 mod app_versions;
 mod backups;
 mod grain;
+mod groups;
 mod key;
 mod names;
 mod node;

@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** each grain moves with an ordinary migration, so no write is lost.
 //!
-//! **Never:** migrate more than two grains of a drained node at the same time.
+//! **Never:** begin a migration while two grains of the drained node are moving.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,14 +49,22 @@ pub(crate) fn begin(
     if drain.cancel_requested {
         return false;
     }
-    if grain.operation.is_some_and(|held| held != drain.id) {
-        let reason = BlockedReason::GrainBusy { grain: grain.name.to_string() };
+    if loads.has_placed(grain) {
+        return true;
+    }
+    let is_busy = grain.operation.is_some_and(|held| held != drain.id);
+    if let Some(busy) = is_busy.then_some(grain).or_else(|| migrate::busy_member(view, grain)) {
+        let reason = BlockedReason::GrainBusy { grain: busy.name.to_string() };
         plan.wait(Subject::Operation(drain.id), reason);
         return true;
     }
     // A grain that runs on neither node moves again and then stays there, so that it does not block the drain.
-    let runs_here = grain.epoch_history.last().is_none_or(|owner_epoch| owner_epoch.answered);
-    if grain.rolled_back_by == Some(drain.id) && grain.should_run() && runs_here {
+    let members = view.cluster.moved_with(grain);
+    let came_back = |it: &&&Grain| {
+        let runs_here = it.epoch_history.last().is_none_or(|owner_epoch| owner_epoch.answered);
+        it.rolled_back_by == Some(drain.id) && it.should_run() && runs_here
+    };
+    if let Some(grain) = members.iter().find(came_back) {
         let reason = BlockedReason::MigrationRolledBack { grain: grain.name.to_string() };
         plan.wait(Subject::Operation(drain.id), reason);
         return false;
@@ -69,7 +77,9 @@ pub(crate) fn begin(
         }
         return false;
     }
-    if let Some(data) = data_left_behind(view.cluster, grain) {
+    if let Some((grain, data)) =
+        members.iter().find_map(|it| Some((it, data_left_behind(view.cluster, it)?)))
+    {
         let grain = grain.name.to_string();
         plan.wait(Subject::Operation(drain.id), BlockedReason::LeavesData { grain, data });
         return false;
@@ -80,8 +90,8 @@ pub(crate) fn begin(
     }
     match migrate::target(view, grain, None, loads) {
         Ok(to) => {
-            under_way.insert(grain.id);
-            loads.will_run(to, grain);
+            under_way.extend(members.iter().map(|it| it.id));
+            members.iter().for_each(|it| loads.will_run(to, it));
             let (grain, epoch, operation) = (grain.id, grain.epoch, drain.id);
             plan.commands.push(Command::BeginMigration { grain, epoch, operation, to });
         }

@@ -21,11 +21,14 @@ use crate::place::Loads;
 
 mod choose;
 mod copies;
+mod group;
 mod preconditions;
 mod sync;
 
-pub(crate) use choose::{choose, within_any_limit};
+#[cfg(test)]
+pub(crate) use choose::choose;
 pub(crate) use copies::{has_copy, lag};
+pub(crate) use group::{Promotions, all_within_any_limit, choose_all};
 pub(crate) use preconditions::{remaining_cold_start_grace, remaining_failover_delay};
 
 /// Maximum number of grains that are started on one node at the same time after failovers. More of them would delay
@@ -34,36 +37,50 @@ const PROMOTIONS_MAX: usize = 4;
 /// A grain that does not answer for this long after its failover no longer counts for [`PROMOTIONS_MAX`].
 const PROMOTION_TAKES: Span = Span::from_secs(60);
 
+/// Plans the failover of a grain, together with the other members of its group.
 pub(crate) fn decide(
     view: PlannerInput<'_>,
     grain: &Grain,
-    owner: NodeId,
     loads: &mut Loads,
     plan: &mut ClusterPlan,
 ) {
-    if grain.trashed_until.is_some()
-        || (!grain.should_run() && requested_failover(view, grain).is_none())
+    let request = requested_failover(view, grain).map(|(operation, ..)| operation);
+    let is_planned = loads.has_placed(grain) || grain.trashed_until.is_some();
+    if is_planned || !view.cluster.is_needed(grain) && request.is_none() {
+        return;
+    }
+    // The group of a stopped grain contains more than that of its volumes.
+    let requested = request.and_then(|it| view.cluster.grains.get(&it.work.grain()?));
+    let lead = requested.unwrap_or(grain);
+    let is_alone = !grain.shares();
+    // The migration of a member is aborted first.
+    if !is_alone
+        && view.cluster.group_of(lead).iter().any(|it| it.id != grain.id && it.stage.is_migrating())
     {
         return;
     }
-    match choose(view, grain, owner, loads) {
-        Ok(copy)
-            if requested_failover(view, grain).is_none()
-                && promotion_limit_reached(view, copy.node, plan) =>
-        {
-            let node = view.cluster.node_name(copy.node);
-            plan.wait(Subject::Grain(grain.id), BlockedReason::PromotionLimit { node });
-        }
-        Ok(copy) => {
-            loads.will_run(copy.node, grain);
-            let loss = (!is_last_state(view, grain, owner, &copy.head)).then_some(copy.loss);
-            plan.commands.push(Command::AssignGrain {
-                grain: grain.id,
-                epoch: grain.epoch,
-                to: copy.node,
-                base: Some(copy.head),
-                cause: AssignCause::Failover { loss },
+    match choose_all(view, lead, loads) {
+        Ok(mut promotions) => {
+            let full = promotions.first().map(|(_, copy)| copy.node).filter(|node| {
+                is_alone && request.is_none() && promotion_limit_reached(view, *node, plan)
             });
+            if let Some(node) = full.map(|node| view.cluster.node_name(node)) {
+                return plan.wait(Subject::Grain(grain.id), BlockedReason::PromotionLimit { node });
+            }
+            // What an operator has confirmed counts until the grain of the request has left its owner.
+            promotions
+                .sort_by_key(|(it, _)| requested.is_some_and(|requested| requested.id == it.id));
+            for (member, copy) in promotions {
+                loads.will_run(copy.node, member);
+                let loss = (!is_last_state(view, member, &copy.head)).then_some(copy.loss);
+                let (to, base, cause) =
+                    (copy.node, Some(copy.head), AssignCause::Failover { loss });
+                let (grain, epoch) = (member.id, member.epoch);
+                plan.commands.push(Command::AssignGrain { grain, epoch, to, base, cause });
+            }
+        }
+        Err(reason) if lead.id != grain.id => {
+            plan.wait(Subject::Grain(grain.id), reason.cause().clone().of_member(lead, grain));
         }
         Err(reason) => {
             let waiting = Blocked { subject: Subject::Grain(grain.id), reason };
@@ -96,7 +113,7 @@ pub(crate) fn fail_refused_operation(
         let data = view.observed.data(node, grain.id);
         !view.is_online(node) || has_reported && !data.is_some_and(|data| data.owner)
     };
-    let remedy = match waiting.reason {
+    let remedy = match waiting.reason.cause() {
         BlockedReason::LossTooLarge { .. } => "to accept that: ",
         BlockedReason::NeedsOperatorConfirmation { .. } => "",
         // A request for another node may succeed.
@@ -119,7 +136,7 @@ fn promotion_limit_reached(view: PlannerInput<'_>, node: NodeId, plan: &ClusterP
     let begun = view.cluster.grains.values().filter(|grain| {
         let failover = grain.last_failover.as_ref().filter(|it| it.epoch == grain.epoch);
         let lately = failover.is_some_and(|it| view.now.wall.since(it.at) < PROMOTION_TAKES);
-        grain.owner == Some(node) && grain.started.is_none() && lately
+        grain.owner == Some(node) && grain.started.is_none() && !grain.is_volume() && lately
     });
     let decided = plan.commands.iter().filter(|command| {
         matches!(command, Command::AssignGrain { to, cause: AssignCause::Failover { .. }, .. } if *to == node)
@@ -129,7 +146,8 @@ fn promotion_limit_reached(view: PlannerInput<'_>, node: NodeId, plan: &ClusterP
 
 /// Returns whether a snapshot is the last state of the grain on an owner that has shut down cleanly: it was taken after
 /// the grain had stopped, and is the newest one that the owner has reported.
-fn is_last_state(view: PlannerInput<'_>, grain: &Grain, owner: NodeId, head: &Snapshot) -> bool {
+fn is_last_state(view: PlannerInput<'_>, grain: &Grain, head: &Snapshot) -> bool {
+    let Some(owner) = grain.owner else { return false };
     let liveness = view.cluster.nodes.get(&owner).map(|node| &node.liveness);
     let Some(Liveness::ShutDown { last_contact: stopped }) = liveness else { return false };
     let report = view.observed.data(owner, grain.id);

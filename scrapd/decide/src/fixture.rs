@@ -263,6 +263,9 @@ pub(crate) fn new_node(number: u64, role: NodeRole) -> NewNode {
 
 pub(crate) fn text(name: &str) -> GrainDefinition {
     let spec = GrainSpec {
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        adopt: None,
         backup: None,
         template: Template::Process,
         app: None,

@@ -23,7 +23,7 @@ use crate::leader_plan::{Blocked, BlockedReason, Subject};
 use crate::observed::Observed;
 use crate::place::{can_run, platform_hint};
 use crate::quorum_report::Quorum;
-use crate::rules::data_left_behind;
+use crate::rules::{data_left_behind, offer_hint};
 
 mod replay;
 mod text;
@@ -161,14 +161,24 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
         |(grain, owner): &(&Grain, &Node)| GrainForecast::down(cluster, &failure, grain, owner);
     let mut grains: Vec<GrainForecast> = hit.iter().map(down).collect();
     if keeps_quorum && !hit.is_empty() {
-        let replayed = replay::replay(input, &lost, hit.iter().map(|(it, _)| it.id).collect());
+        let volumes = hit
+            .iter()
+            .flat_map(|(it, _)| cluster.volumes_of(&it.spec).filter(|of| of.owner == it.owner));
+        let replayed = replay::replay(
+            input,
+            &lost,
+            hit.iter().map(|(it, _)| *it).chain(volumes).map(|it| it.id).collect(),
+        );
         for (forecast, (grain, owner)) in grains.iter_mut().zip(&hit) {
             match replayed.assigned.get(&grain.id) {
                 Some(to) if is_left_silent(cluster, grain, &lost, to.id) => {
                     (forecast.outcome, forecast.breaks_policy) = (ForecastOutcome::Silent, false);
                     forecast.notes.push(format!("it starts on {}", to.node));
                 }
-                Some(assignment) => forecast.add_start(cluster, grain, owner, assignment),
+                Some(assignment) => {
+                    forecast.add_start(cluster, grain, owner, assignment);
+                    forecast.add_volumes(cluster, grain, owner, &replayed);
+                }
                 None => forecast.add_wait(&replayed, grain),
             }
         }
@@ -256,6 +266,28 @@ impl GrainForecast {
         });
     }
 
+    /// Extends the loss of a grain that starts elsewhere to that of its volumes.
+    fn add_volumes(&mut self, cluster: &Cluster, grain: &Grain, owner: &Node, replayed: &Replayed) {
+        for volume in cluster.volumes_of(&grain.spec) {
+            let (Some(to), Some(start)) = (replayed.assigned.get(&volume.id), &mut self.start)
+            else {
+                continue;
+            };
+            let loss = loss_at_any_time(cluster, volume, owner, to.loss);
+            start.loss_ms = start.loss_ms.max(loss.ms());
+            start.loss_now_ms = start.loss_now_ms.max(to.loss.ms());
+            let (title, limit) = (volume.title(), cluster.policy_of(volume).failover.max_data_loss);
+            self.notes
+                .push(format!("{title} fails over with it, and loses up to {}", loss.rounded_up()));
+            if loss > limit {
+                self.breaks_policy = true;
+                self.notes.push(format!("it can wait for an operator instead, because `maxDataLoss` of {title} is {limit}"));
+            }
+            let left_behind = data_left_behind(cluster, volume);
+            self.notes.extend(left_behind.map(|data| format!("it starts without {data}")));
+        }
+    }
+
     fn add_wait(&mut self, replayed: &Replayed, grain: &Grain) {
         let after = &replayed.cluster;
         let reason = replayed.blocked.get(&grain.id).cloned();
@@ -274,7 +306,7 @@ impl GrainForecast {
         let blocked = Blocked { subject: Subject::Grain(grain.id), reason };
         self.hint = match matches!(blocked.reason, BlockedReason::NoPlace { .. }) {
             // The usual hint is `scrapctl place`, which does not show the room that other grains take first.
-            true => platform_hint(after, grain),
+            true => platform_hint(after, grain).or_else(|| offer_hint(after, grain)),
             false => blocked.hint(after),
         };
         self.blocked = Some(blocked.reason);
@@ -311,7 +343,7 @@ fn loss_at_any_time(cluster: &Cluster, grain: &Grain, owner: &Node, loss: Span) 
 
 fn needs_operator(reason: &BlockedReason) -> bool {
     matches!(
-        reason,
+        reason.cause(),
         BlockedReason::NeedsOperatorConfirmation { .. }
             | BlockedReason::ManualPolicy { .. }
             | BlockedReason::Disarmed { .. }

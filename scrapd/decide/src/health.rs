@@ -25,6 +25,7 @@ mod node;
 mod notifiers;
 mod quorum;
 mod routes;
+mod shared;
 mod sync;
 mod text;
 mod zones;
@@ -42,6 +43,7 @@ pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};
 pub use routes::route_views;
+pub use shared::{device_views, node_device_views, unchanged_volumes};
 pub use sync::{sync_refusal, sync_view};
 
 #[cfg(test)]

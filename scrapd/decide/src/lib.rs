@@ -59,6 +59,7 @@ mod arm;
 mod battery;
 mod drain;
 mod fail_over;
+mod follow;
 mod host;
 mod leader_plan;
 mod operations;

@@ -23,8 +23,8 @@ use crate::mutant::{self, Mutant};
 use crate::observed::TimerKey;
 use crate::operations::{start_failure, starting};
 use crate::orphans;
-use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking};
-use crate::rules::promotion;
+use crate::place::{Loads, Ranking};
+use crate::rules::{is_free_to_move, lacks_offer, promotion};
 
 /// The grain is stopped when the transfer of the rest would take at most this long.
 pub(crate) const SWITCH_WITHIN: Span = Span::from_secs(2);
@@ -68,9 +68,17 @@ pub(crate) fn begin(
         give_up(plan, false, format!("its data is missing on node {owner}"));
         return true;
     }
+    if let Some(member) = busy_member(view, grain) {
+        give_up(
+            plan,
+            false,
+            format!("{} has to move with it, and is busy or not online", member.title()),
+        );
+        return true;
+    }
     match target(view, grain, to, loads) {
         Ok(to) => {
-            loads.will_run(to, grain);
+            view.cluster.moved_with(grain).iter().for_each(|it| loads.will_run(to, it));
             let (grain, epoch, operation) = (grain.id, grain.epoch, operation.id);
             plan.commands.push(Command::BeginMigration { grain, epoch, operation, to });
         }
@@ -86,6 +94,15 @@ pub(crate) fn begin(
         }
     }
     true
+}
+
+/// Returns another member that a migration would take along, and that cannot move now.
+pub(crate) fn busy_member<'a>(view: PlannerInput<'a>, grain: &'a Grain) -> Option<&'a Grain> {
+    view.cluster.moved_with(grain).into_iter().find(|it| {
+        let is_ready =
+            |owner| view.is_online(owner) && it.has_dataset && is_free_to_move(view.cluster, it);
+        it.id != grain.id && !it.owner.is_none_or(is_ready)
+    })
 }
 
 fn requested_migration<'a>(
@@ -105,8 +122,7 @@ pub(crate) fn target(
     to: Option<NodeId>,
     loads: &Loads,
 ) -> Result<NodeId, String> {
-    let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
-    let mut ranking = loads.rank(view.cluster, wanted);
+    let mut ranking = loads.rank_group(view.cluster, grain, &view.cluster.moved_with(grain));
     ranking.fit.retain(|candidate| Some(candidate.node) != grain.owner);
     ranking.unfit.retain(|node, _| Some(*node) != grain.owner);
     match to {
@@ -119,32 +135,80 @@ pub(crate) fn target(
     }
 }
 
-/// Plans the next step of a migration that has begun.
+/// What a migration can do next for one of its grains.
+enum Step {
+    Ready,
+    Waits(BlockedReason),
+    Abort(String),
+}
+
+/// Plans the next step of a migration that has begun. The grains of a group take it together, when all are ready.
 pub(crate) fn step(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPlan) {
-    match &grain.stage {
-        Stage::PreCopy { to, operation } => pre_copy(view, grain, *to, *operation, plan),
-        Stage::Quiescing { to, operation, .. } => stop(view, grain, *to, *operation, plan),
-        Stage::Released { to, operation, last, .. } => {
-            match orphans::hand_over(view, grain, *to, *operation) {
-                Some(command) => plan.commands.push(command),
-                None => assign_released(view, grain, *to, *operation, last, plan),
+    let all = view.cluster.companions(grain);
+    let Some(operation) =
+        grain.stage.operation().filter(|_| all.first().is_some_and(|it| it.id == grain.id))
+    else {
+        return;
+    };
+    let (id, epoch) = (grain.id, grain.epoch);
+    let next = match &grain.stage {
+        Stage::PreCopy { .. } => Some(Command::QuiesceGrain { grain: id, epoch, operation }),
+        Stage::Released { to, last, .. } => {
+            if let Some(command) = orphans::hand_over(view, grain, *to, operation) {
+                return plan.commands.push(command);
             }
+            let (to, base, cause) = (*to, Some(last.clone()), AssignCause::Migrate { operation });
+            Some(Command::AssignGrain { grain: id, epoch, to, base, cause })
         }
-        Stage::Starting { from, operation, .. } => {
-            finish_migration(view, grain, *from, *operation, plan)
-        }
-        Stage::Unplaced
+        Stage::Starting { .. } => return finish_migration(view, grain, &all, operation, plan),
+        Stage::Quiescing { .. }
+        | Stage::Unplaced
         | Stage::Stable
         | Stage::Restarting { .. }
         | Stage::Restoring { .. }
         | Stage::Updating { .. }
-        | Stage::Cloning { .. } => (),
+        | Stage::Cloning { .. } => None,
+    };
+    let mut blocked = None;
+    for member in &all {
+        match step_of(view, member, operation) {
+            Step::Ready => (),
+            Step::Waits(reason) => blocked = blocked.or(Some((*member, reason))),
+            Step::Abort(why) => {
+                let why = if member.id == id { why } else { format!("{}: {why}", member.title()) };
+                return plan.commands.push(Command::AbortMigration {
+                    grain: id,
+                    epoch,
+                    operation,
+                    why,
+                });
+            }
+        }
+    }
+    match blocked {
+        Some((member, reason)) => report_blocked(&all, member, operation, &reason, plan),
+        None => plan.commands.extend(next),
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the companions of a grain are in these stages")]
+fn step_of(view: PlannerInput<'_>, grain: &Grain, operation: OperationId) -> Step {
+    let stopping =
+        || Step::Waits(BlockedReason::Stopping { owner: view.cluster.owner_name(grain) });
+    match &grain.stage {
+        Stage::PreCopy { to, .. } => pre_copy(view, grain, *to, operation),
+        Stage::Quiescing { to, .. } => {
+            obstacle(view, grain, *to, operation).map_or_else(stopping, Step::Abort)
+        }
+        Stage::Released { to, last, .. } => released(view, grain, *to, operation, last),
+        _ => stopping(),
     }
 }
 
 /// Returns whether a grain that did not start on the other node goes back. A cancellation does not stop this.
-fn goes_back(grain: &Grain, operation: OperationId) -> bool {
-    grain.rolled_back_by == Some(operation) && grain.should_run()
+fn goes_back(view: PlannerInput<'_>, grain: &Grain, operation: OperationId) -> bool {
+    grain.rolled_back_by == Some(operation)
+        && view.cluster.companions(grain).iter().any(|it| it.should_run())
 }
 
 /// Returns why the migration must be aborted, if it must: it was cancelled, one of the two nodes is offline, or the
@@ -155,7 +219,7 @@ fn obstacle(
     to: NodeId,
     operation: OperationId,
 ) -> Option<String> {
-    let returns = goes_back(grain, operation);
+    let returns = goes_back(view, grain, operation);
     let cancelled = view.cluster.operations.get(&operation).is_none_or(|operation| {
         operation.cancel_requested && !returns || operation.state.is_final()
     });
@@ -173,19 +237,19 @@ fn obstacle(
     gone(to).or_else(|| grain.owner.and_then(|owner| gone(owner).or_else(|| has_no_data(owner))))
 }
 
-fn abort(grain: &Grain, operation: OperationId, why: String, plan: &mut ClusterPlan) {
-    let (grain, epoch) = (grain.id, grain.epoch);
-    plan.commands.push(Command::AbortMigration { grain, epoch, operation, why });
-}
-
+/// Reports that all grains of a migration wait for one of them.
 fn report_blocked(
-    grain: &Grain,
+    all: &[&Grain],
+    member: &Grain,
     operation: OperationId,
-    reason: BlockedReason,
+    reason: &BlockedReason,
     plan: &mut ClusterPlan,
 ) {
-    plan.wait(Subject::Grain(grain.id), reason.clone());
-    plan.wait(Subject::Operation(operation), reason);
+    for grain in all {
+        plan.wait(Subject::Grain(grain.id), reason.clone().of_member(member, grain));
+    }
+    let lead = all.first().copied().unwrap_or(member);
+    plan.wait(Subject::Operation(operation), reason.clone().of_member(member, lead));
 }
 
 /// Returns how long the transfer of the rest would take.
@@ -195,15 +259,9 @@ pub fn predict(copy: &CopyReport) -> Span {
     Span::from_ms(copy.pending.0.saturating_mul(1000).checked_div(rate).unwrap_or(u64::MAX))
 }
 
-fn pre_copy(
-    view: PlannerInput<'_>,
-    grain: &Grain,
-    to: NodeId,
-    operation: OperationId,
-    plan: &mut ClusterPlan,
-) {
+fn pre_copy(view: PlannerInput<'_>, grain: &Grain, to: NodeId, operation: OperationId) -> Step {
     if let Some(why) = obstacle(view, grain, to, operation) {
-        return abort(grain, operation, why, plan);
+        return Step::Abort(why);
     }
     let copy = view.observed.copy(grain, to);
     let lag = view.observed.lag_by_owner(grain, to, view.now);
@@ -213,7 +271,7 @@ fn pre_copy(
     let problem = view.observed.transfer_problem(grain, to);
     let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
     if let Some(why) = problem.clone().filter(|_| failing >= PRE_COPY_MAX) {
-        return abort(grain, operation, why, plan);
+        return Step::Abort(why);
     }
     // Otherwise the target would create the files while the grain is stopped.
     let report = view.observed.report(to, grain.id);
@@ -222,33 +280,15 @@ fn pre_copy(
     let fits = copy.is_some_and(|copy| predict(copy) <= SWITCH_WITHIN)
         && lag.is_some_and(|lag| lag <= FRESH);
     if complete && (fits && !unprepared || long_enough) {
-        let (grain, epoch) = (grain.id, grain.epoch);
-        plan.commands.push(Command::QuiesceGrain { grain, epoch, operation });
-        return;
+        return Step::Ready;
     }
     let pending = copy.map_or(Bytes(0), |copy| copy.pending);
     let predicted = copy.map_or(Span::ZERO, predict);
     let to = view.cluster.node_name(to);
     if complete && fits {
-        return report_blocked(grain, operation, BlockedReason::PreparingCopy { to }, plan);
+        return Step::Waits(BlockedReason::PreparingCopy { to });
     }
-    report_blocked(grain, operation, BlockedReason::PreCopy { to, pending, predicted }, plan);
-}
-
-fn stop(
-    view: PlannerInput<'_>,
-    grain: &Grain,
-    to: NodeId,
-    operation: OperationId,
-    plan: &mut ClusterPlan,
-) {
-    match obstacle(view, grain, to, operation) {
-        Some(why) => abort(grain, operation, why, plan),
-        None => {
-            let owner = view.cluster.owner_name(grain);
-            report_blocked(grain, operation, BlockedReason::Stopping { owner }, plan);
-        }
-    }
+    Step::Waits(BlockedReason::PreCopy { to, pending, predicted })
 }
 
 /// Returns whether the target has the last state of the grain. During the transfer, the owner reports this first. Its
@@ -263,66 +303,70 @@ fn has_last_state(view: PlannerInput<'_>, grain: &Grain, to: NodeId, last: &Snap
     [head, by_owner].contains(&Some(last.guid))
 }
 
-fn assign_released(
+fn released(
     view: PlannerInput<'_>,
     grain: &Grain,
     to: NodeId,
     operation: OperationId,
     last: &Snapshot,
-    plan: &mut ClusterPlan,
-) {
+) -> Step {
     let complete = has_last_state(view, grain, to, last) || mutant::is(Mutant::MovesUnfinished);
     // The owner has released the grain. When the target has the last state, it does not matter whether the owner is
     // online.
     let target_lives = view.is_online(to);
-    let cancelled = !goes_back(grain, operation)
+    let cancelled = !goes_back(view, grain, operation)
         && view.cluster.operations.get(&operation).is_none_or(|it| it.cancel_requested);
     if complete && target_lives && !cancelled {
-        plan.commands.push(Command::AssignGrain {
-            grain: grain.id,
-            epoch: grain.epoch,
-            to,
-            base: Some(last.clone()),
-            cause: AssignCause::Migrate { operation },
-        });
-        return;
+        return Step::Ready;
     }
     let problem = view.observed.transfer_problem(grain, to);
     let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
     let fails = problem.filter(|_| failing >= START_WITHIN);
     if let Some(why) = obstacle(view, grain, to, operation).or(fails) {
-        return abort(grain, operation, why, plan);
+        return Step::Abort(why);
     }
     let pending = view.observed.copy(grain, to).map_or(Bytes(0), |copy| copy.pending);
     let to = view.cluster.node_name(to);
-    report_blocked(grain, operation, BlockedReason::SendingFinalIncrement { to, pending }, plan);
+    Step::Waits(BlockedReason::SendingFinalIncrement { to, pending })
 }
 
+/// Ends a migration when all its grains answer. `lead` is the first one of `all`.
 fn finish_migration(
     view: PlannerInput<'_>,
-    grain: &Grain,
-    from: NodeId,
+    lead: &Grain,
+    all: &[&Grain],
     operation: OperationId,
     plan: &mut ClusterPlan,
 ) {
-    let Some(owner) = grain.owner else { return };
-    let (id, epoch) = (grain.id, grain.epoch);
-    let report = view.observed.report(owner, id);
-    let data = report.and_then(|report| report.data.as_ref());
-    let promoted = data.is_some_and(|data| data.owner && data.epoch == epoch);
-    let start_failed = promoted && report.is_some_and(|report| report.migration.start_failed);
-    if grain.started.is_some() || (!grain.should_run() && promoted) {
-        plan.commands.push(Command::EndMigration { grain: id, epoch, operation });
-        return;
-    }
+    let end = Command::EndMigration { grain: lead.id, epoch: lead.epoch, operation };
+    let report = |it: &Grain| view.observed.report(it.owner?, it.id);
+    let is_promoted = |it: &Grain| {
+        let data = report(it).and_then(|report| report.data.as_ref());
+        data.is_some_and(|data| data.owner && data.epoch == it.epoch)
+    };
+    let has_failed =
+        |it: &Grain| is_promoted(it) && report(it).is_some_and(|it| it.migration.start_failed);
+    let pending = all
+        .iter()
+        .copied()
+        .filter(|it| it.started.is_none() && (it.should_run() || !is_promoted(it)));
+    let Some(grain) = pending.min_by_key(|it| !has_failed(it)) else {
+        return plan.commands.push(end);
+    };
+    let (Some(owner), Stage::Starting { from, .. }) = (grain.owner, &grain.stage) else { return };
+    let (id, from, start_failed) = (grain.id, *from, has_failed(grain));
     if !view.is_online(owner) {
+        // The failover of a group begins when its migration has ended.
+        if all.len() > 1 || view.cluster.group_of(grain).len() > 1 {
+            return plan.commands.push(end);
+        }
         // The grain should not run, so it can wait until the node is back or an operator decides.
         if !grain.should_run() {
-            let owner = view.cluster.node_name(owner);
-            return report_blocked(grain, operation, BlockedReason::StoppedThere { owner }, plan);
+            let reason = BlockedReason::StoppedThere { owner: view.cluster.node_name(owner) };
+            return report_blocked(all, grain, operation, &reason, plan);
         }
         let mut loads = Loads::of(view.cluster, view.observed, Some(id));
-        return fail_over::decide(view, grain, owner, &mut loads, plan);
+        return fail_over::decide(view, grain, &mut loads, plan);
     }
     let grace = grain.spec.health.as_ref().map_or(Span::ZERO, |health| health.grace);
     let wait_limit = START_WITHIN + grace;
@@ -336,18 +380,30 @@ fn finish_migration(
         // A grain goes back once. If it answers on neither node it stays there, and its owner continues to start it. A
         // promoted orphan stays as well, because an operator has chosen this data.
         let promoted = promotion(view.cluster, id, operation).is_some();
-        let back = grain.rolled_back_by != Some(operation) && view.is_online(from) && !promoted;
+        // A group that has come together here stays, too, as does a grain that has followed its device.
+        let can_return = |it: &&Grain| {
+            matches!(it.stage, Stage::Starting { from: its, .. } if its == from)
+                && lacks_offer(view.cluster, it, from).filter(|_| it.should_run()).is_none()
+        };
+        let is_whole =
+            view.cluster.group_of(grain).iter().filter(|it| it.owner.is_some()).all(can_return);
+        let back = grain.rolled_back_by != Some(operation)
+            && view.is_online(from)
+            && !promoted
+            && is_whole;
         // Version 0.1.0 does not keep the reason.
         let keeps_reason = view.cluster.all_run(DaemonVersion::V0_1_1);
         let why = start_failure(view, grain).filter(|_| keeps_reason);
         plan.commands.push(match back {
-            true => Command::RollBackMigration { grain: id, epoch, operation, why },
-            false => Command::EndMigration { grain: id, epoch, operation },
+            true => {
+                Command::RollBackMigration { grain: lead.id, epoch: lead.epoch, operation, why }
+            }
+            false => end,
         });
         return;
     }
     let owner = view.cluster.node_name(owner);
-    report_blocked(grain, operation, starting(view, grain, owner), plan);
+    report_blocked(all, grain, operation, &starting(view, grain, owner), plan);
 }
 
 #[cfg(test)]

@@ -136,11 +136,15 @@ pub enum Mutant {
     TrustsAnyCopy,
     /// A new epoch keeps the synchronous copy of the one before.
     KeepsSyncCopy,
+    /// A grain runs although its node does not have the present data of its volumes.
+    RunsWithoutVolume,
+    /// A volume is handed over while its grains still run.
+    ReleasesUsedVolume,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 63] = [
+    pub const ALL: [Self; 65] = [
         Self::LeaseFromAnswer,
         Self::AnswersUnconfirmed,
         Self::AnswersSuspect,
@@ -204,6 +208,8 @@ impl Mutant {
         Self::TrustsOldReport,
         Self::TrustsAnyCopy,
         Self::KeepsSyncCopy,
+        Self::RunsWithoutVolume,
+        Self::ReleasesUsedVolume,
     ];
 }
 

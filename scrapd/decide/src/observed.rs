@@ -383,7 +383,8 @@ impl Observed {
     }
 
     /// Returns whether a node has sent a complete report.
-    pub(crate) fn has_full_report(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn has_full_report(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|report| report.full)
     }
 

@@ -17,8 +17,8 @@ use crate::observed::TimerKey;
 use crate::orphans;
 use crate::place::{other_system, platform_hint};
 use crate::rules::{
-    awaited_backup, has_changed_owner, is_owner_confirmed_stopped, missing_label_hint,
-    template_source,
+    awaited_backup, common_limit, has_changed_owner, is_owner_confirmed_stopped, loss_text,
+    missing_label_hint, shared_hint, start_obstacle, template_source,
 };
 use crate::update::{self, Next};
 
@@ -95,7 +95,8 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
                     succeeded(format!("grain {} is running on node {owner}", grain.name))
                 }
                 (false, _) if grain.has_dataset => {
-                    succeeded(format!("grain {} is on node {owner}, stopped", grain.name))
+                    let state = if grain.is_volume() { "" } else { ", stopped" };
+                    succeeded(format!("grain {} is on node {owner}{state}", grain.name))
                 }
                 (true, None) | (false, _) if grain.stage == Stage::Unplaced => End::Waits(None),
                 (true, None) | (false, _) if matches!(grain.stage, Stage::Cloning { .. }) => {
@@ -197,8 +198,9 @@ pub(crate) fn fail_without_place(
         return None;
     }
     let name = &grain.name;
-    let obstacle =
-        platform_hint(view.cluster, grain).or_else(|| missing_label_hint(view.cluster, grain));
+    let obstacle = platform_hint(view.cluster, grain)
+        .or_else(|| missing_label_hint(view.cluster, grain))
+        .or_else(|| shared_hint(view.cluster, grain));
     let hint = obstacle.unwrap_or_else(|| {
         format!(
             "grain {name} starts as soon as a node can take it; what each node lacks: scrapctl place {name} --explain"
@@ -235,6 +237,9 @@ pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain, owner: String) -> 
     }
     if grain.epoch_rejection != EpochRejection::No {
         return BlockedReason::EpochRejected { owner };
+    }
+    if let Some(what) = start_obstacle(view.cluster, grain) {
+        return BlockedReason::Lacks { what };
     }
     BlockedReason::Starting { owner, problem: start_failure(view, grain) }
 }
@@ -348,11 +353,26 @@ fn failover_end(
         false => record.at >= operation.created,
     });
     match record {
-        Some(record) if grain.started.is_some() || !grain.should_run() => End::Done(Summary {
-            message: format!("grain {} is now on node {owner}, epoch {}", grain.name, grain.epoch),
-            loss: record.loss.clone(),
-            ..Summary::default()
-        }),
+        Some(record) if grain.started.is_some() || !grain.should_run() => {
+            let mut message =
+                format!("grain {} is now on node {owner}, epoch {}", grain.name, grain.epoch);
+            let mut loss = record.loss.clone();
+            for member in view.cluster.group_of(grain).into_iter().filter(|it| it.id != grain.id) {
+                let moved = member.last_failover.as_ref().filter(|it| it.at >= operation.created);
+                let Some(moved) = moved else { continue };
+                message.push_str(&format!(
+                    "; {}: {}",
+                    member.title(),
+                    loss_text(moved.loss.as_ref())
+                ));
+                loss = loss
+                    .iter()
+                    .chain(&moved.loss)
+                    .cloned()
+                    .reduce(|one, other| common_limit(&one, &other));
+            }
+            End::Done(Summary { message, loss, ..Summary::default() })
+        }
         Some(_) => End::Waits(Some(starting(view, grain, owner))),
         None if operation.cancel_requested => End::Cancelled("nothing was changed".to_owned()),
         None if grain.owner.is_some_and(|owner| view.is_online(owner))

@@ -21,6 +21,7 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::cluster::{Cluster, Grain, Node, TemplateState};
 use crate::observed::Observed;
+use crate::rules::NodeDevices;
 
 use network::lacks_network;
 use platform::lacks_platform;
@@ -30,9 +31,12 @@ pub(crate) use platform::{
     wrong_node_hint,
 };
 pub(crate) use round::Loads;
-use round::{NodeCandidate, anti_affinity_conflicts, candidates, grains_with_anti_affinity};
+use round::{
+    NodeCandidate, anti_affinity_conflicts, candidates, grains_with_anti_affinity, reported_size,
+};
 pub use unfit::Unfit;
 
+mod groups;
 mod network;
 mod platform;
 mod round;
@@ -188,7 +192,11 @@ pub fn place_among(
     let mut words = |parts: &mut Vec<ScorePart>, points: i64, what: &dyn Fn() -> String| {
         parts.push(ScorePart { points, what: what() });
     };
-    rank_with(PlacementContext::of(cluster, wanted, &conflicts), candidates.iter(), &mut words)
+    rank_with(
+        PlacementContext::of(cluster, wanted, &conflicts, &candidates),
+        candidates.iter(),
+        &mut words,
+    )
 }
 
 /// The input for all checks of a node.
@@ -199,6 +207,8 @@ struct PlacementContext<'a> {
     conflicts: &'a BTreeMap<NodeId, String>,
     /// The template of the grain, if it is one of the cluster.
     template: Option<&'a TemplateState>,
+    /// The space that it needs.
+    size: Bytes,
 }
 
 impl<'a> PlacementContext<'a> {
@@ -206,9 +216,12 @@ impl<'a> PlacementContext<'a> {
         cluster: &'a Cluster,
         wanted: PlacementRequest<'a>,
         conflicts: &'a BTreeMap<NodeId, String>,
+        candidates: &[NodeCandidate<'_>],
     ) -> Self {
         let template = template_for(cluster, wanted.grain, wanted.spec);
-        Self { cluster, wanted, conflicts, template }
+        let unlimited = wanted.grain.filter(|it| it.spec.resources.disk.0 == 0);
+        let size = unlimited.map_or(wanted.spec.resources.disk, |it| reported_size(candidates, it));
+        Self { cluster, wanted, conflicts, template, size }
     }
 }
 
@@ -261,7 +274,7 @@ fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> V
     if wanted.purpose == PlacementPurpose::Run {
         cannot_run(view, candidate, &mut unfit);
     }
-    unfit.extend(lacks_disk(wanted, candidate));
+    unfit.extend(lacks_disk(wanted, view.size, candidate));
     unfit.extend(storage_refusal(wanted, candidate));
     unfit
 }
@@ -294,6 +307,8 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     let (node, load, wanted) = (candidate.node, candidate.load, view.wanted);
     unfit.extend(lacks_kind(view, candidate));
     unfit.extend(lacks_network(wanted.spec, &node.facts));
+    let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
+    unfit.extend(devices.lacks(wanted.grain, wanted.spec).map(|why| Unfit::Offer { why }));
     for (key, value) in &wanted.spec.placement.require {
         if node.labels.get(key) != Some(value) {
             unfit.push(Unfit::Label { key: key.clone(), wanted: value.clone() });
@@ -316,8 +331,12 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     }
 }
 
-fn lacks_disk(wanted: PlacementRequest<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
-    let requested = wanted.spec.resources.disk.0;
+fn lacks_disk(
+    wanted: PlacementRequest<'_>,
+    size: Bytes,
+    candidate: &NodeCandidate<'_>,
+) -> Option<Unfit> {
+    let requested = size.0;
     let reserved = candidate.load.disk.0.saturating_add(requested);
     let used = candidate.report.map_or(0, |report| report.usage.disk.0);
     // The larger value counts: reserved or used space.
@@ -392,6 +411,14 @@ fn score(
         && lacks_network(wanted.spec, &node.facts).is_none()
     {
         add(CAN_RUN_POINTS, &|| "could run it".to_owned());
+    }
+    if wanted.spec.is_volume() && node.offer.lacks_idmap.is_none() {
+        add(CAN_RUN_POINTS, &|| "lets grains write to volumes".to_owned());
+    }
+    let optional = wanted.spec.devices.iter().filter(|it| it.optional);
+    let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
+    for device in optional.filter(|it| devices.find(wanted.grain, it).is_ok()) {
+        add(PREFER_POINTS, &|| format!("has device {}", device.source));
     }
     if domains.is_new(node) {
         add(SPREAD_POINTS, &|| "is in another failure domain".to_owned());

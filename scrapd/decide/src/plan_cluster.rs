@@ -17,10 +17,10 @@ use crate::cluster::{Cluster, EpochRejection, Grain, Stage};
 use crate::leader_plan::PlannerInput;
 use crate::observed::Observed;
 use crate::place::Loads;
-use crate::rules::may_run;
+use crate::rules::{may_run, start_obstacle};
 use crate::{
-    arm, backup, battery, drain, fail_over, lease, migrate, operations, orphans, power, replicate,
-    stalled_operations,
+    arm, backup, battery, drain, fail_over, follow, lease, migrate, operations, orphans, power,
+    replicate, stalled_operations,
 };
 
 pub use crate::leader_plan::{Blocked, BlockedReason, ClusterPlan, Subject};
@@ -73,7 +73,7 @@ fn plan_grain(
     let Some(owner) = grain.owner else { return };
     if grain.epoch_rejection == EpochRejection::Confirmed || !view.is_online(owner) {
         if !orphans::begin(view, grain, plan) {
-            fail_over::decide(view, grain, owner, loads, plan);
+            fail_over::decide(view, grain, loads, plan);
         }
     } else if grain.epoch_rejection == EpochRejection::Reported {
         let owner = view.cluster.node_name(owner);
@@ -100,6 +100,7 @@ fn plan_stable_grain(
     {
         return;
     }
+    follow::begin(view, grain, loads, plan);
     let name = || view.cluster.node_name(owner);
     if let Some(health_error) = &grain.health_error
         && grain.maintenance.is_none()
@@ -107,12 +108,18 @@ fn plan_stable_grain(
     {
         let why = health_error.why.clone();
         plan.wait(Subject::Grain(grain.id), BlockedReason::Unhealthy { owner: name(), why });
-    } else if grain.should_run() && grain.started.is_none() {
+    } else if grain.should_run() && (grain.started.is_none() || is_held_back(view, grain, owner)) {
         plan.wait(Subject::Grain(grain.id), operations::starting(view, grain, name()));
     }
     replicate::choose_standbys(view, grain, loads, plan);
     replicate::keep_sync_copy(grain, plan);
     replicate::report_stalled_copies(view, grain, plan);
+}
+
+/// Returns whether a grain that has answered does not run now, and its owner cannot start it again.
+fn is_held_back(view: PlannerInput<'_>, grain: &Grain, owner: NodeId) -> bool {
+    start_obstacle(view.cluster, grain).is_some()
+        && view.observed.report(owner, grain.id).is_none_or(|it| it.run.is_none())
 }
 
 /// Purges the grain when its time in the trash is over.

@@ -26,6 +26,7 @@ mod run;
 mod streams;
 mod sync;
 mod templates;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -49,6 +50,7 @@ pub use leave::{last_states, only_here, unsaved};
 pub use streams::copy_of;
 pub use sync::{gated_grains, release_limit};
 pub use templates::needs_template;
+pub use volumes::may_mount_volumes;
 
 /// Returns what this node should do now.
 #[must_use]
@@ -72,7 +74,9 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         if !context.owns() && context.data.is_none() && context.run.is_none() && !orphaned {
             continue;
         }
-        run::decide(context, &mut actions);
+        if !grain.is_volume() {
+            run::decide(context, &mut actions);
+        }
         data::decide(context, &mut actions);
         streams::decide(context, &mut actions);
         apps::decide(context, &mut actions);

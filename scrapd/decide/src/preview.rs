@@ -19,7 +19,7 @@ use scrap_schema::unit::{Bytes, Span};
 
 use crate::apply::apply;
 use crate::cluster::{Cluster, Grain, Liveness};
-use crate::fail_over;
+use crate::fail_over::{self, Promotions};
 use crate::leader_plan::{
     Blocked, BlockedReason, FailoverOptions, PlannerInput, Subject, place_hint,
 };
@@ -27,9 +27,10 @@ use crate::migrate;
 use crate::observed::Observed;
 use crate::place::{Loads, wrong_node_hint};
 use crate::refusal::Refusal;
-use crate::rules::{changes_needing_restart, data_left_behind};
+use crate::rules::{changes_needing_restart, common_limit, data_left_behind, loss_text};
 
 mod downtime;
+mod groups;
 mod orphans;
 
 pub use downtime::{DowntimeForecast, forecast_downtime};
@@ -96,21 +97,13 @@ pub fn migrate(
             return Preview { hint, ..Preview::refused(refused) };
         }
     };
-    let copy = observed.copy(grain, to);
+    let mut members = cluster.moved_with(grain);
+    members.retain(|it| it.owner.is_some_and(|owner| owner != to));
+    if members.len() > 1 || grain.is_volume() {
+        return groups::migrate(view, &members, to);
+    }
     let target = cluster.node_name(to);
-    let first = match copy.filter(|copy| copy.common.is_some()) {
-        Some(copy) => {
-            let lacks =
-                missing_data_text(copy.pending, observed.lag_by_owner(grain, to, now), grain);
-            format!(
-                "copy the missing data of grain {} to node {target} without stopping it ({lacks})",
-                grain.name
-            )
-        }
-        None => {
-            format!("copy all data of grain {} to node {target} without stopping it", grain.name)
-        }
-    };
+    let first = copy_step(view, grain, to);
     let lost = match left_out {
         Some([]) => ": nothing is lost".to_owned(),
         Some(left_out) => format!(", without {}", left_out.join(" and ")),
@@ -131,6 +124,20 @@ pub fn migrate(
         refused: None,
         waits: false,
         hint: None,
+    }
+}
+
+/// Describes the first step of a migration.
+fn copy_step(view: PlannerInput<'_>, grain: &Grain, to: NodeId) -> String {
+    let (title, target) = (grain.title(), view.cluster.node_name(to));
+    let how = if grain.is_volume() { "while it is in use" } else { "without stopping it" };
+    match view.observed.copy(grain, to).filter(|copy| copy.common.is_some()) {
+        Some(copy) => {
+            let lag = view.observed.lag_by_owner(grain, to, view.now);
+            let lacks = missing_data_text(copy.pending, lag, grain);
+            format!("copy the missing data of {title} to node {target} {how} ({lacks})")
+        }
+        None => format!("copy all data of {title} to node {target} {how}"),
     }
 }
 
@@ -171,13 +178,13 @@ pub fn failover(
     }
     let view = PlannerInput { cluster: &cluster_with_request, observed, now };
     let loads = Loads::of(&cluster_with_request, observed, None);
-    let (copy, held) = match fail_over::choose(view, grain, owner, &loads) {
-        Ok(copy) => (copy, None),
+    let (promotions, held) = match fail_over::choose_all(view, grain, &loads) {
+        Ok(promotions) => (promotions, None),
         Err(reason) => {
             let held = Blocked { subject: Subject::Grain(grain.id), reason };
-            match fail_over::within_any_limit(view, grain, owner, &loads) {
-                Ok(copy) => (copy, Some(held)),
-                Err(_) => {
+            match fail_over::all_within_any_limit(view, grain, &loads) {
+                Some(promotions) => (promotions, Some(held)),
+                None => {
                     let hint = held.hint(&cluster_with_request);
                     let waits = failover_waits(view, grain, &held);
                     return Preview { hint, waits, ..Preview::refused(held.reason) };
@@ -185,24 +192,38 @@ pub fn failover(
             }
         }
     };
-    let (from, to) =
-        (cluster_with_request.node_name(owner), cluster_with_request.node_name(copy.node));
-    let verb = if grain.spec.running { "start" } else { "keep the stopped" };
-    steps.push(format!(
-        "{verb} grain {} on node {to}, epoch {}, from snapshot {} of {}",
-        grain.name,
-        grain.epoch.next(),
-        copy.head.guid,
-        copy.head.created
-    ));
-    steps.push(format!("when node {from} is back, keep its newer data there as an orphan"));
-    if let Some(data) = data_left_behind(&cluster_with_request, grain) {
-        steps.push(format!("leave {data}: it was never copied"));
-    }
+    steps.extend(failover_steps(view.cluster, &promotions, owner));
+    let loss = promotions
+        .into_iter()
+        .map(|(_, copy)| copy.loss)
+        .reduce(|one, other| common_limit(&one, &other));
     let hint = held.as_ref().and_then(|held| held.hint(&cluster_with_request));
     let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
     let refused = held.map(|held| held.reason.to_string());
-    Preview { steps, loss: Some(copy.loss), expected_downtime_ms: None, refused, waits, hint }
+    Preview { steps, loss, expected_downtime_ms: None, refused, waits, hint }
+}
+
+/// Describes the failover of a grain, or of a group with the loss of each member.
+fn failover_steps(cluster: &Cluster, promotions: &Promotions<'_>, from: NodeId) -> Vec<String> {
+    let mut steps = Vec::new();
+    for (grain, copy) in promotions {
+        let verb = match (grain.is_volume(), grain.spec.running) {
+            (true, _) => "continue",
+            (false, true) => "start",
+            (false, false) => "keep the stopped",
+        };
+        let (title, to, epoch) = (grain.title(), cluster.node_name(copy.node), grain.epoch.next());
+        let lost = (promotions.len() > 1).then(|| format!(": {}", loss_text(Some(&copy.loss))));
+        let (guid, created, lost) = (copy.head.guid, copy.head.created, lost.unwrap_or_default());
+        steps.push(format!(
+            "{verb} {title} on node {to}, epoch {epoch}, from snapshot {guid} of {created}{lost}"
+        ));
+    }
+    let from = cluster.node_name(from);
+    steps.push(format!("when node {from} is back, keep its newer data there as an orphan"));
+    let left = promotions.iter().filter_map(|(grain, _)| data_left_behind(cluster, grain));
+    steps.extend(left.map(|data| format!("leave {data}: it was never copied")));
+    steps
 }
 
 /// Returns whether a requested failover waits while it is blocked. Otherwise it fails.
@@ -244,11 +265,23 @@ pub fn check_loss_limit(
     end_countdown(&mut cluster_with_request, Some(owner));
     let Some(grain) = cluster_with_request.grains.get(&grain) else { return Ok(()) };
     let view = PlannerInput { cluster: &cluster_with_request, observed, now };
-    match fail_over::choose(view, grain, owner, &Loads::of(&cluster_with_request, observed, None)) {
-        Err(BlockedReason::LossTooLarge { loss, limit, .. }) => {
+    let chosen =
+        fail_over::choose_all(view, grain, &Loads::of(&cluster_with_request, observed, None));
+    match chosen.as_ref().map_err(BlockedReason::cause) {
+        Err(&BlockedReason::LossTooLarge { loss, limit, .. }) => {
             let again =
                 FailoverOptions::with(work).accepting(loss).command(cluster, grain.name.as_str());
-            Err(Refusal::LossTooLarge { name: grain.name.clone(), loss, limit, again })
+            let member = if let Err(BlockedReason::Member { id, .. }) = &chosen {
+                cluster.grains.get(id)
+            } else {
+                None
+            };
+            Err(Refusal::LossTooLarge {
+                name: member.unwrap_or(grain).name.clone(),
+                loss,
+                limit,
+                again,
+            })
         }
         Ok(_) | Err(_) => Ok(()),
     }
@@ -268,14 +301,14 @@ pub fn confirmed_off(
     let after = state_after(cluster, now, command)?;
     let view = PlannerInput { cluster: &after, observed, now };
     let mut loads = Loads::of(&after, observed, None);
-    let mut preview = Preview::default();
+    let (mut preview, mut chosen) = (Preview::default(), Promotions::new());
     let name = after.node_name(node);
     preview
         .steps
         .push(format!("treat node {name} as off at once, without waiting for a fencing countdown"));
     for grain in after.grains.values().filter(|grain| grain.owner == Some(node)) {
-        let step = preview_grain_failover(view, grain, node, &mut loads, &mut preview.loss);
-        preview.steps.push(step);
+        let step = preview_grain_failover(view, grain, &mut loads, &mut chosen, &mut preview.loss);
+        preview.steps.push(after.with_nouns(&step));
     }
     preview.steps.push(format!(
         "when node {name} is back, do not start grains there that have failed over, and keep their newer data as orphans"
@@ -283,21 +316,32 @@ pub fn confirmed_off(
     Ok(preview)
 }
 
-/// Describes what happens to a grain whose owner is off. `loss` becomes a limit for the loss of each grain.
-fn preview_grain_failover(
-    view: PlannerInput<'_>,
-    grain: &Grain,
-    owner: NodeId,
+/// Describes what happens to a grain whose owner is off. `chosen` has the copies of the groups so far, and `loss`
+/// becomes a limit for the loss of each grain.
+fn preview_grain_failover<'a>(
+    view: PlannerInput<'a>,
+    grain: &'a Grain,
     loads: &mut Loads,
+    chosen: &mut Promotions<'a>,
     loss: &mut Option<Loss>,
 ) -> String {
     let name = &grain.name;
-    if !grain.should_run() {
-        return format!("grain {name} stays where it is: it should not run");
+    let mut blocked = None;
+    if view.cluster.is_needed(grain) && !loads.has_placed(grain) {
+        match fail_over::choose_all(view, grain, loads) {
+            Ok(promotions) => {
+                promotions.iter().for_each(|(it, copy)| loads.will_run(copy.node, it));
+                chosen.extend(promotions);
+            }
+            Err(reason) => blocked = Some(reason),
+        }
     }
-    match fail_over::choose(view, grain, owner, loads) {
-        Ok(copy) => {
-            loads.will_run(copy.node, grain);
+    match (chosen.iter().find(|(it, _)| it.id == grain.id).map(|(_, copy)| copy.clone()), blocked) {
+        (None, None) if grain.is_volume() => {
+            format!("volume {name} stays where it is: no grain needs it")
+        }
+        (None, None) => format!("grain {name} stays where it is: it should not run"),
+        (Some(copy), _) => {
             let (to, epoch) = (view.cluster.node_name(copy.node), grain.epoch.next());
             let (head, window) = (&copy.head, Span::from_ms(copy.loss.window_ms).rounded_up());
             let less = copy.loss.describe_loss_at_last_renewal();
@@ -318,24 +362,11 @@ fn preview_grain_failover(
             });
             step
         }
-        Err(reason) => {
+        (None, Some(reason)) => {
             let held = Blocked { subject: Subject::Grain(grain.id), reason };
             let hint = held.hint(view.cluster).map(|hint| format!(" ({hint})"));
             format!("grain {name} waits: {}{}", held.reason, hint.unwrap_or_default())
         }
-    }
-}
-
-/// Returns a limit that is correct for the loss of each of two grains.
-fn common_limit(one: &Loss, other: &Loss) -> Loss {
-    Loss {
-        from: one.from.min(other.from),
-        until: one.until.max(other.until),
-        window_ms: one.window_ms.max(other.window_ms),
-        last_contact: one.last_contact.max(other.last_contact),
-        // This is a minimum, and there is none for both.
-        last_known_bytes: None,
-        keeps_acknowledged: one.keeps_acknowledged && other.keeps_acknowledged,
     }
 }
 
@@ -382,6 +413,9 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
     let mut loads = Loads::of(&drained, observed, None);
     let view = PlannerInput { cluster: &drained, observed, now };
     for grain in cluster.grains.values().filter(|grain| grain.owner == Some(node)) {
+        if loads.has_placed(grain) {
+            continue;
+        }
         if let Some(data) = data_left_behind(cluster, grain) {
             let step =
                 format!("grain {} waits: it has data that is not copied: {data}", grain.name);
@@ -391,9 +425,10 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
         }
         match migrate::target(view, grain, None, &loads) {
             Ok(to) => {
-                loads.will_run(to, grain);
+                let members = cluster.moved_with(grain);
+                members.iter().for_each(|it| loads.will_run(to, it));
                 let to = cluster.node_name(to);
-                preview.steps.push(format!("move grain {} to node {to}", grain.name));
+                preview.steps.push(format!("move {} to node {to}", groups::titles(&members)));
             }
             Err(refusals) => {
                 let step = format!("grain {} waits: no node can take it: {refusals}", grain.name);

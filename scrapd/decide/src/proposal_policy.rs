@@ -129,6 +129,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::OrphanCreated { node: of, .. }
         | Command::OrphanRemoved { node: of, .. }
         | Command::ChildDatasetsFound { node: of, .. }
+        | Command::OfferChanged { node: of, .. }
         | Command::RecordOutages { node: of, .. }
         | Command::OperationStuck { node: of, .. }
         | Command::AddTemplate { node: of, .. }

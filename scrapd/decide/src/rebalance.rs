@@ -289,6 +289,8 @@ fn check_grain(view: PlannerInput<'_>, grain: &Grain) -> Result<(), String> {
         "it is in maintenance"
     } else if grain.is_wanted() && (grain.started.is_none() || grain.health_error.is_some()) {
         "it is not healthy"
+    } else if grain.shares() {
+        "it would take a volume and its other grains along"
     } else if view.observed.has_lost_data(grain) {
         "its data is missing"
     } else if data_left_behind(view.cluster, grain).is_some() {

@@ -10,6 +10,7 @@ mod apps;
 mod backups;
 mod battery;
 mod child_datasets;
+mod devices;
 mod failover;
 mod labels;
 mod operations;
@@ -23,20 +24,23 @@ pub(crate) use apps::{
     undo_snapshot,
 };
 pub use backups::{
-    CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
-    is_trial, isolated, may_open_target, node_of_target, origin, series_id,
+    CatalogEntry, adopting_node, awaited_backup, backup_policy, describe_grain, find_backup,
+    grain_of_series, is_trial, isolated, may_open_target, node_of_target, origin, series_id,
 };
 pub(crate) use backups::{backup_nodes, policy_for, restore_node};
 pub use battery::stop_duration;
 pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
+pub use devices::NodeDevices;
+pub(crate) use devices::{failover_obstacle, lacks_offer, offer_hint, start_obstacle};
 pub(crate) use failover::{
-    UNKNOWN_LOSS, failover_of, has_changed_owner, is_owner_confirmed_stopped, may_run,
+    UNKNOWN_LOSS, common_limit, failover_of, has_changed_owner, is_owner_confirmed_stopped,
+    loss_text, may_run, requested_failover_of,
 };
 pub use failover::{sync_copy_after_stop, too_many_nodes_silent};
-pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint};
+pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint, shared_hint};
 pub use operations::cancellable;
-pub(crate) use operations::stopped_since;
+pub(crate) use operations::{is_free_to_move, stopped_since};
 pub(crate) use orphans::{is_same_orphan, promotion};
 pub use orphans::{orphan_gone_with, orphan_is_elsewhere, orphan_of};
 pub(crate) use restart::changes_needing_restart;

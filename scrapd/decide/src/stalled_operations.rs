@@ -172,6 +172,8 @@ fn suggested_command(
         }
         BlockedReason::MigrationRolledBack { grain } => format!("scrapctl logs {grain}"),
         BlockedReason::Stranded { grain, .. } => format!("scrapctl failover {grain} --dry-run"),
+        BlockedReason::Lacks { .. } => "scrapctl node devices".to_owned(),
+        BlockedReason::Member { reason, .. } => suggested_command(cluster, target, work, reason),
         BlockedReason::GrainBusy { .. } => "scrapctl op ls --state running".to_owned(),
         BlockedReason::DataGone { grain, .. } | BlockedReason::LeavesData { grain, .. } => {
             format!("scrapctl info {grain}")

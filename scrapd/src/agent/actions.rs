@@ -8,6 +8,7 @@ use scrap_decide::pace::{LONG_PAUSE, agent_pause};
 use scrap_decide::plan_node::{ActionFailure, ActionLock, HostAction, plan_node};
 use scrap_host::os::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
+use scrap_host::storage::datasets::{Cause, DatasetError};
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
@@ -200,7 +201,10 @@ fn describe_failure(error: &(dyn std::error::Error + Send + Sync + 'static)) -> 
         Some(RuntimeError { work: "start", cause, .. }) => {
             (chain(cause), is_program_missing(cause))
         }
-        Some(_) | None => (chain(error), false),
+        Some(_) | None => match error.downcast_ref::<DatasetError>() {
+            Some(DatasetError { cause: Cause::Adoption(why), .. }) => (why.clone(), true),
+            Some(_) | None => (chain(error), false),
+        },
     }
 }
 

@@ -18,17 +18,18 @@ use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Data
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
-use scrap_schema::spec::Resources;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Bytes;
 
 use super::gates;
 use crate::backup::load::load;
-use crate::grains::{templates, transfer};
+use crate::grains::{shared, templates, transfer};
 use crate::local::agent_state::update::{
     ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update,
 };
-use crate::local::datasets::{hold_snapshot, orphan_facts, read_dataset, set_role};
+use crate::local::datasets::{
+    dataset_options, hold_snapshot, orphan_facts, read_dataset, set_role,
+};
 use crate::local::grain_network::check_address_early;
 use crate::local::{Host, LocalNode};
 
@@ -102,6 +103,11 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
     match action {
         HostAction::Create { grain, epoch } => create_dataset(local, grain, epoch).await,
         HostAction::Promote { grain, epoch } => {
+            // A volume is never mounted without its options.
+            let options = grain_dataset_options(local, grain);
+            if options.is_shared {
+                host.datasets.set_options(grain, options).await?;
+            }
             set_role(host, grain, DatasetRole::Owner, epoch).await
         }
         HostAction::Demote { grain, epoch } => {
@@ -178,21 +184,21 @@ async fn measure_for_gate(local: &Arc<LocalNode>, grain: GrainId) -> ActionResul
 fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {
     local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain);
-        grain.map(|grain| dataset_options(&grain.spec.resources)).unwrap_or_default()
+        grain.map(|grain| dataset_options(&grain.spec)).unwrap_or_default()
     })
 }
 
-/// Returns the dataset options that a spec requires.
-fn dataset_options(resources: &Resources) -> DatasetOptions {
-    DatasetOptions {
-        quota: resources.disk,
-        reservation: resources.reserve.unwrap_or_default(),
-        record_size: resources.record_size.unwrap_or_default(),
-    }
-}
-
 async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> ActionResult {
-    local.host.datasets.create(grain, epoch, grain_dataset_options(local, grain)).await?;
+    let (datasets, options) = (&local.host.datasets, grain_dataset_options(local, grain));
+    match local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.adopt.clone()) {
+        Some(adopt) => datasets.adopt(grain, epoch, &adopt.dataset, options).await?,
+        None => {
+            datasets.create(grain, epoch, options).await?;
+            if options.is_shared {
+                shared::prepare_new_volume(&datasets.path(grain))?;
+            }
+        }
+    }
     read_dataset(&local.host, grain).await
 }
 
@@ -284,7 +290,7 @@ async fn write_metadata(local: &LocalNode, grain: GrainId, generation: u64) -> A
     let described = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain)?;
         let manifest = serde_json::to_string(&grain.spec).ok()?;
-        Some((grain.name.to_string(), manifest, dataset_options(&grain.spec.resources)))
+        Some((grain.name.to_string(), manifest, dataset_options(&grain.spec)))
     });
     let Some((name, manifest, options)) = described else { return Ok(Vec::new()) };
     let mut properties = BTreeMap::from([

@@ -5,6 +5,7 @@ pub mod audit_buffer;
 pub(super) mod authentication;
 pub(super) mod authorization;
 pub(super) mod forwarded_identity;
+pub(super) mod grants;
 pub(super) mod links;
 pub(super) mod login;
 pub mod oidc;

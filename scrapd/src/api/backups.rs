@@ -4,11 +4,13 @@ pub(super) mod files;
 pub(super) mod recovery;
 pub(super) mod targets;
 
+use super::grains::actions::interrupted_users;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::backup::{CatalogEntry, backup_policy, find_backup, grain_of_series, simulate};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::health::backup_series;
+use scrap_decide::health::unchanged_volumes;
 use scrap_decide::preview::state_after;
 use scrap_decide::proposal_policy::require_platform;
 use scrap_host::os::clock;
@@ -172,8 +174,8 @@ fn plan_restore(
         own.or_else(|| cluster.grain_named(&definition.name)).filter(|_| body.name.is_none())
     {
         let mut steps = Vec::from_iter(grain.started.map(|_| format!("stop grain {}", grain.name)));
-        steps
-            .extend([format!("keep the current data of grain {} as a snapshot", grain.name), read]);
+        steps.extend(interrupted_users(cluster, grain));
+        steps.extend([format!("keep the current data of {} as a snapshot", grain.title()), read]);
         steps.push(match own {
             Some(_) => "replace all its files by those of the backup".to_owned(),
             None => "replace all its files by those of another, removed grain with the same name"
@@ -182,6 +184,7 @@ fn plan_restore(
         let version = "give its services the variables and the images of that time";
         steps.extend(grain.spec.app.as_ref().map(|_| version.to_owned()));
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
+        steps.extend(unchanged_volumes(&grain.spec, "this"));
         return (
             BackupCommand::Restore { operation, backup, grain: grain.id, definition: None },
             steps,
@@ -189,23 +192,28 @@ fn plan_restore(
     }
     let mut new = definition.clone();
     if let Some(name) = &body.name {
-        (new.name, new.spec.running) = (name.clone(), body.running);
+        (new.name, new.spec.running) = (name.clone(), body.running && !new.spec.is_volume());
         clear_addresses(&mut new.spec);
     }
     let images =
         if entry.backup.images.is_empty() { "" } else { ", and the images that wrote the data" };
     let create = format!(
-        "create grain {} with the manifest that {} had at its last backup{images}",
-        new.name, definition.name
+        "create {} {} with the manifest that {} had at its last backup{images}",
+        new.kind().to_lowercase(),
+        new.name,
+        definition.name
     );
+    let mut steps = vec![create, read];
     let last = if new.spec.running { "start it" } else { "leave it stopped" };
+    steps.extend((!new.spec.is_volume()).then(|| last.to_owned()));
+    steps.extend(unchanged_volumes(&new.spec, "this"));
     let command = BackupCommand::Restore {
         operation,
         backup,
         grain: GrainId(new_id()),
         definition: Some(new),
     };
-    (command, vec![create, read, last.to_owned()])
+    (command, steps)
 }
 
 /// Returns the backups that a policy keeps after it has made all of them for some time. A policy without backups is

@@ -16,6 +16,7 @@ use scrap_schema::id::OperationId;
 use scrap_schema::problem::Code;
 use tokio::time::Instant;
 
+use super::access::grants::check_grants;
 use super::error::{ApiError, ApiResult};
 use super::input::ApiRequest;
 use super::server::stream_guard::StreamGuard;
@@ -70,6 +71,7 @@ impl Api {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> ApiResult<Result<Outcome, Refusal>> {
+        self.read(|cluster| check_grants(cluster, &request.principal, &command))?;
         if !self.read(|cluster| is_exempt_from_rate_limit(cluster, &command)) {
             self.daemon.limits.count_change(&request.principal)?;
         }

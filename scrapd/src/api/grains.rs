@@ -18,7 +18,9 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use scrap_decide::apply::{adopting_node, require_unused};
 use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::health::unchanged_volumes;
 use scrap_decide::preview::data_missing_in_grain;
 use scrap_decide::refusal::Refusal;
 use scrap_host::os::clock;
@@ -27,6 +29,7 @@ use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::GrainId;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::{Code, FieldError};
+use scrap_schema::spec::Adoption;
 use scrap_schema::strict::adopt_key_names;
 use tokio::time::Instant;
 
@@ -60,22 +63,32 @@ pub(super) async fn list(
     Extension(principal): Extension<Principal>,
     head: Head,
 ) -> ApiResult {
+    api.with_view_input(|input| {
+        let grains = select(input.cluster, &principal, &head, false)?;
+        Ok(json_response(input.cluster.index, Views { input, grains }))
+    })
+}
+
+/// Returns the grains or the volumes that a list requests, by name.
+pub(super) fn select<'a>(
+    cluster: &'a Cluster,
+    principal: &Principal,
+    head: &Head,
+    volumes: bool,
+) -> ApiResult<Vec<&'a Grain>> {
     let query = head.query(&["selector", "trashed", "stale"])?;
     let selector: Option<Selector> = query.parsed("selector", Code::BadRequest)?;
     let trashed = query.flag("trashed")?;
     query.flag("stale")?;
-    api.with_view_input(|input| {
-        let mut grains: Vec<&Grain> = input
-            .cluster
-            .grains
-            .values()
-            .filter(|grain| grain.trashed_until.is_some() == trashed)
-            .filter(|grain| principal.may_see(&grain.labels))
-            .filter(|grain| selector.as_ref().is_none_or(|wanted| wanted.matches(&grain.labels)))
-            .collect();
-        grains.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
-        Ok(json_response(input.cluster.index, Views { input, grains }))
-    })
+    let mut grains: Vec<&Grain> = cluster
+        .grains
+        .values()
+        .filter(|grain| grain.trashed_until.is_some() == trashed && grain.is_volume() == volumes)
+        .filter(|grain| principal.may_see(&grain.labels))
+        .filter(|grain| selector.as_ref().is_none_or(|wanted| wanted.matches(&grain.labels)))
+        .collect();
+    grains.sort_by(|one, other| (&one.name, one.id).cmp(&(&other.name, other.id)));
+    Ok(grains)
 }
 
 /// A list that is written grain by grain, because the views of all grains together take much memory.
@@ -95,19 +108,33 @@ impl serde::Serialize for Views<'_> {
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 202, description = "The operation that creates the grain", body = OperationView)))]
 pub(super) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) -> ApiResult {
+    create_of_kind(&api, &closing, &request, "Grain").await
+}
+
+/// Creates a grain or a volume.
+pub(super) async fn create_of_kind(
+    api: &Api,
+    closing: &StreamGuard,
+    request: &ApiRequest,
+    kind: &str,
+) -> ApiResult {
     let query = request.query(&["wait"])?;
     let wait = request.wait(&query)?;
-    let definition = grain_definition(request.manifest()?)?;
+    let manifest = request.manifest()?;
+    if manifest.kind.name() != kind {
+        return Err(wrong_kind(&manifest.kind, kind));
+    }
+    let definition = grain_definition(manifest)?;
     request.principal.check_labels(&definition.labels)?;
     request.principal.check_secrets(&definition.spec.secrets, &[])?;
     request.principal.check_shared(&definition.spec, None)?;
     request.principal.check_images(definition.spec.app.as_ref(), None)?;
     let (grain, operation) = (GrainId(new_id()), fresh_operation());
     let command = Command::CreateGrain { grain, operation, definition: definition.clone() };
-    let outcome = api.try_propose(&request, command).await?;
+    let outcome = api.try_propose(request, command).await?;
     let outcome = outcome
         .map_err(|refusal| api.read(|cluster| invalid_manifest(cluster, refusal, |_| None)))?;
-    api.operation_started(outcome, wait, &closing).await
+    api.operation_started(outcome, wait, closing).await
 }
 
 /// Returns a grain by name or id.
@@ -376,7 +403,7 @@ fn is_stopped(cluster: &Cluster, grain: GrainId) -> bool {
 }
 
 /// Returns the effects of removing a grain.
-fn removal_plan(
+pub(super) fn removal_plan(
     input: &view::ViewInput<'_>,
     grain: &Grain,
     purge: bool,
@@ -392,8 +419,21 @@ fn removal_plan(
     node_names.extend(grain.receivers().into_iter().map(|node| input.cluster.node_name(node)));
     let node_names =
         if node_names.is_empty() { "none yet".to_owned() } else { node_names.join(", ") };
+    if let Some(Adoption { node, dataset }) = &grain.spec.adopt {
+        let when = if purge { "" } else { "when it leaves the trash, " };
+        let state = if grain.owner == adopting_node(input.cluster, grain) {
+            "its present files"
+        } else {
+            "the files of the copy there"
+        };
+        steps.push(format!("{when}give dataset {dataset} back on node {node}, with {state} and with the snapshots and datasets that SCRAP did not create"));
+    }
     if purge {
-        steps.push(format!("delete its data and copies permanently: {node_names}"));
+        steps.push(match grain.spec.adopt {
+            Some(_) => "delete the copies on other nodes, and the snapshots of SCRAP, permanently"
+                .to_owned(),
+            None => format!("delete its data and copies permanently: {node_names}"),
+        });
         steps.extend(grain.snapshots.iter().map(removal_step));
         let orphans = input.cluster.orphans.values().filter(|it| it.key.grain == grain.id);
         for orphan in orphans {
@@ -407,10 +447,13 @@ fn removal_plan(
         // Several grains in the trash can have the name.
         steps.push(format!("until then, `scrapctl undelete {}` restores it", grain.id));
     }
+    steps.extend(unchanged_volumes(&grain.spec, "this"));
     let refused = grain
         .operation
-        .map(|operation| format!("grain {name} is busy: operation {operation} works on it"));
-    DryRun { steps, refused, ..DryRun::default() }
+        .map(|operation| format!("{} is busy: operation {operation} works on it", grain.title()));
+    let in_use = require_unused(input.cluster, grain).err().map(|it| ApiError::from(it).problem);
+    let (in_use, hint) = in_use.map(|it| (it.detail, it.hint)).unzip();
+    DryRun { steps, refused: in_use.or(refused), hint: hint.flatten(), ..DryRun::default() }
 }
 
 /// Restores a grain from the trash.

@@ -9,6 +9,7 @@ mod forecast;
 mod node;
 mod notifiers;
 mod routes;
+mod shared;
 mod streams;
 mod sync;
 

@@ -124,7 +124,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     let mut spec =
         if like.id == orphan.key.grain { like.spec_for_orphan(orphan) } else { like.spec };
     spec.change_env(body.env);
-    spec.running = body.running;
+    spec.running = body.running && !spec.is_volume();
     actions::clear_addresses(&mut spec);
     let faults = scrap_schema::strict::Validate::validate(&spec);
     if !faults.is_empty() {

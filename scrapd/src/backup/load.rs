@@ -175,13 +175,17 @@ impl Load<'_> {
     async fn create_data(&self) -> Result<Option<()>, BackupError> {
         let (host, grain) = (&self.local.host, self.grain);
         let lock = host.backups.lock_restore(grain).await.map_err(local_error)?;
-        let record_size =
-            self.local.consensus.read(|it| it.grains.get(&grain)?.spec.resources.record_size);
         // The quota follows later, because the files of the template count, too.
-        let options = DatasetOptions {
-            record_size: record_size.unwrap_or_default(),
-            ..DatasetOptions::default()
-        };
+        let options = self.local.consensus.read(|cluster| {
+            let spec = &cluster.grains.get(&grain)?.spec;
+            let record_size = spec.resources.record_size.unwrap_or_default();
+            Some(DatasetOptions {
+                record_size,
+                is_shared: spec.is_volume(),
+                ..DatasetOptions::default()
+            })
+        });
+        let options = options.unwrap_or_default();
         host.datasets.destroy(DatasetId::Grain(grain)).await.map_err(local_error)?;
         host.datasets.create(grain, self.epoch, options).await.map_err(local_error)?;
         let open = OpenTarget::open(self.local, &self.source.target, false).await?;

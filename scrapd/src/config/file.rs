@@ -35,6 +35,10 @@ pub(super) struct ConfigFile {
     pub(super) second_networks: BTreeMap<Name, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) registries: BTreeMap<String, Vec<String>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) directories: BTreeMap<Name, PathBuf>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) devices: BTreeMap<Name, PathBuf>,
     pub(super) fence: FenceDirs,
     pub(super) reserve: Reserve,
     pub(super) limits: ApiLimits,

@@ -87,6 +87,22 @@ pub(super) fn registries(
     file.registries.clone()
 }
 
+/// Checks the paths that grains can request by name.
+pub(super) fn check_offers(file: &ConfigFile, faults: &mut Faults<'_>) {
+    for (name, path) in &file.devices {
+        faults.require_absolute(&key_in("devices", name.as_str()), Some(path));
+    }
+    let own = [&file.data_dir, &file.run_dir, &file.host.mount];
+    for (name, path) in &file.directories {
+        let key = &key_in("directories", name.as_str());
+        faults.require_absolute(key, Some(path));
+        if own.iter().copied().flatten().any(|own| own.starts_with(path) || path.starts_with(own)) {
+            let message = format!("`{}` overlaps the files of scrapd", path.display());
+            faults.add(key, message, "name a directory that has only the files for grains");
+        }
+    }
+}
+
 pub(super) fn network(file: &ConfigFile, faults: &mut Faults<'_>) -> NetworkConfig {
     let (uplink, others) = (file.network.uplink.clone(), file.second_networks.clone());
     if let Some(uplink) = &uplink {

@@ -43,6 +43,10 @@ pub struct Config {
     pub network: NetworkConfig,
     /// The base URLs that replace each of some registries of images.
     pub registries: BTreeMap<String, Vec<String>>,
+    /// The directories that grains can mount, by name.
+    pub directories: BTreeMap<Name, PathBuf>,
+    /// The devices that have a name, with their paths.
+    pub devices: BTreeMap<Name, PathBuf>,
     /// The folders of the programs and settings that cut the power of other nodes.
     pub fence: FenceDirs,
     /// Values that replace measured facts.

@@ -36,6 +36,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
     let dashboard = dashboard::dashboard(&file.dashboard, faults);
     let (timing, raft) = (timing(&mut file.timing, faults), raft(&mut file.raft, faults));
     labels(&file.labels, faults);
+    host::check_offers(&file, faults);
     file.limits.check(faults);
     if let Err(error) = tracing_subscriber::EnvFilter::try_new(&file.log.filter) {
         let message = format!("`{}` is not a filter: {error}", file.log.filter);
@@ -51,6 +52,8 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
         listen,
         advertise,
         registries,
+        directories: file.directories,
+        devices: file.devices,
         interfaces,
         peers,
         host,

@@ -24,7 +24,7 @@ use scrap_decide::plan_node::ActionLock;
 use scrap_host::app::{self, Plan, PlannedImage};
 use scrap_host::image::root;
 use scrap_host::os::ids::IdRange;
-use scrap_host::runtime::Mount;
+use scrap_host::runtime::{Device, Mount, device_links};
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::app::{App, Service, Version};
@@ -104,9 +104,10 @@ pub(crate) async fn unpack(
 /// Prepares the start of an application. Returns the command and the mounts of its container.
 pub(crate) async fn stage(
     local: &LocalNode,
-    grain: GrainId,
+    desired: &Grain,
+    devices: &[Device],
 ) -> Result<(Vec<String>, Vec<Mount>), BoxError> {
-    let apps = &local.host.apps;
+    let (apps, grain) = (&local.host.apps, desired.id);
     let _lock = apps.lock(grain).await;
     let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
     let (folder, epoch) = (apps.folder(grain), wanted.owned.unwrap_or_default());
@@ -117,7 +118,9 @@ pub(crate) async fn stage(
         remove_outdated(&folder, Some(&wanted)).await?;
     }
     let images = create_roots(local, &folder, &wanted.app.services, wanted.ids).await?;
-    let mut plan = Plan { app: wanted.app, images, shared: Vec::new(), guarded: Vec::new() };
+    let (volumes, devices) = (desired.spec.volumes.clone(), Vec::from_iter(device_links(devices)));
+    let mut plan =
+        Plan { app: wanted.app, images, shared: Vec::new(), guarded: Vec::new(), volumes, devices };
     super::proxy::prepare(local, grain, &mut plan)
         .map_err(|error| format!("cannot write the routes of the proxy: {error}"))?;
     let (data, keeper, inside) =

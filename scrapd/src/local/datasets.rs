@@ -8,10 +8,11 @@ pub(crate) mod rescan;
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::{OrphanFacts, hold_tag};
 use scrap_host::os::ids::IdRange;
-use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::unit::Bytes;
 
 use super::Host;
@@ -117,5 +118,15 @@ pub(crate) fn id_range(cluster: &Cluster, grain: GrainId) -> Option<IdRange> {
     match os == RuntimeKind::Jail.runs_systems_of() {
         true => Some(IdRange::UNMAPPED),
         false => Some(IdRange { base: grain.ids?, count: grain.spec.ids() }),
+    }
+}
+
+/// Returns the dataset options that a spec requires.
+pub(crate) fn dataset_options(spec: &GrainSpec) -> DatasetOptions {
+    DatasetOptions {
+        quota: spec.resources.disk,
+        reservation: spec.resources.reserve.unwrap_or_default(),
+        record_size: spec.resources.record_size.unwrap_or_default(),
+        is_shared: spec.is_volume(),
     }
 }

@@ -142,6 +142,7 @@ fn describe_stop(stop: Option<StopReason>) -> &'static str {
         Some(StopReason::LeaseEnds) => "its node had lost its lease",
         Some(StopReason::Unhealthy) => "a health check failed",
         Some(StopReason::Moves) => "its move was given up",
+        Some(StopReason::NoVolume) => "one of its volumes was not available",
         Some(StopReason::NoHead) => "its dataset was missing",
         Some(
             StopReason::Unwanted

@@ -44,6 +44,7 @@ use crate::consensus::Consensus;
 use crate::local::Host;
 use crate::local::agent_state::handle::Handle;
 use crate::local::app_files::{self, AppFiles};
+use crate::local::offer::Offer;
 use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
 use crate::{agent, peer_api};
@@ -298,6 +299,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
             guard: AnyGuard::Off,
             backups,
             apps,
+            offer: Offer::default(),
         });
     }
     // In parallel, because the lease of the previous daemon expires meanwhile.
@@ -307,6 +309,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let (net, guard) = (net(config)?, guard(config, timing).await?);
     Ok(Host {
         secrets: SecretsDir::of(&config.run_dir),
+        offer: Offer::new(config, &datasets),
         datasets,
         runtime,
         net,

@@ -270,6 +270,7 @@ fn memory_host(dir: &std::path::Path, number: u64) -> Host {
             MemRuntime::new().with_keeper(env!("CARGO_BIN_EXE_scrap-keeper").into()),
         ),
         net: AnyNet::Off,
+        offer: Default::default(),
     }
 }
 

@@ -143,6 +143,9 @@ impl GrainSetting {
         let resources =
             Resources { memory: self.memory.unwrap_or(Bytes(64 << 20)), ..Resources::default() };
         let spec = GrainSpec {
+            volumes: Vec::new(),
+            devices: Vec::new(),
+            adopt: None,
             backup: None,
             template: self.template.clone(),
             app: (self.template == Template::Oci)

@@ -192,8 +192,7 @@ impl Validate for ServiceMount {
                 "write an absolute path without `..`, such as `/data`",
             ));
         }
-        let has_source =
-            matches!(self.kind, MountKind::Volume | MountKind::Folder | MountKind::Project);
+        let has_source = !matches!(self.kind, MountKind::Tmpfs | MountKind::TimeZone);
         if has_source && !is_volume_path(&self.source) {
             let detail = format!("`{}` is not the source of a mount", truncate(&self.source));
             faults.push(fault(

@@ -38,6 +38,7 @@ impl Allocation {
         let mut allocation = held.map(Self::held).unwrap_or_default();
         allocation.template = template(cluster, held, spec)?;
         require_link_options(cluster, allocation.template, spec)?;
+        super::shared::require_available(cluster, allocation.template, spec)?;
         if spec.template.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
         }

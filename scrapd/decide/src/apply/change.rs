@@ -155,7 +155,7 @@ impl StateChange<'_> {
             grain: about.grain,
             node: about.node,
             operation: about.operation,
-            message: message.chars().take(MESSAGE_MAX).collect(),
+            message: self.cluster.with_nouns(&message).chars().take(MESSAGE_MAX).collect(),
             code: has_codes.then_some(code),
             subject: about.main_object(self.cluster).filter(|_| has_codes),
             values: if has_codes { about.values } else { Values::default() },

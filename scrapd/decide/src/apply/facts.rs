@@ -236,13 +236,14 @@ fn record_start(
     if change.grain(id)?.epoch_rejection != EpochRejection::No {
         return Err(Refusal::out_of_date("the owner has rejected this epoch"));
     }
+    let volumes = change.cluster.volumes_of(&grain.spec).filter(|it| it.owner == grain.owner);
+    for id in volumes.map(|it| it.id).chain([id]).collect::<Vec<_>>() {
+        let grain = change.grain_mut(id)?;
+        let present = grain.epoch_history.last_mut().filter(|it| it.epoch == grain.epoch);
+        present.into_iter().for_each(|it| it.answered = true);
+    }
     let grain = change.grain_mut(id)?;
     grain.started = Some(at);
-    if let Some(owner_epoch) =
-        grain.epoch_history.last_mut().filter(|owner_epoch| owner_epoch.epoch == epoch)
-    {
-        owner_epoch.answered = true;
-    }
     let (name, owner) = (grain.name.clone(), grain.owner);
     let node = owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
     let message = format!("grain {name} is running on node {node}, epoch {epoch}");

@@ -8,7 +8,7 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::grains::{known_policy, not_trashed};
 use super::policies::shortens_limit_of_copies;
-use super::{app_data, hosts, secrets, sync, updates};
+use super::{app_data, hosts, secrets, shared, sync, updates};
 use crate::cluster::Outcome;
 use crate::refusal::Refusal;
 use crate::rules::changes_needing_restart;
@@ -26,7 +26,7 @@ pub(super) fn update(
     let grain = change.grain(id)?;
     not_trashed(grain)?;
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
-    let wanted = spec;
+    let wanted = &shared::with_origin(grain, spec)?;
     let (spec, version) = updates::split(change.cluster, grain, wanted)?;
     let spec = &spec;
     let is_same =
@@ -37,6 +37,9 @@ pub(super) fn update(
     known_policy(change, spec)?;
     secrets::require_secrets(change, &wanted.secrets)?;
     hosts::require_free(change.cluster, id, wanted)?;
+    if version.is_some() {
+        shared::require_beside(change.cluster, grain, wanted)?;
+    }
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
     sync::check_supported(change.cluster, &grain.name, spec, &new)?;
@@ -53,6 +56,8 @@ pub(super) fn update(
     grain.labels = labels.clone();
     grain.annotations = annotations.clone();
     let replaced = std::mem::replace(&mut grain.spec, spec.clone());
+    grain.former_volumes.extend(replaced.volume_names().cloned());
+    grain.former_volumes.retain(|name| spec.volume_names().all(|it| it != name));
     grain.modified = index;
     grain.needs_restart |= restarts;
     let name = &grain.name;

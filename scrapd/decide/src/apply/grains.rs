@@ -14,7 +14,7 @@ use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
-use super::{app_data, hosts, secrets, sync};
+use super::{app_data, hosts, secrets, shared, sync};
 use crate::cluster::{
     AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
     SyncState,
@@ -29,8 +29,9 @@ pub(super) fn insert(
     definition: &GrainDefinition,
     stage: Stage,
 ) -> Result<(), Refusal> {
-    if change.cluster.names.contains_key(&definition.name) {
-        return Err(Refusal::name_taken("grain", &definition.name));
+    if let Some(other) = change.cluster.grain_named(&definition.name) {
+        shared::with_origin(other, &definition.spec)?;
+        return Err(Refusal::name_taken(other.noun(), &definition.name));
     }
     if change.cluster.grains.contains_key(&id) || change.cluster.purged.contains(&id) {
         return Err(Refusal::out_of_date("the id of the grain is already in use"));
@@ -38,6 +39,7 @@ pub(super) fn insert(
     known_policy(change, &definition.spec)?;
     secrets::require_secrets(change, &definition.spec.secrets)?;
     hosts::require_free(change.cluster, id, &definition.spec)?;
+    shared::require_adoptable(change.cluster, &definition.spec)?;
     let allocation = Allocation::of(change.cluster, id, None, &definition.spec)?;
     let policy = change.cluster.policy_of_spec(&definition.spec);
     sync::check_supported(change.cluster, &definition.name, &definition.spec, &policy)?;
@@ -64,6 +66,8 @@ pub(super) fn insert(
         started: None,
         needs_restart: false,
         operation: None,
+        moves_with: None,
+        former_volumes: BTreeSet::new(),
         rolled_back_by: None,
         epoch_history: Vec::new(),
         snapshots: Vec::new(),
@@ -105,7 +109,7 @@ pub(super) fn known_policy(change: &StateChange<'_>, spec: &GrainSpec) -> Result
 pub(super) fn not_busy(grain: &Grain) -> Result<(), Refusal> {
     match grain.operation {
         None => Ok(()),
-        Some(operation) => Err(Refusal::busy("grain", &grain.name, operation)),
+        Some(operation) => Err(Refusal::busy(grain.noun(), &grain.name, operation)),
     }
 }
 
@@ -185,6 +189,7 @@ pub(super) fn trash(
     let grain = change.grain(id)?;
     not_trashed(grain)?;
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
+    shared::require_unused(change.cluster, grain)?;
     let making = running_create_operation(change, grain);
     if matches!(grain.stage, Stage::Cloning { .. }) {
         if making.is_none() {
@@ -201,9 +206,9 @@ pub(super) fn trash(
     grain.trashed_until = Some(keep_until);
     grain.maintenance = None;
     grain.modified = index;
-    let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
+    let (name, noun, severity) = (grain.name.clone(), grain.noun(), severity_of_removal(grain));
     change.cluster.names.remove(&name);
-    let message = format!("grain {name} is in the trash until {keep_until}");
+    let message = format!("{noun} {name} is in the trash until {keep_until}");
     let about =
         EventSubject::grain(id).with(Values { until: Some(keep_until), ..Values::default() });
     change.emit_event(EventCode::GrainTrashed, severity, about, message);
@@ -257,6 +262,16 @@ pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
 pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
     let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
+    let message = match &grain.spec.adopt {
+        Some(it) => format!(
+            "volume {name} was released: node {} keeps dataset {}, and all copies are deleted",
+            it.node, it.dataset
+        ),
+        None => format!(
+            "{} was purged: online nodes delete its data now, offline nodes when they are back",
+            grain.title()
+        ),
+    };
     let of_app = app_data::secrets_of(grain).filter(|_| grain.spec.app.is_some());
     let secrets: Vec<Name> = of_app.cloned().collect();
     change.cluster.grains.remove(&id);
@@ -268,9 +283,6 @@ pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> R
     }
     change.touch(Key::Grain(id));
     change.touch(Key::Purged(id));
-    let message = format!(
-        "grain {name} was purged: online nodes delete its data now, offline nodes when they are back"
-    );
     let about = EventSubject::grain(id).named("grains", &name);
     change.emit_event(EventCode::GrainPurged, severity, about, message);
     Ok(())
@@ -285,6 +297,7 @@ pub(super) fn undelete(change: &mut StateChange<'_>, id: GrainId) -> Result<Outc
     if change.cluster.names.contains_key(&name) {
         return Err(Refusal::name_taken("grain", &name));
     }
+    shared::require_available(change.cluster, grain.template, &grain.spec)?;
     let spec = hosts::without_taken(change.cluster, id, grain.spec.clone());
     let has_lost = spec != grain.spec;
     let index = change.index;

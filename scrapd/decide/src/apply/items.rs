@@ -70,7 +70,10 @@ fn apply_all(
         }
     }
     let mut named = BTreeSet::new();
-    for item in items {
+    // Grains use volumes.
+    let (volumes, others): (Vec<_>, Vec<_>) =
+        items.iter().partition(|it| it.kind_and_name().0 == "Volume");
+    for item in volumes.into_iter().chain(others) {
         match item {
             ApplyItem::Policy { .. }
             | ApplyItem::Network { .. }
@@ -130,9 +133,11 @@ fn require_unchanged(
     }
 }
 
-/// Returns whether a grain is not in the trash and has all the labels.
+/// Returns whether a grain is not in the trash and has all the labels. Volumes are never pruned.
 fn has_all(grain: &Grain, labels: &Labels) -> bool {
-    grain.trashed_until.is_none() && scrap_schema::spec::has_all(&grain.labels, labels)
+    grain.trashed_until.is_none()
+        && !grain.is_volume()
+        && scrap_schema::spec::has_all(&grain.labels, labels)
 }
 
 fn grain(
@@ -144,7 +149,7 @@ fn grain(
     let Some(id) = change.cluster.names.get(&definition.name).copied() else {
         refuse_former_name(change.cluster, &definition.name)?;
         let outcome = grains::create(change, new_id, operation, definition)?;
-        return Ok(result("Grain", &definition.name, false, &outcome, Some(operation)));
+        return Ok(result(definition.kind(), &definition.name, false, &outcome, Some(operation)));
     };
     let outcome = grain_spec::update(
         change,
@@ -155,7 +160,7 @@ fn grain(
         &definition.spec,
     )?;
     let operation = operations::follow_start(change, id, operation)?;
-    Ok(result("Grain", &definition.name, true, &outcome, operation))
+    Ok(result(definition.kind(), &definition.name, true, &outcome, operation))
 }
 
 /// Refuses to create a grain with the former name of another one. The manifest is older than the new name, and would

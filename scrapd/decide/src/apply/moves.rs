@@ -1,19 +1,19 @@
 //! The steps of a migration: begin, stop, abort, roll back, end. Each command contains the epoch in which it was
-//! decided. If epoch, owner or stage do not match, it is refused and has no effect.
+//! decided. If epoch, owner or stage do not match, it is refused and has no effect. It takes the step for all grains and
+//! volumes that move together.
 
 use std::collections::BTreeSet;
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
-use scrap_schema::operation::{OperationState, Phase, Summary, Work};
-use scrap_schema::time::Timestamp;
+use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish, finish_with};
-use crate::cluster::{Cluster, DaemonVersion, Outcome, Stage};
+use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
-use crate::rules::{promotion, stopped_since};
+use crate::rules::{is_free_to_move, promotion, stopped_since};
 
 pub(super) fn begin_migration(
     change: &mut StateChange<'_>,
@@ -43,17 +43,41 @@ pub(super) fn begin_migration(
             ));
         }
     };
+    let mut members = change.cluster.moved_with(grain);
+    members.retain(|it| it.owner.is_some_and(|owner| owner != to));
+    if members.iter().any(|it| it.id != id && !is_free_to_move(change.cluster, it)) {
+        return Err(Refusal::out_of_date("another operation works on a member of its group"));
+    }
+    let members: Vec<GrainId> = members.iter().map(|it| it.id).collect();
     if !drain {
         enter(change, operation, Phase::Warm)?;
     }
     let target = change.cluster.node_name(to);
-    let grain = change.grain_mut(id)?;
-    grain.operation = Some(operation);
-    grain.stage = Stage::PreCopy { to, operation };
-    let message = format!("grain {} moves to node {target}: copying its data", grain.name);
-    let about = EventSubject { node: Some(to), ..EventSubject::grain(id) };
-    change.emit_info(EventCode::MigrationStarted, about, message);
+    for member in &members {
+        let grain = change.grain_mut(*member)?;
+        (grain.operation, grain.moves_with) = (Some(operation), (members.len() > 1).then_some(id));
+        grain.stage = Stage::PreCopy { to, operation };
+        let message = format!("grain {} moves to node {target}: copying its data", grain.name);
+        let about = EventSubject { node: Some(to), ..EventSubject::grain(*member) };
+        change.emit_info(EventCode::MigrationStarted, about, message);
+    }
     Ok(Outcome::Done)
+}
+
+/// Returns the grains that migrate together, the one that leads them first.
+pub(super) fn companions(change: &StateChange<'_>, id: GrainId) -> Result<Vec<GrainId>, Refusal> {
+    Ok(change.cluster.companions(change.grain(id)?).iter().map(|it| it.id).collect())
+}
+
+/// Ends the migration of a grain and its companions, wherever they are. A start that it has postponed continues.
+pub(super) fn leave_migration(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
+    for id in companions(change, id)? {
+        let is_start = |it: &&Operation| it.work.only_starts() && it.work.grain() == Some(id);
+        let postponed = change.cluster.running_operations().find(is_start).map(|it| it.id);
+        let grain = change.grain_mut(id)?;
+        (grain.stage, grain.operation, grain.moves_with) = (Stage::Stable, postponed, None);
+    }
+    Ok(())
 }
 
 pub(super) fn quiesce(
@@ -78,7 +102,9 @@ pub(super) fn quiesce(
         enter(change, operation, Phase::Stop)?;
     }
     let ordered = change.index;
-    change.grain_mut(id)?.stage = Stage::Quiescing { to, operation, ordered };
+    for id in companions(change, id)? {
+        change.grain_mut(id)?.stage = Stage::Quiescing { to, operation, ordered };
+    }
     Ok(Outcome::Done)
 }
 
@@ -116,28 +142,11 @@ pub(super) fn abort(
     let moves = is_move(change.cluster, operation);
     let cancelled =
         change.cluster.operations.get(&operation).is_some_and(|running| running.cancel_requested);
-    let owner = change.grain(id)?.owner.and_then(|owner| change.cluster.nodes.get(&owner));
-    let owner_is_gone = owner.is_none_or(|owner| !owner.liveness.is_online());
-    let members: BTreeSet<NodeId> = change.cluster.nodes.keys().copied().collect();
-    let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
-    let grain = change.grain_mut(id)?;
-    // The copy on the target may be the freshest one now. It stays until the grain has enough copies again.
-    if owner_is_gone {
-        let receivers = grain.receivers();
-        let added: BTreeSet<NodeId> = receivers
-            .intersection(&members)
-            .copied()
-            .filter(|it| !grain.standbys.contains(it))
-            .collect();
-        if marks_copies {
-            // The transfer may have begun only a moment ago.
-            grain.mark_as_behind(&added);
-        }
-        grain.standbys.extend(added);
+    for id in companions(change, id)? {
+        keep_copy_on_target(change, id)?;
     }
-    grain.stage = Stage::Stable;
-    grain.operation = None;
-    let message = format!("grain {} stays where it is: {why}", grain.name);
+    leave_migration(change, id)?;
+    let message = format!("grain {} stays where it is: {why}", change.grain(id)?.name);
     change.emit_warning(EventCode::MigrationAborted, EventSubject::grain(id), message.clone());
     if moves {
         enter(change, operation, Phase::Undo)?;
@@ -150,19 +159,37 @@ pub(super) fn abort(
     Ok(Outcome::Done)
 }
 
-/// Returns the former owner and when it began to stop the grain, if the grain is starting on its new owner for this
-/// operation.
+/// Keeps the copy on the target of an aborted migration if the owner is gone, because it may be the freshest one now. It
+/// stays until the grain has enough copies again.
+fn keep_copy_on_target(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
+    let grain = change.grain(id)?;
+    if grain.owner.is_some_and(|owner| change.cluster.is_online(owner)) {
+        return Ok(());
+    }
+    let is_new =
+        |it: &NodeId| change.cluster.nodes.contains_key(it) && !grain.standbys.contains(it);
+    let added: BTreeSet<NodeId> = grain.each_receiver().filter(is_new).collect();
+    let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
+    let grain = change.grain_mut(id)?;
+    if marks_copies {
+        // The transfer may have begun only a moment ago.
+        grain.mark_as_behind(&added);
+    }
+    grain.standbys.extend(added);
+    Ok(())
+}
+
+/// Returns the former owner, if the grain is starting on its new owner for this operation.
 fn starting_migration(
     change: &StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
     operation: OperationId,
-) -> Result<(NodeId, Timestamp), Refusal> {
-    if let Stage::Starting { from, operation: of, stopping } =
-        &change.grain_in_epoch(id, epoch)?.stage
+) -> Result<NodeId, Refusal> {
+    if let Stage::Starting { from, operation: of, .. } = &change.grain_in_epoch(id, epoch)?.stage
         && *of == operation
     {
-        return Ok((*from, *stopping));
+        return Ok(*from);
     }
     Err(Refusal::out_of_date("the grain is not starting on a new node"))
 }
@@ -174,7 +201,7 @@ pub(super) fn roll_back(
     operation: OperationId,
     why: Option<&str>,
 ) -> Result<Outcome, Refusal> {
-    let (to, _) = starting_migration(change, id, epoch, operation)?;
+    let to = starting_migration(change, id, epoch, operation)?;
     if is_move(change.cluster, operation) {
         enter(change, operation, Phase::Undo)?;
         let health_error = change.grain(id)?.health_error.as_ref().map(|failure| &*failure.why);
@@ -189,13 +216,32 @@ pub(super) fn roll_back(
     }
     let target = change.cluster.node_name(to);
     let ordered = change.index;
-    let grain = change.grain_mut(id)?;
-    grain.stage = Stage::Quiescing { to, operation, ordered };
-    grain.rolled_back_by = Some(operation);
-    let message =
-        format!("grain {} did not start in time: it moves back to node {target}", grain.name);
+    let name = not_started(change.cluster, change.grain(id)?).name.clone();
+    for id in companions(change, id)? {
+        let grain = change.grain_mut(id)?;
+        if let Stage::Starting { from, .. } = grain.stage {
+            grain.stage = Stage::Quiescing { to: from, operation, ordered };
+        }
+        grain.rolled_back_by = Some(operation);
+    }
+    let message = format!("grain {name} did not start in time: it moves back to node {target}");
     change.emit_warning(EventCode::MigrationRolledBack, EventSubject::grain(id), message);
     Ok(Outcome::Done)
+}
+
+/// Returns the companion that should run and does not, or else the grain itself.
+fn not_started<'a>(cluster: &'a Cluster, grain: &'a Grain) -> &'a Grain {
+    let mut all = cluster.companions(grain).into_iter();
+    all.find(|it| it.should_run() && it.started.is_none()).unwrap_or(grain)
+}
+
+/// Returns the longest time for which a migration has stopped one of its grains.
+fn downtime_ms(cluster: &Cluster, grain: &Grain) -> Option<u64> {
+    let of = |it: &Grain| {
+        let Stage::Starting { operation, stopping, .. } = it.stage else { return None };
+        Some(it.started?.since(stopped_since(cluster, it, operation, stopping)).ms())
+    };
+    cluster.companions(grain).into_iter().filter_map(of).max()
 }
 
 pub(super) fn end(
@@ -204,21 +250,27 @@ pub(super) fn end(
     epoch: Epoch,
     operation: OperationId,
 ) -> Result<Outcome, Refusal> {
-    let (from, stopping) = starting_migration(change, id, epoch, operation)?;
-    let stopped = stopped_since(change.cluster, change.grain(id)?, operation, stopping);
-    let moves = is_move(change.cluster, operation);
-    let grain = change.grain_mut(id)?;
-    grain.stage = Stage::Stable;
-    grain.operation = None;
-    if !moves {
+    let from = starting_migration(change, id, epoch, operation)?;
+    let grain = not_started(change.cluster, change.grain(id)?);
+    let (name, owner) = (grain.name.clone(), grain.owner);
+    let came_back = grain.rolled_back_by == Some(operation);
+    let answers = grain.started.is_some() || !grain.should_run();
+    let downtime_ms = downtime_ms(change.cluster, grain);
+    let others = change.cluster.companions(grain).into_iter().filter(|it| it.id != grain.id);
+    let others = others.map(Grain::title).collect::<Vec<_>>().join(", ");
+    leave_migration(change, id)?;
+    if !is_move(change.cluster, operation) {
         return Ok(Outcome::Done);
     }
-    let (name, owner, started) = (grain.name.clone(), grain.owner, grain.started);
-    let came_back = grain.rolled_back_by == Some(operation);
-    let answers = started.is_some() || !grain.should_run();
     let owner = owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
-    let from = change.cluster.node_name(from);
-    let downtime_ms = started.map(|started| started.since(stopped).ms());
+    let (is_there, from) = (change.cluster.is_online(from), change.cluster.node_name(from));
+    let shares = !others.is_empty()
+        || change.grain(id).is_ok_and(|it| it.shares() || !it.spec.devices.is_empty());
+    let stays = if is_there && shares {
+        "it stays there".to_owned()
+    } else {
+        format!("{from} is not online")
+    };
     let promoted = promotion(change.cluster, id, operation);
     // The state of version 0.1.0 does not contain it.
     let is_kept = came_back && change.cluster.all_run(DaemonVersion::V0_1_1);
@@ -231,7 +283,7 @@ pub(super) fn end(
         }
         (false, false) => (
             OperationState::Failed,
-            format!("grain {name} moved to {owner} but did not start there; {from} is not online"),
+            format!("grain {name} moved to {owner} but did not start there; {stays}"),
         ),
         (true, false) => (
             OperationState::Failed,
@@ -246,6 +298,7 @@ pub(super) fn end(
             ),
         ),
     };
+    let message = if others.is_empty() { message } else { format!("{message}; with it: {others}") };
     let message = match why {
         Some(why) => format!("{message}; on {from}: {why}"),
         None => message,

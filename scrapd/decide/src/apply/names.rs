@@ -23,6 +23,8 @@ pub(super) fn rename_grain(
     if grain.name != *from {
         return Err(Refusal::out_of_date("the grain has got another name since then"));
     }
+    // The specs of grains contain the name.
+    super::shared::require_unused(change.cluster, grain)?;
     // Several grains in the trash can have the same name.
     let is_live = grain.trashed_until.is_none();
     if is_live && change.cluster.names.contains_key(to) {
@@ -87,6 +89,9 @@ pub(super) fn rename_node(
         grain.spec.placement.prefer = Some(to.clone());
         grain.generation = grain.generation.saturating_add(1);
         grain.modified = index;
+    }
+    for volume in change.grain_ids(|it| it.spec.adopt.as_ref().is_some_and(|it| it.node == *from)) {
+        change.grain_mut(volume)?.spec.adopt.iter_mut().for_each(|it| it.node = to.clone());
     }
     rename_targets(change, |work| matches!(work, Work::Drain { node } if *node == id), to);
     let message = format!("node {from} was renamed to {to}");

@@ -104,6 +104,8 @@ pub(super) fn finish(
     let operation = running(change, id)?;
     let (work, target) = (operation.work.clone(), operation.target.clone());
     let at = change.at;
+    let summary =
+        &Summary { message: change.cluster.with_nouns(&summary.message), ..summary.clone() };
     let operation = change.operation_mut(id)?;
     operation.state = state;
     operation.finished = Some(at);

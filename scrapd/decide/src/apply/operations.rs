@@ -13,7 +13,7 @@ use super::orphans;
 use super::snapshots::not_removed;
 use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
 use crate::refusal::Refusal;
-use crate::rules::{cancellable, is_undoing};
+use crate::rules::{cancellable, is_free_to_move, is_undoing};
 
 mod allowed;
 
@@ -71,6 +71,7 @@ fn on_grain(
     match work {
         Work::Start { .. } | Work::Stop { .. } => cancel_replaced_operation(change, grain)?,
         Work::Failover { .. } => free_from_lost_owner(change, grain)?,
+        Work::Migrate { .. } if is_free_to_move(change.cluster, before) => (),
         Work::Create { .. }
         | Work::Restart { .. }
         | Work::Migrate { .. }
@@ -136,8 +137,7 @@ pub(super) fn follow_start(
     let owner = change.cluster.owner_of(grain);
     let is_online = owner.is_some_and(|owner| owner.liveness.is_online());
     if let Some(running) = change.cluster.operation_of(grain) {
-        let starts =
-            matches!(running.work, Work::Create { .. } | Work::Start { .. } | Work::Restart { .. });
+        let starts = running.work.only_starts();
         // The present start uses the previous manifest, so its result does not count for the new one.
         let is_outdated = grain.stage == Stage::Stable && grain.needs_restart && is_online;
         if !starts || !is_outdated {
@@ -206,6 +206,9 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
     } else {
         format!("node {owner} did not finish it, and a failover was requested")
     };
+    if grain.stage.is_migrating() {
+        super::moves::leave_migration(change, id)?;
+    }
     let grain = change.grain_mut(id)?;
     if let (Stage::Restoring { snapshot, .. }, Some(_), None) =
         (&grain.stage, &grain.spec.app, &grain.backups.source)
@@ -357,7 +360,6 @@ pub(super) fn fail_stuck_operation(
     node: NodeId,
     why: &str,
 ) -> Result<Outcome, Refusal> {
-    let mut never_was = None;
     let operation = running(change, id)?;
     let grain = operation.work.grain().and_then(|id| change.cluster.grains.get(&id));
     let hint = grain.and_then(|grain| hint_for_failed_start(change.cluster, operation, grain));
@@ -365,6 +367,11 @@ pub(super) fn fail_stuck_operation(
     let moved = grain.filter(|_| matches!(operation.work, Work::Failover { .. }));
     let moved = moved.filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1));
     let loss = moved.and_then(|grain| grain.last_failover.as_ref()?.loss.clone());
+    // A volume that cannot adopt its dataset has nothing to keep.
+    let adopts = |it: &&Grain| it.spec.adopt.is_some() && !it.has_dataset;
+    let unadopted =
+        grain.filter(adopts).filter(|it| super::shared::require_unused(change.cluster, it).is_ok());
+    let mut never_was = unadopted.map(|it| it.id);
     if let Some(grain) = grain.filter(|grain| grain.stage.operation() == Some(id)) {
         let grain = grain.id;
         let undoes = is_undoing(operation);
@@ -376,12 +383,12 @@ pub(super) fn fail_stuck_operation(
                 (grain.app.present.before, grain.app.present.on_trial) = (None, false);
             }
             // Before the assignment the grain stays with its owner.
-            Stage::Restarting { .. }
-            | Stage::Restoring { .. }
-            | Stage::Updating { .. }
-            | Stage::PreCopy { .. }
-            | Stage::Quiescing { .. }
-            | Stage::Released { .. } => change.grain_mut(grain)?.stage = Stage::Stable,
+            Stage::PreCopy { .. } | Stage::Quiescing { .. } | Stage::Released { .. } => {
+                super::moves::leave_migration(change, grain)?;
+            }
+            Stage::Restarting { .. } | Stage::Restoring { .. } | Stage::Updating { .. } => {
+                change.grain_mut(grain)?.stage = Stage::Stable
+            }
             // The new grain has no data yet.
             Stage::Cloning { .. } => never_was = Some(grain),
             // After the assignment the operation can only be completed.

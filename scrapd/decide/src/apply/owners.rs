@@ -7,7 +7,7 @@ use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::operation::{Loss, OperationState, Phase, Work};
+use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::{Guid, Snapshot};
 
 use super::change::{EventSubject, StateChange};
@@ -20,10 +20,39 @@ use crate::cluster::{
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 use crate::rules::{
-    failover_of, is_owner_confirmed_stopped, is_undoing, too_many_nodes_silent, uncopied_data,
+    failover_of, is_owner_confirmed_stopped, is_undoing, loss_text, too_many_nodes_silent,
+    uncopied_data,
 };
 
+/// Changes the owner of a grain. After a migration, its companions get theirs in the same step.
 pub(super) fn assign(
+    change: &mut StateChange<'_>,
+    id: GrainId,
+    epoch: Epoch,
+    to: NodeId,
+    base: Option<&Snapshot>,
+    cause: &AssignCause,
+) -> Result<Outcome, Refusal> {
+    let mut others = Vec::new();
+    for other in change.cluster.companions(change.grain_in_epoch(id, epoch)?) {
+        match (&other.stage, cause) {
+            _ if other.id == id => (),
+            (Stage::Released { to, last, .. }, AssignCause::Migrate { .. })
+                if change.cluster.is_online(*to) =>
+            {
+                others.push((other.id, other.epoch, *to, last.clone()));
+            }
+            _ => return Err(Refusal::out_of_date("its group is not ready for another owner")),
+        }
+    }
+    let outcome = assign_one(change, id, epoch, to, base, cause)?;
+    for (id, epoch, to, last) in others {
+        assign_one(change, id, epoch, to, Some(&last), cause)?;
+    }
+    Ok(outcome)
+}
+
+fn assign_one(
     change: &mut StateChange<'_>,
     id: GrainId,
     epoch: Epoch,
@@ -236,7 +265,7 @@ fn check_failover(
         return Err(Refusal::out_of_date("the owner may still run the grain"));
     }
     // An epoch that never began needs no confirmation.
-    if !grain.armed
+    if !cluster.is_armed(grain)
         && !is_rejected
         && !is_owner_confirmed_stopped(cluster, grain)
         && !mutant::is(Mutant::TakesUnarmed)
@@ -300,19 +329,6 @@ fn emit_assignment_event(
         }
     }
     Ok(Outcome::Done)
-}
-
-fn loss_text(loss: Option<&Loss>) -> String {
-    match loss {
-        None => "nothing is lost".to_owned(),
-        Some(loss) if loss.keeps_acknowledged => Loss::NONE_ACKNOWLEDGED.to_owned(),
-        Some(loss) => {
-            let window = scrap_schema::unit::Span::from_ms(loss.window_ms).rounded_up();
-            let less = loss.describe_loss_at_last_renewal();
-            let less = less.map(|less| format!("; {less}")).unwrap_or_default();
-            format!("at most {window} of writes are lost (after {}{less})", loss.from)
-        }
-    }
 }
 
 pub(super) fn pin_copy_base(

@@ -113,7 +113,7 @@ fn advance_epochs(
     let Some(owner) = grain.owner else { return Ok(()) };
     grain.armed = false;
     grain.epoch_rejection = EpochRejection::No;
-    grain.stage = Stage::Stable;
+    (grain.stage, grain.moves_with) = (Stage::Stable, None);
     grain.clear_run_state();
     grain.health_error = None;
     // The epoch continues the data of its owner. A later failover names another base.

@@ -109,6 +109,7 @@ pub(super) fn check_supported(
     };
     let reason = match &spec.template {
         Template::Process => "a program of the template `process` shares the network of its node",
+        Template::Volume => "a volume sends no answers that could wait for a copy",
         Template::Named(template) if is_for_jails(template) => "FreeBSD cannot do this for a jail",
         Template::Named(_) | Template::Oci => return Ok(()),
     };

@@ -164,9 +164,12 @@ impl OutageTracker {
             Some(StopReason::Unhealthy) => OutageCause::HealthCheck,
             Some(StopReason::Moves) => OutageCause::Move,
             Some(StopReason::NoHead) => OutageCause::DataMissing,
-            Some(StopReason::Restarts | StopReason::Unwanted | StopReason::OldEpoch) => {
-                OutageCause::Restart
-            }
+            Some(
+                StopReason::Restarts
+                | StopReason::Unwanted
+                | StopReason::OldEpoch
+                | StopReason::NoVolume,
+            ) => OutageCause::Restart,
             Some(StopReason::NotOwner | StopReason::Removed) => OutageCause::Unknown,
         };
         if let Some(watch) = self.grains.get_mut(&grain) {

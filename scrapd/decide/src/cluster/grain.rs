@@ -122,6 +122,12 @@ pub struct Grain {
     pub needs_restart: bool,
     /// The operation that works on the grain. There is at most one.
     pub operation: Option<OperationId>,
+    /// While it migrates as a member of a group: the member whose commands move all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moves_with: Option<GrainId>,
+    /// Volumes that were removed from the spec since the last verified stop. A running instance still has them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_volumes: BTreeSet<Name>,
     /// The operation whose migration was rolled back because the grain did not answer on the target.
     #[serde(default)]
     #[serde(rename = "came_back")]
@@ -291,8 +297,8 @@ impl Grain {
     /// Returns the name for error messages. It mentions the trash, because grains in the trash are hidden by default.
     pub(crate) fn display_name(&self) -> String {
         match self.trashed_until {
-            Some(_) => format!("grain {}, which is in the trash", self.name),
-            None => format!("grain {}", self.name),
+            Some(_) => format!("{}, which is in the trash", self.title()),
+            None => self.title(),
         }
     }
 
@@ -357,6 +363,7 @@ impl Grain {
     /// Clears the state of the last run. The next run starts with the spec of that time.
     pub(crate) fn clear_run_state(&mut self) {
         (self.started, self.needs_restart) = (None, false);
+        self.former_volumes.clear();
     }
 
     /// Marks copies as behind, because they may lack any time of writes. The leader removes the mark when a copy is in

@@ -2,7 +2,7 @@
 
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, Name, NodeId, OperationId};
-use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeRole};
+use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeOffer, NodeRole};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,12 @@ pub struct Node {
     pub addresses: Addresses,
     /// Hardware and software of the machine.
     pub facts: NodeFacts,
+    /// Its devices and directories.
+    #[serde(default, skip_serializing_if = "is_empty")]
+    pub offer: NodeOffer,
+    /// When they have last changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offer_changed: Option<Timestamp>,
     /// The last registered start of its daemon; `None` before the first one.
     pub boot: Option<BootId>,
     /// Hash of the token with which the node's guard proves that nothing of this start runs any more.
@@ -71,6 +77,10 @@ pub struct Node {
     /// cluster.
     #[serde(default, skip_serializing_if = "is_first")]
     pub generation: u64,
+}
+
+fn is_empty(offer: &NodeOffer) -> bool {
+    *offer == NodeOffer::default()
 }
 
 impl Node {

@@ -29,19 +29,35 @@ pub(crate) fn choose(
     owner: NodeId,
     loads: &Loads,
 ) -> Result<PromotableCopy, BlockedReason> {
+    choose_on(view, grain, owner, requested_node(view, grain), loads)
+}
+
+/// Returns the node that an operator has requested for the failover.
+pub(super) fn requested_node(view: PlannerInput<'_>, grain: &Grain) -> Option<NodeId> {
+    requested_failover(view, grain).and_then(|(_, to, _)| to)
+}
+
+/// Does the same as [`choose`] with the copy on one node. `None`: on any node.
+pub(super) fn choose_on(
+    view: PlannerInput<'_>,
+    grain: &Grain,
+    owner: NodeId,
+    to: Option<NodeId>,
+    loads: &Loads,
+) -> Result<PromotableCopy, BlockedReason> {
     let written = failover_preconditions(view, grain, owner)?;
     // An operator gets one answer, so all copies have to be reported before a request is refused.
     let request = requested_failover(view, grain);
     let is_too_early = request.is_some() && !all_copies_reported(view, grain);
     let awaits_first_copy = || request.is_some_and(|(_, to, _)| awaits_node(view, grain, to));
-    let mut best = match freshest_copy(view, grain, owner, written, loads) {
+    let mut best = match freshest_copy(view, grain, (owner, to), written, loads) {
         Ok(best) => best,
         Err(_) if is_too_early || awaits_first_copy() => {
             return Err(BlockedReason::CopyReportsPending);
         }
         Err(reason) => return Err(reason),
     };
-    if let Some(node) = pending_newer_copy(view, grain, &best.head, loads) {
+    if let Some(node) = pending_newer_copy(view, grain, to, &best.head, loads) {
         return Err(BlockedReason::CopyUnsettled { node: view.cluster.node_name(node) });
     }
     let accepted = request.and_then(|(_, _, accepted)| accepted);
@@ -70,25 +86,25 @@ pub(crate) fn choose(
 }
 
 /// Returns the copy that would be promoted if the loss were not limited.
-pub(crate) fn within_any_limit(
+pub(super) fn within_any_limit(
     view: PlannerInput<'_>,
     grain: &Grain,
     owner: NodeId,
+    to: Option<NodeId>,
     loads: &Loads,
 ) -> Result<PromotableCopy, BlockedReason> {
-    freshest_copy(view, grain, owner, failover_preconditions(view, grain, owner)?, loads)
+    freshest_copy(view, grain, (owner, to), failover_preconditions(view, grain, owner)?, loads)
 }
 
 /// Returns the freshest copy on a node that can take the grain, whatever the loss is.
 fn freshest_copy(
     view: PlannerInput<'_>,
     grain: &Grain,
-    owner: NodeId,
+    (owner, to): (NodeId, Option<NodeId>),
     written: LastWrite,
     loads: &Loads,
 ) -> Result<PromotableCopy, BlockedReason> {
     let copies = copies(view, grain, written);
-    let to = requested_failover(view, grain).and_then(|(_, to, _)| to);
     let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let holders = copies.iter().map(|copy| copy.node);
     let ranking = loads.rank_among(view.cluster, wanted, holders);
@@ -143,6 +159,7 @@ fn takes_stopped_grain(view: PlannerInput<'_>, grain: &Grain, node: NodeId, load
 fn pending_newer_copy(
     view: PlannerInput<'_>,
     grain: &Grain,
+    to: Option<NodeId>,
     than: &Snapshot,
     loads: &Loads,
 ) -> Option<NodeId> {
@@ -153,7 +170,6 @@ fn pending_newer_copy(
     if waited.ms() >= countdown.saturating_add(NEWER_COPY_GRACE.ms()) {
         return None;
     }
-    let to = requested_failover(view, grain).and_then(|(_, to, _)| to);
     let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
     let fit =
         loads.rank_among(view.cluster, wanted, possible_copy_nodes(view, grain).into_iter()).fit;

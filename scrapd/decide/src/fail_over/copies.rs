@@ -42,7 +42,7 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
     let silent = match node.liveness {
         // Everything that runs under the lease has been killed by then.
         Liveness::Suspect { last_contact, .. } | Liveness::Fenced { last_contact }
-            if grain.armed =>
+            if view.cluster.is_armed(grain) =>
         {
             last_contact + timing.lease + timing.kill
         }
@@ -157,7 +157,7 @@ pub(crate) fn lag(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> Option
 fn in_step(view: PlannerInput<'_>, grain: &Grain, node: NodeId, head: &Snapshot) -> bool {
     let is_copy = grain.standbys.contains(&node) && !grain.pinned_copy_bases.contains_key(&node);
     let is_recorded = view.cluster.all_run(DaemonVersion::V0_1_1);
-    grain.armed && has_begun(grain, head) && is_copy && is_recorded
+    view.cluster.is_armed(grain) && has_begun(grain, head) && is_copy && is_recorded
 }
 
 /// Returns whether a snapshot belongs to the present epoch, or is the one from which it started. An epoch without a

@@ -10,7 +10,7 @@ use crate::cluster::{EpochRejection, Grain, Node};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::mutant::{self, Mutant};
 use crate::observed::TimerKey;
-use crate::rules::{is_owner_confirmed_stopped, too_many_nodes_silent};
+use crate::rules::{is_owner_confirmed_stopped, requested_failover_of, too_many_nodes_silent};
 
 /// How long the cluster waits for an owner that is not back after all nodes were off.
 const COLD_START_GRACE: Span = Span::from_secs(180);
@@ -48,7 +48,7 @@ pub(super) fn failover_preconditions(
         return Err(BlockedReason::OwnerSilent { owner: name });
     }
     let takes = mutant::is(Mutant::TakesUnarmed);
-    if !grain.armed && !is_owner_confirmed_stopped(view.cluster, grain) && !takes {
+    if !view.cluster.is_armed(grain) && !is_owner_confirmed_stopped(view.cluster, grain) && !takes {
         return Err(BlockedReason::NeedsOperatorConfirmation { owner: name });
     }
     let written = by_policy(view, grain, name.clone(), last_possible_write(view, grain, node))?;
@@ -69,7 +69,7 @@ pub(super) fn requested_failover<'a>(
     view: PlannerInput<'a>,
     grain: &Grain,
 ) -> Option<(&'a Operation, Option<NodeId>, Option<Span>)> {
-    let operation = view.cluster.operation_of(grain)?;
+    let operation = requested_failover_of(view.cluster, grain)?;
     let Work::Failover { to, accept_loss, .. } = &operation.work else { return None };
     Some((operation, *to, *accept_loss))
 }

@@ -179,7 +179,7 @@ impl Replay<'_> {
         let measured = |node| self.input.observed.report(node, id)?.migration.start;
         let start = before.owner.and_then(measured).max(measured(to));
         let answers = self.now.boot + PROMOTION + start.unwrap_or(Span::ZERO);
-        self.starting.insert(id, answers);
+        self.starting.extend((!before.is_volume()).then_some((id, answers)));
         if !self.pending.remove(&id) {
             return;
         }
@@ -239,7 +239,9 @@ impl Replay<'_> {
             }
             Liveness::Suspect { .. } => Some(NEXT_ROUND),
             Liveness::Joining => None,
-            Liveness::Fenced { .. } | Liveness::ShutDown { .. } => match reason {
+            Liveness::Fenced { .. } | Liveness::ShutDown { .. } => match reason
+                .map(BlockedReason::cause)
+            {
                 // The commands of this round have changed the grain or its owner.
                 None | Some(BlockedReason::OwnerSilent { .. }) => Some(NEXT_ROUND),
                 Some(BlockedReason::NeedsOperatorConfirmation { .. }) if owner.off.is_some() => {

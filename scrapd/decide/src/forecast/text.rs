@@ -64,7 +64,7 @@ impl GrainForecast {
     /// Returns why the policy is broken, unless the cause has a finding of its own: too few voters, missing copies, and
     /// a disarmed cluster.
     fn unreported_risk(&self) -> Option<&'static str> {
-        match &self.blocked {
+        match self.blocked.as_ref().map(BlockedReason::cause) {
             _ if !self.breaks_policy => None,
             None => self.start.as_ref().map(|_| "the loss can exceed `maxDataLoss`"),
             Some(BlockedReason::LossTooLarge { .. }) => Some("the loss can exceed `maxDataLoss`"),

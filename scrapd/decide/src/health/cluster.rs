@@ -54,6 +54,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
         .map(|grain| (grain, grain_state(input, grain)))
         .collect();
     let mut reasons = reasons(input, &grains);
+    reasons.iter_mut().for_each(|it| it.message = input.cluster.with_nouns(&it.message));
     // The sort is stable, so reasons of the same severity keep their order.
     reasons.sort_by_key(|reason| std::cmp::Reverse(reason.severity));
     let health = match reasons.first().map(|reason| reason.severity) {
@@ -81,7 +82,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
         nodes_online: known.then_some(online),
         grains_running: known.then_some(running),
         grains_wanted: grains.iter().filter(|(grain, _)| grain.is_wanted()).count(),
-        grains: grains.len(),
+        grains: grains.iter().filter(|(grain, _)| !grain.is_volume()).count(),
         worst_lag: worst_lag(input, &grains),
     }
 }
@@ -168,6 +169,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
     for (grain, _) in grains {
         reasons.extend(quota_warning(input, grain));
+        reasons.extend(super::shared::missing_device(input, grain));
         reasons.extend(super::budget::budget_warning(input, grain));
         let code = FindingCode::GrainAboveMemoryLimit;
         reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
@@ -311,7 +313,9 @@ fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
         return None;
     };
     let values = Values { bytes: Some(used), ..Values::default() };
-    Some(Finding { values, ..about_grain(FindingCode::GrainDiskFull, grain, text) })
+    let finding = about_grain(FindingCode::GrainDiskFull, grain, text);
+    let hint = grain.is_volume().then(|| format!("raise its `size`: scrapctl edit volume {name}"));
+    Some(Finding { values, hint: hint.or(finding.hint), ..finding })
 }
 
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.

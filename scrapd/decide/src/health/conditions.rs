@@ -15,7 +15,7 @@ use crate::cluster::{Grain, Liveness, Stage};
 use crate::freshness::needed_loss_limit;
 use crate::leader_plan::BlockedReason;
 use crate::place::{needed_node, runs_elsewhere, stores_only};
-use crate::rules::{data_left_behind, missing_label};
+use crate::rules::{data_left_behind, failover_obstacle, missing_label};
 
 type ConditionResult = (Option<bool>, Reason, String);
 
@@ -36,7 +36,7 @@ pub fn conditions(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Ve
         since: since(input, grain, &reason),
         hint: reason.hint(grain.name.as_str()),
         reason,
-        message,
+        message: input.cluster.with_nouns(&message),
     };
     all.into_iter().map(condition).collect()
 }
@@ -97,6 +97,14 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
         }
         GrainState::Unhealthy => (Some(false), Reason::Unhealthy, unhealthy_reason(input, grain)),
         GrainState::Stopping => (Some(false), Reason::Stopping, format!("{owner} is stopping it")),
+        GrainState::Stopped if grain.is_volume() => {
+            match grain.owner.is_some_and(|it| input.is_online(it)) {
+                true => {
+                    (Some(grain.has_dataset), Reason::Assigned, format!("its files are on {owner}"))
+                }
+                false => (None, Reason::OwnerLost, offline_owner(input, grain)),
+            }
+        }
         GrainState::Stopped if grain.is_wanted() => {
             (Some(false), Reason::Suspended, BlockedReason::PowerFailure.to_string())
         }
@@ -418,13 +426,15 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
         true => "no acknowledged write would be lost".to_owned(),
         false => format!("at most the last {} of writes would be lost", lag.rounded_up()),
     };
+    let message = message + &super::shared::losses_of_volumes(input, grain);
     if grain.sync.copy.is_some() && !is_sync {
         let message = format!(
             "{message}; a failover needs an operator, because its synchronous copy cannot take it over"
         );
         return (Some(true), Reason::NeedsAPerson, message);
     }
-    if let Some(missing) = missing_label(input.cluster, grain) {
+    let obstacle = || failover_obstacle(input.cluster, grain);
+    if let Some(missing) = missing_label(input.cluster, grain).or_else(obstacle) {
         let message = format!("{message}; it cannot fail over, because {missing}");
         return (Some(true), Reason::NeedsAPerson, message);
     }

@@ -77,25 +77,32 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let stranded = stranded.into_iter().filter_map(|(needed, grains)| {
         let what =
             format!("no failover, because the other nodes can only store copies: add {needed}");
-        notice(FindingCode::NoOtherNodeCanRun, grains, &what)
+        notice(FindingCode::NoOtherNodeCanRun, "grain", grains, &what)
     });
     notices
         .into_iter()
-        .filter_map(|(code, grains, what)| notice(code, grains, what))
+        .flat_map(|(code, all, what)| {
+            let is_volume = |name: &String| {
+                name.parse().is_ok_and(|it| input.cluster.volume_named(&it).is_some())
+            };
+            let (volumes, grains) = all.into_iter().partition(is_volume);
+            [notice(code.clone(), "grain", grains, what), notice(code, "volume", volumes, what)]
+        })
+        .flatten()
         .chain(stranded)
         .collect()
 }
 
-fn notice(code: FindingCode, mut grains: Vec<String>, what: &str) -> Option<Finding> {
+fn notice(code: FindingCode, noun: &str, mut grains: Vec<String>, what: &str) -> Option<Finding> {
     grains.sort();
-    let noun = match grains.len() {
+    let plural = match grains.len() {
         0 => return None,
-        1 => "grain",
-        _ => "grains",
+        1 => "",
+        _ => "s",
     };
     Some(Finding::new(
         code,
         subjects("grains", &grains),
-        format!("{noun} {}: {what}", names(&grains)),
+        format!("{noun}{plural} {}: {what}", names(&grains)),
     ))
 }

@@ -7,6 +7,7 @@ use scrap_schema::node::RunReport;
 use super::input::ViewInput;
 use crate::cluster::{EpochRejection, Grain, Stage};
 use crate::leader_plan::BlockedReason;
+use crate::rules::start_obstacle;
 
 /// Returns the state of a grain.
 #[must_use]
@@ -16,7 +17,7 @@ pub fn grain_state(input: &ViewInput<'_>, grain: &Grain) -> GrainState {
     }
     let Some(owner) = grain.owner else { return GrainState::Pending };
     let wanted = grain.should_run();
-    if !input.is_online(owner) && (wanted || grain.started.is_some()) {
+    if !input.is_online(owner) && (input.cluster.is_needed(grain) || grain.started.is_some()) {
         return GrainState::Lost;
     }
     match grain.stage {
@@ -88,7 +89,7 @@ pub fn has_program_failed(input: &ViewInput<'_>, grain: &Grain) -> bool {
 pub fn blocked_failover(input: &ViewInput<'_>, grain: &Grain) -> Option<&'static str> {
     let is_down = grain.owner.is_some_and(|owner| !input.is_online(owner))
         || grain.epoch_rejection == EpochRejection::Confirmed;
-    Some(match input.blocked_run(grain).filter(|_| is_down)?.reason {
+    Some(match input.blocked_run(grain).filter(|_| is_down)?.reason.cause() {
         BlockedReason::LossTooLarge { .. } => "loss-too-large",
         BlockedReason::NoCopy { .. } => "no-copy",
         BlockedReason::NoPlace { .. } => "no-node",
@@ -112,6 +113,7 @@ fn answering_state(input: &ViewInput<'_>, grain: &Grain, owner: NodeId) -> Grain
     match input.run_report(grain) {
         Some(run) if is_unhealthy(grain, run) => GrainState::Unhealthy,
         Some(_) => GrainState::Running,
+        None if start_obstacle(input.cluster, grain).is_some() => GrainState::Starting,
         // The owner's report is complete, and does not contain processes of this grain.
         None if input.has_full_report(owner) && !input.is_older_than_start(grain) => {
             GrainState::Unhealthy

@@ -54,7 +54,9 @@ pub fn by_subject(waiting: &[Blocked]) -> Vec<&Blocked> {
 /// Returns whether the work stays blocked until something changes from outside. Otherwise it is in progress.
 pub(super) fn is_stuck(reason: &BlockedReason) -> bool {
     match reason {
-        BlockedReason::TooManyNodesSilent { .. }
+        BlockedReason::Member { reason, .. } => is_stuck(reason),
+        BlockedReason::Lacks { .. }
+        | BlockedReason::TooManyNodesSilent { .. }
         | BlockedReason::NoPlace { .. }
         | BlockedReason::NoPlaceFor { .. }
         | BlockedReason::MigrationRolledBack { .. }

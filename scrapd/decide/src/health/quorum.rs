@@ -57,12 +57,15 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         zones::notices(input),
         maintenance::notices(input),
         copies::notices(input),
+        super::shared::notices(input),
         child_datasets::notices(input),
         super::notifiers::notices(input),
         super::routes::notices(input),
     ];
     let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
-    no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten()).collect()
+    let all =
+        no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten());
+    all.map(|it| Finding { message: input.cluster.with_nouns(&it.message), ..it }).collect()
 }
 
 /// Describes a cluster with too few voters for the automatic failover that the policies of its grains require.

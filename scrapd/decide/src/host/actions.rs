@@ -225,6 +225,8 @@ pub enum StopReason {
     OldEpoch,
     /// The dataset is not here: an operator has renamed or destroyed it.
     NoHead,
+    /// One of its volumes is not here, moves or is restored.
+    NoVolume,
     /// The lease is running out.
     LeaseEnds,
     /// The grain migrates.
@@ -244,6 +246,7 @@ impl fmt::Display for StopReason {
             Self::NotOwner => "it has another owner",
             Self::OldEpoch => "it belongs to an older epoch",
             Self::NoHead => "its dataset is missing",
+            Self::NoVolume => "a volume is not available",
             Self::LeaseEnds => "the lease is about to expire",
             Self::Moves => "it moves to another node",
             Self::Restarts => "it restarts",

@@ -3,7 +3,7 @@
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::unit::{Bytes, Span};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Grain};
 
 /// An object for which the leader cannot make a decision yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,7 +21,9 @@ impl Blocked {
         match self.subject {
             Subject::Cluster => "the cluster".to_owned(),
             Subject::Node(node) => format!("node {}", cluster.node_name(node)),
-            Subject::Grain(grain) => format!("grain {}", cluster.grain_name(grain)),
+            Subject::Grain(grain) => {
+                cluster.with_nouns(&format!("grain {}", cluster.grain_name(grain)))
+            }
             Subject::Operation(id) => match cluster.operations.get(&id) {
                 Some(it) => format!("operation {id} ({} {})", it.work.word(), it.target),
                 None => format!("operation {id}"),
@@ -138,9 +140,27 @@ pub enum BlockedReason {
     Unhealthy { owner: String, why: String },
     /// There are fewer copies than the policy requires.
     TooFewCopies { have: usize, want: usize, refusals: String },
+    /// The owner cannot start the grain before it has a volume, a device or a directory.
+    Lacks { what: String },
+    /// Another member of the group is blocked.
+    Member { id: GrainId, title: String, reason: Box<BlockedReason> },
 }
 
 impl BlockedReason {
+    /// Returns this reason of `member` as one of `grain`, which waits with it.
+    pub(crate) fn of_member(self, member: &Grain, grain: &Grain) -> Self {
+        match member.id == grain.id {
+            true => self,
+            false => Self::Member { id: member.id, title: member.title(), reason: Box::new(self) },
+        }
+    }
+
+    /// Returns the reason itself, also if it is that of another member.
+    #[must_use]
+    pub fn cause(&self) -> &Self {
+        if let Self::Member { reason, .. } = self { reason } else { self }
+    }
+
     /// Returns an identifier of the reason that does not change with its numbers. It is stored with a stalled
     /// operation and sent to clients, so it never changes.
     #[must_use]
@@ -189,6 +209,8 @@ impl BlockedReason {
             Self::StartOrder => "start-order",
             Self::Unhealthy { .. } => "unwell",
             Self::TooFewCopies { .. } => "too-few-copies",
+            Self::Lacks { .. } => "lacks",
+            Self::Member { reason, .. } => reason.kind(),
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Remedies for the operator, as commands for `scrapctl`.
 
-use scrap_schema::id::NodeId;
+use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Work;
 use scrap_schema::unit::Span;
 
 use super::blocked::{Blocked, BlockedReason, Subject};
 use crate::cluster::{Cluster, Grain};
 use crate::place::platform_hint;
-use crate::rules::{failover_of, missing_label_hint, no_place_hint, uncopied_data_hint};
+use crate::rules::{
+    failover_of, missing_label_hint, no_place_hint, offer_hint, uncopied_data_hint,
+};
 
 /// Margins for a loss that grows until the operator has typed the command: for losses below one hour, and for longer
 /// ones.
@@ -38,6 +40,18 @@ fn lose_nothing(cluster: &Cluster, grain: &Grain) -> String {
 /// Returns how to find a node for a grain that no node can take.
 pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
+}
+
+/// Returns the remedy for another member of a group. A volume holds back only the grains that mount it.
+fn member_hint(cluster: &Cluster, id: GrainId, reason: &BlockedReason) -> Option<String> {
+    let hint = Blocked { subject: Subject::Grain(id), reason: reason.clone() }.hint(cluster)?;
+    if !matches!(reason, BlockedReason::NoCopy { .. } | BlockedReason::NoPlace { .. }) {
+        return Some(hint);
+    }
+    let member = cluster.grains.get(&id)?;
+    let users = cluster.users_of(member).chain([member]).filter(|it| it.is_wanted());
+    let users: Vec<&str> = users.map(|it| it.name.as_str()).collect();
+    Some(format!("{hint}; to let the others go without it: scrapctl stop {}", users.join(" ")))
 }
 
 impl Blocked {
@@ -163,6 +177,8 @@ impl Blocked {
             BlockedReason::LeavesData { grain, .. } => Some(uncopied_data_hint(&format!(
                 "scrapctl migrate {grain} --leave-child-datasets"
             ))),
+            BlockedReason::Lacks { .. } => offer_hint(cluster, self.grain(cluster)?),
+            BlockedReason::Member { id, reason, .. } => member_hint(cluster, *id, reason),
             BlockedReason::PowerFailure => Some(report_mains("NODE")),
             BlockedReason::OwnerWithoutPower { owner, .. } => Some(bring_back(cluster, owner)),
             BlockedReason::Countdown { .. }

@@ -48,6 +48,8 @@ impl fmt::Display for BlockedReason {
             }
             Self::PowerFailure => f.write_str("it is suspended because of a power failure"),
             Self::OwnerWithoutPower { owner, left } => without_power(f, owner, *left),
+            Self::Lacks { what } => write!(f, "it cannot start yet, because {what}"),
+            Self::Member { title, reason, .. } => write!(f, "it waits with {title}: {reason}"),
             Self::StartOrder => f.write_str("grains with a higher `stop.order` start first"),
             Self::TooFewCopies { .. }
             | Self::FailoverDelay { .. }

@@ -65,6 +65,9 @@ pub(super) fn lacks_platform(
     template: Option<&TemplateState>,
     facts: &NodeFacts,
 ) -> Option<Unfit> {
+    if spec.is_volume() {
+        return None;
+    }
     let Some((os, arch)) = platform(spec, template) else {
         // A grain whose template does not exist runs nowhere.
         let fits = facts.runtimes.contains(&RuntimeKind::Process) && !spec.template.is_isolated();

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::cluster::{Cluster, Grain, Node};
 use crate::observed::{NodeReport, Observed};
-use crate::rules::restore_node;
 
 /// A node with the data that the placements of a round need repeatedly.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +30,13 @@ impl NodeCandidate<'_> {
     }
 }
 
+/// Returns the size of the files of a grain, as its owner reports it.
+pub(super) fn reported_size(candidates: &[NodeCandidate<'_>], grain: &Grain) -> Bytes {
+    let owner = candidates.iter().find(|it| Some(it.node.id) == grain.owner);
+    let data = owner.and_then(|it| it.report?.grains.get(&grain.id)?.data.as_ref());
+    data.map_or(Bytes(0), |data| data.live())
+}
+
 pub(super) fn candidates<'a>(
     cluster: &'a Cluster,
     observed: &'a Observed,
@@ -45,13 +51,14 @@ pub(super) fn candidates<'a>(
 }
 
 /// The nodes with their loads. Each placement of a round updates the loads for the following ones.
+#[derive(Clone)]
 pub(crate) struct Loads<'a> {
     /// Ordered by node id.
-    candidates: Vec<NodeCandidate<'a>>,
+    pub(super) candidates: Vec<NodeCandidate<'a>>,
     /// Grains with anti-affinity.
     selective_grains: Vec<GrainId>,
     /// The nodes on which this round has placed grains.
-    placed: BTreeMap<GrainId, NodeId>,
+    pub(super) placed: BTreeMap<GrainId, NodeId>,
 }
 
 impl<'a> Loads<'a> {
@@ -93,7 +100,11 @@ impl<'a> Loads<'a> {
         let conflicts =
             anti_affinity_conflicts(cluster, wanted, &self.selective_grains, &self.placed);
         let mut silent = |_: &mut Vec<ScorePart>, _: i64, _: &dyn Fn() -> String| ();
-        rank_with(PlacementContext::of(cluster, wanted, &conflicts), candidates, &mut silent)
+        rank_with(
+            PlacementContext::of(cluster, wanted, &conflicts, &self.candidates),
+            candidates,
+            &mut silent,
+        )
     }
 
     fn position(&self, node: NodeId) -> Option<usize> {
@@ -108,15 +119,19 @@ impl<'a> Loads<'a> {
     /// Chooses the node for a grain that has none yet, and counts the grain there. Returns the refusals if no node can
     /// take it.
     pub(crate) fn place_new(&mut self, cluster: &Cluster, grain: &Grain) -> Result<NodeId, String> {
-        let mut ranking = self.rank(cluster, PlacementRequest::of(grain, PlacementPurpose::Run));
-        let only = restore_node(cluster, grain);
-        if let Some(only) = only {
+        let group = cluster.group_of(grain);
+        let new: Vec<&Grain> =
+            group.iter().copied().filter(|it| self.node_of(it).is_none()).collect();
+        let only = self.required_node(cluster, grain, &group);
+        // Other new members must not keep a grain from a node that is certain.
+        let mut ranking = self.rank_group(cluster, grain, if only.is_some() { &[] } else { &new });
+        if let Some((only, _)) = only {
             ranking.fit.retain(|candidate| candidate.node == only);
             ranking.unfit.retain(|node, _| *node == only);
         }
         let Some(to) = ranking.best() else {
             let mut refusals = ranking.refusals(cluster);
-            refusals.extend(only.map(|_| ", and no other node can read its backup"));
+            refusals.extend(only.map(|(_, why)| why));
             return Err(refusals);
         };
         self.will_run(to, grain);

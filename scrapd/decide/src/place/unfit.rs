@@ -35,6 +35,8 @@ pub enum Unfit {
     NoSecondNetwork { name: Name },
     /// The node can use the first network of the grain only as a second one.
     OnlySecondNetwork { name: Name },
+    /// The node lacks a device, a directory, or the ability to map the owners in a volume.
+    Offer { why: String },
     /// The node lacks a required label.
     Label { key: String, wanted: String },
     /// The node has a grain from which this one must stay apart.
@@ -52,6 +54,8 @@ pub enum Unfit {
     Storage { state: PoolState, what: Option<String> },
     /// The storage is full.
     Full { percent: u64 },
+    /// The node cannot take another member of the group.
+    Member { title: String, why: Box<Unfit> },
 }
 
 impl fmt::Display for Unfit {
@@ -67,7 +71,8 @@ impl fmt::Display for Unfit {
                 write!(f, "is {has}, but the template is for {needs}")
             }
             Self::AppArch { has, why } => write!(f, "is {has}, but {why}"),
-            Self::Runtime { why } => f.write_str(why),
+            Self::Runtime { why } | Self::Offer { why } => f.write_str(why),
+            Self::Member { title, why } => write!(f, "{why} (for {title})"),
             Self::Network => f.write_str("has no network for grains"),
             Self::NoSecondNetwork { name } => write!(f, "has no interface for network {name}"),
             Self::OnlySecondNetwork { name } => {

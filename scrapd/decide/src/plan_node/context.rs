@@ -3,7 +3,7 @@
 use scrap_schema::id::NodeId;
 use scrap_schema::operation::Operation;
 use scrap_schema::snapshot::{Purpose, Snapshot};
-use scrap_schema::time::Now;
+use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain};
@@ -49,9 +49,19 @@ impl GrainContext<'_> {
         Some(self.cluster.index)
     }
 
-    /// Returns whether a process of this grain may be alive here.
+    /// Returns whether a process of this grain may be alive here, or one of a grain that mounts this volume.
     pub(crate) fn is_alive(self) -> bool {
-        self.run.is_some_and(|run| run.alive)
+        self.writers().any(|grain| self.host.runs.get(&grain).is_some_and(|run| run.alive))
+    }
+
+    /// Returns whether no such process is alive. A start that is in progress may create one after the last scan.
+    pub(crate) fn is_at_rest(self) -> bool {
+        !self.is_alive() && !self.writers().any(|it| self.host.busy.contains(&ActionLock::Run(it)))
+    }
+
+    /// Returns when the last of these processes was verified to be stopped.
+    pub(crate) fn stopped(self) -> Option<BootTime> {
+        self.writers().filter_map(|grain| self.host.runs.get(&grain)?.stopped).max()
     }
 
     /// Returns whether a first attempt to start the grain is in progress, or among the `planned` actions. Work that can
@@ -112,7 +122,7 @@ impl GrainContext<'_> {
     /// Returns whether nothing of the grain runs here and no action changes it.
     pub(crate) fn is_idle(self) -> bool {
         let locks = [ActionLock::Dataset(self.grain.id), ActionLock::Run(self.grain.id)];
-        !self.is_alive() && locks.into_iter().all(|lock| self.is_free(lock))
+        self.is_at_rest() && locks.into_iter().all(|lock| self.is_free(lock))
     }
 }
 
@@ -125,7 +135,7 @@ pub(super) fn last_state<'a>(context: GrainContext<'a>, purpose: &Purpose) -> Op
         return None;
     }
     let dirty = data.dirty.filter(|dirty| dirty.bytes.0 == 0)?;
-    let stopped = context.run.and_then(|run| run.stopped);
+    let stopped = context.stopped();
     // A check that began before the stop does not show what was written until the stop.
     stopped.is_none_or(|stopped| dirty.probed >= stopped).then_some(newest)
 }

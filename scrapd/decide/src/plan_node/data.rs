@@ -8,7 +8,7 @@ use self::orphans::{clear_target_dataset, orphan_ending_at, recreate_copy_from_o
 use self::own_head::own_head;
 use super::context::GrainContext;
 use crate::cluster::{Cluster, EpochRejection};
-use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
+use crate::host::{DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::mutant::{self, Mutant};
 use crate::replicate::orphan_snapshot_name;
 use crate::rules::awaited_backup;
@@ -50,7 +50,7 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
 fn plan_owned_data(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     // An instance of an earlier epoch is stopped first.
-    let at_rest = !context.is_alive() && !context.host.busy.contains(&ActionLock::Run(grain));
+    let at_rest = context.is_at_rest();
     if data.epoch > epoch || !at_rest && data.epoch != epoch {
         return;
     }

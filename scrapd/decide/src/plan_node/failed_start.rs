@@ -17,7 +17,10 @@ const EXITS_MAX: u32 = 3;
 /// Returns why the grain does not run, or `None` while it may still start. This node continues to start it.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other operations only start the grain")]
 pub(super) fn reason(context: GrainContext<'_>, operation: &Operation) -> Option<String> {
-    if !ends_with_start(operation) || context.grain.stage != Stage::Stable {
+    if !ends_with_start(operation)
+        || context.grain.is_volume()
+        || context.grain.stage != Stage::Stable
+    {
         return None;
     }
     let why = failure(context)?;

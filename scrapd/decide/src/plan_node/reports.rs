@@ -60,8 +60,9 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
     }
     let locks = if on_data {
         [ActionLock::Snapshots(grain), ActionLock::Dataset(grain)]
-    } else if matches!(operation.work, Work::Clone { .. } | Work::Fork { .. })
-        && context.data.is_none()
+    } else if context.data.is_none()
+        && (matches!(operation.work, Work::Clone { .. } | Work::Fork { .. })
+            || context.grain.spec.adopt.is_some() && !context.grain.has_dataset)
     {
         // The new grain has no data yet, so it is removed with its operation.
         [ActionLock::Dataset(grain); 2]
@@ -91,7 +92,7 @@ fn stops_with_lease(context: GrainContext<'_>) -> bool {
 /// Reports that the grain has started or stopped.
 fn run_change(context: GrainContext<'_>) -> Option<Command> {
     let (grain, epoch, seen) = (context.grain.id, context.grain.epoch, context.seen());
-    let at_rest = !context.is_alive() && !context.host.busy.contains(&ActionLock::Run(grain));
+    let at_rest = context.is_at_rest();
     let stopped = Command::GrainStopped { grain, epoch, at: context.now.wall, seen };
     if matches!(context.grain.stage, Stage::Restarting { .. }) {
         return at_rest.then_some(stopped);
@@ -132,9 +133,7 @@ fn started_at(context: GrainContext<'_>, run: &RunFacts) -> Option<Timestamp> {
 
 fn release_report(context: GrainContext<'_>) -> Option<Command> {
     let Stage::Quiescing { operation, ordered, .. } = context.grain.stage else { return None };
-    // A start that is in progress may create processes after the last scan.
-    let at_rest =
-        !context.is_alive() && !context.host.busy.contains(&ActionLock::Run(context.grain.id));
+    let at_rest = context.is_at_rest();
     let at_rest = at_rest || mutant::is(Mutant::ReleasesRunning);
     if !at_rest || !context.holds_head() {
         return None;

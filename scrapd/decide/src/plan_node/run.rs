@@ -12,6 +12,7 @@ use crate::cluster::{EpochRejection, Stage};
 use crate::host::{ActionLock, HostAction, StopReason};
 use crate::mutant::{self, Mutant};
 use crate::place::other_system;
+use crate::rules::lacks_offer;
 
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     match (should_run(context), context.is_alive()) {
@@ -56,6 +57,7 @@ pub(super) fn postpone_stop_for_migration(
         || host.busy.contains(&ActionLock::Snapshots(id))
         || actions.iter().any(is_sent);
     let may_run = context.holds_head()
+        && context.cluster.volumes_of(&context.grain.spec).all(|it| context.of(it).holds_head())
         && !is_of_old_epoch(context)
         && (!context.grain.armed || host.lease.is_held(context.cluster.timing(), context.now.boot));
     if catches_up && may_run && !host.failed.contains_key(&stream) {
@@ -93,6 +95,9 @@ fn should_run(context: GrainContext<'_>) -> Result<(), StopReason> {
     }
     if !context.holds_head() && !mutant::is(Mutant::RunsWithoutHead) {
         return Err(if context.data.is_none() { StopReason::NoHead } else { StopReason::OldEpoch });
+    }
+    if !context.has_volumes() {
+        return Err(StopReason::NoVolume);
     }
     let timing = context.cluster.timing();
     if mutant::is(Mutant::StartsUnleased) {
@@ -132,6 +137,7 @@ fn stop(context: GrainContext<'_>, why: StopReason, actions: &mut Vec<HostAction
         | StopReason::NotOwner
         | StopReason::OldEpoch
         | StopReason::NoHead
+        | StopReason::NoVolume
         | StopReason::Removed
         | StopReason::Unhealthy => timeout,
     };
@@ -143,12 +149,14 @@ fn start(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     // The dataset must not change while a program starts. A late result of `SetLimits` would hide the limits that the
     // program starts with.
     let conflicting = [ActionLock::Dataset(grain), ActionLock::Limits(grain)];
-    if conflicting.iter().any(|lock| context.host.busy.contains(lock)) {
+    if conflicting.iter().any(|lock| context.host.busy.contains(lock)) || context.has_busy_volume()
+    {
         return;
     }
     // The runtime of this node must not execute the files of another operating system.
     let is_foreign = other_system(context.cluster, context.grain, context.me).is_some();
-    if is_foreign || in_restart_backoff(context) {
+    let lacks_offer = lacks_offer(context.cluster, context.grain, context.me).is_some();
+    if is_foreign || lacks_offer || in_restart_backoff(context) {
         return;
     }
     let timing = context.cluster.timing();

@@ -10,7 +10,7 @@ use super::holds::{
     MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, maintain_holds, prune, release,
 };
 use super::rounds;
-use crate::cluster::{Cluster, Stage};
+use crate::cluster::{Cluster, Grain, Stage};
 use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::replicate::{SendPlan, route};
 use crate::rules::template_source;
@@ -280,12 +280,18 @@ fn missing_snapshots(context: GrainContext<'_>, data: &DataFacts, node: NodeId) 
 /// Returns the target of a migration after its first stream is complete. From then on this copy determines the
 /// interval. The first stream may take hours, and during this time the other copies are updated as their policy
 /// requires.
-fn migration_target(context: GrainContext<'_>, data: &DataFacts) -> Option<NodeId> {
+fn migration_target(context: GrainContext<'_>) -> Option<NodeId> {
     let Stage::PreCopy { to, .. } = context.grain.stage else { return None };
-    let regular = data.snapshots.iter().filter(|snapshot| !snapshot.is_round()).count();
-    let has_begun = |lacks: usize| lacks < regular;
+    // The first stream of a volume can take much longer than those of its grains.
+    let has_begun = |member: &Grain| {
+        let data = context.host.data.get(&member.id).filter(|_| member.owner == Some(context.me));
+        data.is_none_or(|data| {
+            let regular = data.snapshots.iter().filter(|snapshot| !snapshot.is_round()).count();
+            missing_snapshots(context.of(member), data, to).is_some_and(|lacks| lacks < regular)
+        })
+    };
     let fails = context.host.failed.contains_key(&ActionLock::Copy(context.grain.id, to));
-    Some(to).filter(|to| !fails && missing_snapshots(context, data, *to).is_some_and(has_begun))
+    (!fails && context.cluster.companions(context.grain).into_iter().all(has_begun)).then_some(to)
 }
 
 /// Returns whether even the best copy lacks too many snapshots. Copies whose streams fail do not count. During a
@@ -327,7 +333,7 @@ fn check_for_writes(
     if newest.is_round() && rounds::is_regular_due(context, data) {
         return actions.push(HostAction::Snapshot { grain, name: name() });
     }
-    let next_home = migration_target(context, data);
+    let next_home = migration_target(context);
     let every = match next_home {
         Some(_) => EVERY_WHILE_MOVING,
         None => context.cluster.policy_of(context.grain).replicate.every,

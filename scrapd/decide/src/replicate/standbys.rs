@@ -12,8 +12,7 @@ use super::copy_bases::owner_has_data;
 use crate::cluster::{Grain, Liveness};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::place::{Loads, PlacementPurpose, PlacementRequest, Ranking, Unfit, can_run};
-use crate::rules::backup_nodes;
-use crate::rules::template_source;
+use crate::rules::{adopting_node, backup_nodes, template_source};
 use crate::zones::Spread;
 
 /// A copy on a node that has been offline for this long is replaced on another node.
@@ -33,7 +32,10 @@ pub(crate) fn choose_standbys(
     if grain.trashed_until.is_some() || !grain.has_dataset || grain.backups.is_test {
         return;
     }
+    let successor = loads.successor(view.cluster, grain, |node| counts_as_copy(view, node));
     let required: BTreeSet<NodeId> = backup_nodes(view.cluster, grain)
+        .chain(successor)
+        .chain(adopting_node(view.cluster, grain))
         .filter(|node| Some(*node) != grain.owner && counts_as_copy(view, *node))
         .collect();
     if !required.is_subset(&grain.standbys) {

@@ -4,6 +4,7 @@ use scrap_schema::backup::{Backup, Origin, Relation};
 use scrap_schema::command::{GrainDefinition, SeriesRecord};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::app::MountKind;
 use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec};
 
 use crate::cluster::{BackupSource, Cluster, Grain, Series, Stage, TargetState};
@@ -128,14 +129,27 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
 
 /// Returns the spec of a grain that cannot reach anything. A program without isolation is not started.
 #[must_use]
-pub fn isolated(spec: GrainSpec) -> GrainSpec {
+pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
+    let services = spec.app.iter_mut().flat_map(|app| app.services.values_mut());
+    for mount in services.flat_map(|it| &mut it.mounts).filter(|it| it.kind == MountKind::Shared) {
+        (mount.kind, mount.source) = (MountKind::Tmpfs, String::new());
+    }
     let running = spec.running && spec.template.is_isolated();
     GrainSpec {
         network: None,
         second_network: None,
         ingress: Vec::new(),
         proxy: None,
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        adopt: None,
         running,
         ..spec
     }
+}
+
+/// Returns the node that has the dataset which a volume has adopted.
+#[must_use]
+pub fn adopting_node(cluster: &Cluster, volume: &Grain) -> Option<NodeId> {
+    cluster.node_named(&volume.spec.adopt.as_ref()?.node).map(|node| node.id)
 }

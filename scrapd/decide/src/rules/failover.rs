@@ -2,7 +2,7 @@
 
 use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::operation::{Operation, Phase, Work};
+use scrap_schema::operation::{Loss, Operation, Phase, Work};
 use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Liveness};
@@ -35,20 +35,36 @@ pub fn too_many_nodes_silent(cluster: &Cluster) -> Option<(usize, usize)> {
 
 /// Returns the failover in progress that an operator has requested.
 pub(crate) fn failover_of<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a Work> {
-    let operation = cluster.operation_of(grain)?;
-    let is_one = matches!(operation.work, Work::Failover { .. }) && !operation.state.is_final();
-    is_one.then_some(&operation.work)
+    let operation = requested_failover_of(cluster, grain)?;
+    (!operation.state.is_final()).then_some(&operation.work)
 }
 
-/// Returns whether it is certain that a grain does not run on its owner any more. The owner has shut down cleanly, is
-/// confirmed off, or is fenced and the grain is armed. Or the operator has confirmed this for the requested failover.
+/// Returns the requested failover of a grain, or that of another member of its group on the same owner.
+pub(crate) fn requested_failover_of<'a>(
+    cluster: &'a Cluster,
+    grain: &Grain,
+) -> Option<&'a Operation> {
+    let of =
+        |it: &Grain| cluster.operation_of(it).filter(|it| matches!(it.work, Work::Failover { .. }));
+    let of_member = |other: &Grain| {
+        let operation =
+            of(other).filter(|it| other.owner == grain.owner && !has_changed_owner(it))?;
+        cluster.group_of(other).iter().any(|it| it.id == grain.id).then_some(operation)
+    };
+    of(grain).or_else(|| grain.shares().then(|| cluster.grains.values().find_map(of_member))?)
+}
+
+/// Returns whether it is certain that a grain does not run on its owner any more, or that nothing writes to a volume
+/// there. The owner has shut down cleanly, is confirmed off, or is fenced and the grain is armed. Or the operator has
+/// confirmed this for the requested failover.
 pub(crate) fn is_owner_confirmed_stopped(cluster: &Cluster, grain: &Grain) -> bool {
-    let owner = cluster.owner_of(grain);
-    if owner.is_some_and(|it| it.off.is_some() || grain.is_verified_stopped_on(&it.liveness)) {
+    let is_verified = |liveness: &Liveness| {
+        cluster.writers_of(grain).chain([grain]).all(|it| it.is_verified_stopped_on(liveness))
+    };
+    if cluster.owner_of(grain).is_some_and(|it| it.off.is_some() || is_verified(&it.liveness)) {
         return true;
     }
-    let running = cluster.operation_of(grain);
-    running.is_some_and(|operation| {
+    requested_failover_of(cluster, grain).is_some_and(|operation| {
         matches!(operation.work, Work::Failover { owner_is_off: true, .. })
             && !operation.state.is_final()
             && !(has_changed_owner(operation) && cluster.all_run(DaemonVersion::V0_1_1))
@@ -64,7 +80,10 @@ pub(crate) fn has_changed_owner(failover: &Operation) -> bool {
 pub(crate) fn may_run(cluster: &Cluster, grain: &Grain) -> bool {
     let owner = cluster.owner_of(grain);
     let surely_stopped = owner.is_none_or(|owner| owner.liveness.is_surely_stopped());
-    grain.started.is_some() && !surely_stopped
+    // The failover of a volume has to find every grain that may still write to it.
+    let may_write =
+        grain.spec.volume_names().next().is_some() && !is_owner_confirmed_stopped(cluster, grain);
+    grain.started.is_some() && (!surely_stopped || may_write)
 }
 
 /// Returns the mark for the report of the synchronous copy on `node`, if the owner has verifiably stopped the grain. A
@@ -79,4 +98,31 @@ pub fn sync_copy_after_stop(
     let is_stopped = grain.epoch_rejection == EpochRejection::Confirmed
         || owner.liveness.is_surely_stopped() && is_owner_confirmed_stopped(cluster, grain);
     is_stopped.then_some((grain.epoch, owner.registered))
+}
+
+/// Describes what a failover has lost.
+pub(crate) fn loss_text(loss: Option<&Loss>) -> String {
+    match loss {
+        None => "nothing is lost".to_owned(),
+        Some(loss) if loss.keeps_acknowledged => Loss::NONE_ACKNOWLEDGED.to_owned(),
+        Some(loss) => {
+            let window = Span::from_ms(loss.window_ms).rounded_up();
+            let less = loss.describe_loss_at_last_renewal();
+            let less = less.map(|less| format!("; {less}")).unwrap_or_default();
+            format!("at most {window} of writes are lost (after {}{less})", loss.from)
+        }
+    }
+}
+
+/// Returns a limit that is correct for the loss of each of two grains.
+pub(crate) fn common_limit(one: &Loss, other: &Loss) -> Loss {
+    Loss {
+        from: one.from.min(other.from),
+        until: one.until.max(other.until),
+        window_ms: one.window_ms.max(other.window_ms),
+        last_contact: one.last_contact.max(other.last_contact),
+        // This is a minimum, and there is none for both.
+        last_known_bytes: None,
+        keeps_acknowledged: one.keeps_acknowledged && other.keeps_acknowledged,
+    }
 }

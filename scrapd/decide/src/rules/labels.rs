@@ -14,16 +14,27 @@ pub(crate) fn missing_label(cluster: &Cluster, grain: &Grain) -> Option<String> 
 
 /// Returns how to add the label that [`missing_label`] finds.
 pub(crate) fn missing_label_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
-    let missing = missing_label(cluster, grain)?;
-    Some(format!("{missing}: add it to `labels` of a node with `scrapctl edit node NODE`"))
+    let hint = |it| format!("{it}: add it to `labels` of a node with `scrapctl edit node NODE`");
+    missing_label(cluster, grain).map(hint)
 }
 
 /// Returns how to find a node for a grain that no node can take.
 pub(crate) fn no_place_hint(cluster: &Cluster, grain: &Grain) -> String {
-    missing_label_hint(cluster, grain).unwrap_or_else(|| {
+    missing_label_hint(cluster, grain).or_else(|| shared_hint(cluster, grain)).unwrap_or_else(|| {
         format!(
             "`scrapctl place {} --explain` shows why each node is unsuitable; start, undrain or add a node, give it a missing label, free resources on it, or lower `spec.resources`",
             grain.name
         )
+    })
+}
+
+/// Returns how to find a node for a grain that needs a device or a directory, or is new and bound to its volumes.
+pub(crate) fn shared_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
+    super::offer_hint(cluster, grain).or_else(|| {
+        let mut volumes = cluster.volumes_of(&grain.spec).filter(|_| grain.owner.is_none());
+        let name = &volumes.find(|it| it.owner.is_some())?.name;
+        Some(format!(
+            "it runs beside volume {name}: change what it needs, or move the volume with `scrapctl migrate {name}`"
+        ))
     })
 }

@@ -4,6 +4,7 @@ use scrap_schema::id::OperationId;
 use scrap_schema::operation::{Operation, Phase, Work};
 use scrap_schema::time::Timestamp;
 
+use super::start_obstacle;
 use crate::cluster::{Cluster, DaemonVersion, Grain, Stage};
 
 /// Checks whether an operation can still be cancelled.
@@ -64,4 +65,15 @@ pub(crate) fn stopped_since(
     let phases = cluster.operations.get(&migration).map(|operation| operation.phases.as_slice());
     let mut phases = phases.filter(|_| goes_back).unwrap_or_default().iter();
     phases.find(|record| record.phase == Phase::Stop).map_or(stopping, |record| record.began)
+}
+
+/// Returns whether a migration can take a grain. It can postpone the start of one that waits for a volume or a device,
+/// because these may be on the target.
+pub(crate) fn is_free_to_move(cluster: &Cluster, grain: &Grain) -> bool {
+    let only_waits = |operation: &Operation| {
+        operation.work.only_starts()
+            && grain.has_dataset
+            && start_obstacle(cluster, grain).is_some()
+    };
+    grain.stage == Stage::Stable && cluster.operation_of(grain).is_none_or(only_waits)
 }

@@ -20,6 +20,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use scrap_schema::spec::VolumeMount;
 use scrap_schema::spec::app::App;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,8 @@ mod linux;
 
 /// Where the container has the folder of [`stage`].
 pub const INSIDE: &str = "/run/app";
+/// Where the container has the volumes and directories that it shares with other grains, by their names.
+pub const SHARED: &str = "/run/shared";
 /// The path of `scrap-keeper` in the container.
 pub const PROGRAM: &str = "/run/app/scrap-keeper";
 /// The file in that folder with further lines for `/etc/hosts` of the services. The node can replace it at any time.
@@ -49,6 +52,12 @@ pub struct Plan {
     /// JSON files that a service overwrites in place, as paths below the volumes. Its start restores an incomplete one.
     #[serde(default)]
     pub guarded: Vec<String>,
+    /// The volumes of the grain, which the container has below [`SHARED`].
+    #[serde(default)]
+    pub volumes: Vec<VolumeMount>,
+    /// The targets of the links in `/dev` of the container that lead to devices. They are in one folder.
+    #[serde(default)]
+    pub devices: Vec<String>,
 }
 
 /// An unpacked image.

@@ -22,7 +22,7 @@ use crate::lxc::LxcRuntime;
 use crate::mem::MemRuntime;
 use crate::process::ProcessRuntime;
 use crate::{
-    Exec, ExecChild, Listener, Listing, LogChunk, Runtime, RuntimeCause, RuntimeError,
+    Device, Exec, ExecChild, Listener, Listing, LogChunk, Runtime, RuntimeCause, RuntimeError,
     ServiceState, Start, StopOutcome, Window,
 };
 
@@ -88,6 +88,10 @@ impl Runtime for AnyRuntime {
         fn disarm(&self, grain: GrainId) -> crate::Result<()>;
         fn extend(&self, deadline: BootTime) -> Result<Vec<RuntimeError>, RuntimeCause>;
         fn set_limits(&self, grain: GrainId, limits: Limits) -> crate::Result<()>;
+        fn set_devices(&self, grain: GrainId, devices: &[Device]) -> crate::Result<()>;
+        fn copy_in_volume(
+            &self, volume: GrainId, data: &Path, copy: &FileCopy
+        ) -> crate::Result<ExecChild>;
         fn usage(&self, grain: GrainId) -> crate::Result<Usage>;
         fn usage_of_all(&self, grains: &[GrainId]) -> Vec<(GrainId, Usage)>;
         fn logs(

@@ -28,6 +28,8 @@ use scrap_host_storage::file_tree::FileTree;
 
 /// First argument of `scrap-keeper` for a copy.
 pub(crate) const PROGRAM_MODE: &str = "files";
+/// Last argument for a copy into a volume, which runs as the owner of its target.
+pub(crate) const AS_OWNER: &str = "as-owner";
 
 /// Begins the first line of the output of [`FileCopy::Read`] before the content of a file. The permission bits of the
 /// file follow, such as `600`.
@@ -111,7 +113,13 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> io::Result<(
     let (copy, init): (FileCopy, Option<Process>) = serde_json::from_slice(order.as_bytes())?;
     match init {
         None => {
-            Files { tree: FileTree::of_running(File::open(".")?), is_system: false }.copy(&copy)
+            let files = Files { tree: FileTree::of_running(File::open(".")?), is_system: false };
+            if arguments.next().is_some_and(|it| it == AS_OWNER)
+                && !matches!(copy, FileCopy::Read { .. })
+            {
+                files.become_owner(&copy)?;
+            }
+            files.copy(&copy)
         }
         #[cfg(target_os = "linux")]
         Some(init) => {
@@ -147,6 +155,20 @@ impl Files {
             FileCopy::UnpackMissing { path, dry_run } => self.unpack_missing(path, *dry_run)?,
         };
         warning.map_or(Ok(()), |warning| writeln!(io::stderr(), "{warning}"))
+    }
+
+    /// Continues as the owner of the target, or of its folder if it does not exist.
+    fn become_owner(&self, copy: &FileCopy) -> io::Result<()> {
+        let path = match copy {
+            FileCopy::Write(target, _) | FileCopy::Unpack(target, _) => self.target(target),
+            FileCopy::Read { path, .. } | FileCopy::UnpackMissing { path, .. } => path.into(),
+        };
+        let found = path.ancestors().find_map(|path| self.tree.identify(path.to_str()?).ok());
+        if let Some((_, about)) = found.filter(|_| rustix::process::geteuid().is_root()) {
+            nix::unistd::setgid(about.gid().into())?;
+            nix::unistd::setuid(about.uid().into())?;
+        }
+        Ok(())
     }
 
     /// Returns the path of a copy.

@@ -47,7 +47,7 @@ mod terminal;
 
 pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
-pub use mounts::{Device, Mount};
+pub use mounts::{DEVICE_FOLDER, Device, Mount, SharedOwners, device_links};
 
 /// Parameters of a start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -285,6 +285,16 @@ pub trait Runtime: Send + Sync + 'static {
     fn set_limits(&self, grain: GrainId, limits: Limits)
     -> impl Future<Output = Result<()>> + Send;
 
+    /// Replaces the devices of a running grain. Their names must be those of its start, or lie below them. Does nothing
+    /// if the grain does not run, or was started without devices.
+    fn set_devices(
+        &self,
+        _grain: GrainId,
+        _devices: &[Device],
+    ) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Returns the resources that an instance uses.
     fn usage(&self, grain: GrainId) -> impl Future<Output = Result<Usage>> + Send;
 
@@ -357,6 +367,17 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> impl Future<Output = Result<ExecChild>> + Send {
         let cause = RuntimeCause::NotRunning;
         std::future::ready(Err(RuntimeError { work: "copy files into", grain, cause }))
+    }
+
+    /// Copies files out of the volume in the folder `data`, or into it. New files get the owner of their folder.
+    fn copy_in_volume(
+        &self,
+        volume: GrainId,
+        _data: &Path,
+        _copy: &FileCopy,
+    ) -> impl Future<Output = Result<ExecChild>> + Send {
+        let cause = RuntimeCause::NotRunning;
+        std::future::ready(Err(RuntimeError { work: "copy files of", grain: volume, cause }))
     }
 
     /// Opens the console of a container. It always has a terminal.

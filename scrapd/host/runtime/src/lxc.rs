@@ -47,6 +47,7 @@ mod rootfs;
 mod sandbox;
 mod seccomp;
 mod services;
+mod stage;
 mod start;
 mod supervisor;
 mod user;

@@ -4,6 +4,7 @@
 //!
 //! **Never:** follow a link of the grain to create a mount point.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -18,42 +19,66 @@ pub struct Mount {
     pub target: String,
     /// Whether the grain can change the files.
     pub is_writable: bool,
+    /// Set for files that do not belong to the grain. A container gets them with its own ids, if their file system can.
+    pub shared: Option<SharedOwners>,
 }
 
 impl Mount {
     /// Returns a mount whose files the grain cannot change.
     pub fn read_only(source: impl Into<PathBuf>, target: &str) -> Self {
-        Self { source: source.into(), target: target.to_owned(), is_writable: false }
+        Self { source: source.into(), target: target.to_owned(), is_writable: false, shared: None }
     }
 }
 
-/// A character device of the node. It has the same path and mode in the grain.
+/// The owners of shared files in a container.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SharedOwners {
+    /// Whether the start fails if the file system cannot map owners. Otherwise the files belong to `nobody` then.
+    pub is_required: bool,
+    /// The id that the owner of the top folder has in the container. All other users keep their numbers.
+    pub user: Option<u32>,
+    /// The same for its group.
+    pub group: Option<u32>,
+}
+
+/// The folder of a container with the devices of [`System::devices`]. Links in `/dev` lead to it.
+pub const DEVICE_FOLDER: &str = "/dev/.node";
+
+/// A character device in a grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
-    /// Path below `/dev`, such as `net/tun`.
+    /// Path below `/dev`, such as `net/tun`. A jail has its devices at their paths on the node.
     pub name: String,
-    /// Major number.
-    pub major: u32,
-    /// Minor number.
-    pub minor: u32,
+    /// Path on the node. `None`: it is not there now, but can appear at this path or below it while the grain runs.
+    pub source: Option<PathBuf>,
+}
+
+/// Returns the targets of the links in `/dev` that lead to these devices.
+#[must_use]
+pub fn device_links(devices: &[Device]) -> BTreeSet<String> {
+    let tops = devices.iter().filter_map(|device| device.name.split('/').next());
+    tops.map(|top| format!("{DEVICE_FOLDER}/{top}")).collect()
 }
 
 /// Returns whether LXC and the programs of FreeBSD read a relative path as this program does.
 fn is_plain(path: &str) -> bool {
-    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "._-+@".contains(letter);
+    let is_letter = |letter: char| letter.is_ascii_alphanumeric() || "._-+@:".contains(letter);
     path.split('/').all(|name| !matches!(name, "" | "." | "..") && name.chars().all(is_letter))
+}
+
+fn refuse(path: &str, why: &str) -> RuntimeCause {
+    RuntimeCause::NotReady {
+        what: format!("the path {path:?} {why}"),
+        hint: "choose another path".to_owned(),
+    }
 }
 
 /// Checks the paths in the grain of all mounts and devices.
 pub(crate) fn check(system: &System) -> CauseResult<()> {
-    let refuse = |path: &str, why: &str| RuntimeCause::NotReady {
-        what: format!("the path {path:?} {why}"),
-        hint: "choose another path".to_owned(),
-    };
     let mut taken = vec!["/dev", "/proc", "/sys"];
     for Mount { target, .. } in &system.mounts {
         if !target.strip_prefix('/').is_some_and(is_plain) {
-            let why = "must be absolute, with only ASCII letters, digits and ./_-+@";
+            let why = "must be absolute, with only ASCII letters, digits and ./_-+@:";
             return Err(refuse(target, why));
         }
         let overlaps = |other: &&&str| {
@@ -64,7 +89,12 @@ pub(crate) fn check(system: &System) -> CauseResult<()> {
         }
         taken.push(target);
     }
-    match system.devices.iter().find(|device| !is_plain(&device.name)) {
+    check_devices(&system.devices)
+}
+
+/// Checks the paths of devices.
+pub(crate) fn check_devices(devices: &[Device]) -> CauseResult<()> {
+    match devices.iter().find(|device| !is_plain(&device.name)) {
         Some(device) => Err(refuse(&device.name, "is not a path below /dev")),
         None => Ok(()),
     }
@@ -99,7 +129,7 @@ mod tests {
     use super::*;
 
     fn system(targets: &[&str], devices: &[&str]) -> System {
-        let device = |name: &&str| Device { name: (*name).to_owned(), major: 1, minor: 3 };
+        let device = |name: &&str| Device { name: (*name).to_owned(), source: None };
         System {
             hostname: "web".to_owned(),
             ids: IdRange::UNMAPPED,

@@ -17,7 +17,8 @@ use tokio::net::TcpStream;
 use crate::file_copy::FileCopy;
 use crate::keepers::Keepers;
 use crate::{
-    CauseResult, Exec, ExecChild, Listener, Listing, RuntimeCause, ServiceState, Start, Window,
+    CauseResult, Device, Exec, ExecChild, Listener, Listing, RuntimeCause, ServiceState, Start,
+    Window,
 };
 
 /// The future of a method of [`Sandbox`].
@@ -44,6 +45,10 @@ pub(crate) trait Sandbox: Clone + Send + Sync + 'static {
     fn forget(&self, grain: GrainId) -> impl Work<()>;
 
     fn set_limits(&self, grain: GrainId, limits: Limits) -> impl Work<()>;
+
+    fn set_devices(&self, _grain: GrainId, _devices: &[Device]) -> impl Work<()> {
+        ready(Ok(()))
+    }
 
     fn usage(&self, grain: GrainId) -> impl Work<Usage>;
 

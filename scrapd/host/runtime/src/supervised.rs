@@ -17,12 +17,12 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 use tokio::net::TcpStream;
 
-use crate::file_copy::FileCopy;
-use crate::keepers::runtime_error;
+use crate::file_copy::{AS_OWNER, FileCopy};
+use crate::keepers::{exec, io_cause, runtime_error};
 use crate::sandbox::Sandbox;
 use crate::{
-    CauseResult, Exec, ExecChild, Listener, Listing, LogChunk, Result, Runtime, RuntimeError,
-    ServiceState, Start, StopOutcome, Window,
+    CauseResult, Device, Exec, ExecChild, Listener, Listing, LogChunk, Result, Runtime,
+    RuntimeError, ServiceState, Start, StopOutcome, Window,
 };
 
 /// A runtime whose grains run in sandboxes of the kind `S`, each with a keeper.
@@ -78,6 +78,10 @@ impl<S: Sandbox> Runtime for Supervised<S> {
         locked(&self.0, "change the limits of", grain, self.0.set_limits(grain, limits)).await
     }
 
+    async fn set_devices(&self, grain: GrainId, devices: &[Device]) -> Result<()> {
+        locked(&self.0, "change the devices of", grain, self.0.set_devices(grain, devices)).await
+    }
+
     async fn usage(&self, grain: GrainId) -> Result<Usage> {
         self.0.usage(grain).await.map_err(runtime_error("read the usage of", grain))
     }
@@ -120,6 +124,22 @@ impl<S: Sandbox> Runtime for Supervised<S> {
         copy: &FileCopy,
     ) -> Result<ExecChild> {
         locked(&self.0, "copy files into", grain, self.0.copy_at_rest(grain, data, copy)).await
+    }
+
+    async fn copy_in_volume(
+        &self,
+        volume: GrainId,
+        data: &Path,
+        copy: &FileCopy,
+    ) -> Result<ExecChild> {
+        let keepers = self.0.keepers();
+        let mut command = copy.command(&keepers.keeper, None);
+        command.push(AS_OWNER.to_owned());
+        let spawned = exec::spawn(keepers, &command, None, |command| {
+            command.current_dir(data);
+        });
+        let spawned = spawned.await.map_err(|source| io_cause("cannot start scrap-keeper", source));
+        spawned.map_err(runtime_error("copy files of", volume))
     }
 
     async fn console(&self, grain: GrainId, window: Window) -> Result<ExecChild> {

@@ -42,6 +42,15 @@ impl AnyDatasets {
         }
     }
 
+    /// Returns why containers cannot write to volumes in this storage, as a predicate for the node.
+    #[must_use]
+    pub fn lacks_idmap(&self) -> Option<String> {
+        match self {
+            Self::Zfs(datasets) => datasets.lacks_idmap(),
+            Self::Dir(_) | Self::Mem(_) => None,
+        }
+    }
+
     /// Returns the name of the backend in the configuration. `None` if the data is in memory only.
     #[must_use]
     pub fn backend(&self) -> Option<&'static str> {
@@ -68,6 +77,9 @@ impl Datasets for AnyDatasets {
         fn get(&self, id: DatasetId) -> datasets::Result<Option<Dataset>>;
         fn ensure_head_mounted(&self, grain: GrainId) -> datasets::Result<()>;
         fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> datasets::Result<()>;
+        fn adopt(
+            &self, grain: GrainId, epoch: Epoch, dataset: &str, options: DatasetOptions
+        ) -> datasets::Result<()>;
         fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> datasets::Result<Dataset>;
         fn set_prepared(&self, grain: GrainId, prepared: bool) -> datasets::Result<()>;
         fn expect_promotion(&self, grain: GrainId, expected: bool) -> datasets::Result<()>;

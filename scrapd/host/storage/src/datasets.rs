@@ -94,6 +94,21 @@ pub trait Datasets: Send + Sync + 'static {
         options: DatasetOptions,
     ) -> impl Future<Output = Result<()>> + Send;
 
+    /// Makes an existing ZFS dataset the Owner of a volume, by renaming it. [`Datasets::destroy`] gives it back, with its
+    /// name and its properties. If this fails before the rename, the dataset is unchanged.
+    fn adopt(
+        &self,
+        grain: GrainId,
+        _epoch: Epoch,
+        _dataset: &str,
+        _options: DatasetOptions,
+    ) -> impl Future<Output = Result<()>> + Send {
+        let why = "the node does not store its grains in ZFS; offer the files as a directory (docs/volumes.md#directories-of-a-node)";
+        std::future::ready(Err(DatasetError::of("adopt", DatasetId::Grain(grain))(
+            Cause::Adoption(why.to_owned()),
+        )))
+    }
+
     /// Changes role and epoch.
     ///
     /// - Owner to Owner: changes only the epoch.

@@ -44,6 +44,7 @@ use crate::datasets::{self, Cause, DatasetError, DatasetId};
 
 pub use fuzz_entry::{parse_output, parse_stream};
 
+mod adopt;
 mod children;
 mod clone;
 mod command;
@@ -159,6 +160,8 @@ struct ZfsBackend {
     names: DatasetNames,
     tools: ZfsCommand,
     capabilities: Capabilities,
+    /// The version of OpenZFS in the kernel; `None` for older implementations.
+    kernel: Option<probe::KernelVersion>,
     /// Whether the root is encrypted. This cannot change while it exists.
     is_encrypted: bool,
     /// A lasting problem of this installation, for the operator.
@@ -202,6 +205,7 @@ impl ZfsBackend {
             names,
             tools,
             capabilities,
+            kernel: None,
             is_encrypted: false,
             warning: None,
             flushes: Mutex::default(),
@@ -310,6 +314,7 @@ impl ZfsDatasets {
         let mut inner = ZfsBackend::new(&settings)?;
         let (capabilities, kernel) = Capabilities::probe(&inner.tools).await?;
         inner.capabilities = if settings.plain { Capabilities::PLAIN } else { capabilities };
+        inner.kernel = kernel;
         inner.ensure_root().await?;
         inner.is_encrypted = inner.check_key(inner.names.root()).await?;
         inner.warning = encryption::send_warning(kernel).filter(|_| inner.is_encrypted);
@@ -327,6 +332,18 @@ impl ZfsDatasets {
         }
         inner.recover_datasets().await?;
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// See [`crate::any::AnyDatasets::lacks_idmap`].
+    pub(crate) fn lacks_idmap(&self) -> Option<String> {
+        let has = match self.inner.kernel {
+            Some(kernel) if kernel.maps_owners() => return None,
+            Some(kernel) => format!("OpenZFS {kernel}"),
+            None => "zfs-fuse or a ZFS before OpenZFS 0.8".to_owned(),
+        };
+        Some(format!(
+            "has {has}, but a container needs OpenZFS 2.2 or later to write to a volume or to have a `user` in it"
+        ))
     }
 
     /// Runs work while holding the lock of a dataset. The work runs to its end even if the caller stops waiting for it.

@@ -79,7 +79,14 @@ impl AppBench {
             serde_json::from_value(json!({"services": services, "secret": "values"})).unwrap();
         let bench = Self {
             lxc,
-            plan: Plan { app, images, shared: Vec::new(), guarded: Vec::new() },
+            plan: Plan {
+                app,
+                images,
+                shared: Vec::new(),
+                guarded: Vec::new(),
+                volumes: Vec::new(),
+                devices: Vec::new(),
+            },
             interface: None,
         };
         fs::create_dir(bench.path("secrets")).unwrap();
@@ -112,7 +119,7 @@ impl AppBench {
         stage(&folder, &data, &crate::program("scrap-keeper"), &self.plan, ids.base).unwrap();
         self.lxc.runtime.prepare(WEB, &data, ids).await.unwrap();
         let mounts = vec![
-            Mount { source: folder, target: INSIDE.to_owned(), is_writable: true },
+            Mount { source: folder, target: INSIDE.to_owned(), is_writable: true, shared: None },
             Mount::read_only("/usr", "/usr"),
             Mount::read_only(self.path("secrets"), "/run/secrets"),
         ];

@@ -267,7 +267,7 @@ async fn container_gets_its_mounts_and_devices() {
     fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).unwrap();
     let writable = Mount { is_writable: true, ..Mount::read_only(&shared, "/srv/in/box") };
     let mounts = vec![writable, Mount::read_only(&shared, "/photos")];
-    let devices = vec![Device { name: "net/tun".to_owned(), major: 10, minor: 200 }];
+    let devices = vec![Device { name: "net/tun".to_owned(), source: Some("/dev/net/tun".into()) }];
     let system = System { mounts, devices, ..bench.system() };
     bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
     let script =

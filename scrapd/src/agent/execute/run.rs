@@ -16,7 +16,7 @@ use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
-use crate::grains::{apps, names};
+use crate::grains::{apps, names, shared};
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::datasets::id_range;
 use crate::local::grain_network::{after_start, before_start};
@@ -80,8 +80,9 @@ pub(super) async fn start(
     let Some(desired) = desired else { return Ok(Vec::new()) };
     begin_start(local, &desired, index).await;
     host.datasets.ensure_head_mounted(grain).await?;
+    let attached = shared::attach(local, &desired).await?;
     let (command, mut mounts) = match desired.spec.app {
-        Some(_) => apps::stage(local, grain).await?,
+        Some(_) => apps::stage(local, &desired, &attached.devices).await?,
         None => (desired.spec.command.clone(), Vec::new()),
     };
     prepare(local, grain).await?;
@@ -95,6 +96,7 @@ pub(super) async fn start(
         ),
     };
     mounts.extend(secrets.iter().map(|folder| Mount::read_only(folder, INSIDE)));
+    mounts.extend(attached.mounts);
     // The firewall rules must exist before the interface does.
     let interface = before_start(local, grain).await?;
     let system = users.map(|ids| System {
@@ -103,13 +105,14 @@ pub(super) async fn start(
         pids: desired.spec.pids(),
         interface,
         mounts,
-        devices: Vec::new(),
+        devices: attached.devices,
     });
     let data = host.datasets.path(grain);
     let limits = desired.spec.limits();
     let limits = if system.is_some() { limits.map(Limits::during_start) } else { limits };
     let Limits { cpu, memory, pids } = limits.unwrap_or_default();
-    let env = environment(local, &desired, epoch, secrets);
+    let mut env = environment(local, &desired, epoch, secrets);
+    env.extend(attached.env);
     let order = Start {
         grain,
         epoch,

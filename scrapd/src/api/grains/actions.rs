@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
-use scrap_decide::cluster::{Grain, Stage};
-use scrap_decide::health::has_program_failed;
+use scrap_decide::cluster::{Cluster, Grain, Stage};
+use scrap_decide::health::{has_program_failed, unchanged_volumes};
 use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::preview::{self, Preview};
 use scrap_decide::snapshot_choice::user_name;
@@ -315,7 +315,7 @@ fn require_known_version(grain: &Grain, snapshot: &Snapshot) -> ApiResult<()> {
 fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> Preview {
     let name = &grain.name;
     let owner = grain.owner.map(|owner| input.cluster.node_name(owner)).unwrap_or_default();
-    let mut steps = Vec::new();
+    let mut steps = Vec::from_iter(interrupted_users(input.cluster, grain));
     if grain.started.is_some() {
         steps.push(format!("stop grain {name} on node {owner}"));
     }
@@ -334,7 +334,16 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     if grain.should_run() {
         steps.push(format!("start it again on node {owner}"));
     }
+    steps.extend(unchanged_volumes(&grain.spec, "this"));
     Preview { steps, ..Preview::default() }
+}
+
+/// Describes which grains the restore of a volume stops.
+pub(crate) fn interrupted_users(cluster: &Cluster, volume: &Grain) -> Option<String> {
+    let users = cluster.users_of(volume).filter(|it| it.should_run());
+    let users: Vec<&str> = users.map(|it| it.name.as_str()).collect();
+    (!users.is_empty())
+        .then(|| format!("stop the grains that mount it until this is done: {}", users.join(", ")))
 }
 
 /// Creates a new grain from the data of another one.
@@ -358,7 +367,7 @@ pub(crate) async fn clone(
         snapshot.as_ref().map_or_else(|| source.spec.clone(), |it| source.spec_for(&it.name));
     spec.change_env(body.env);
     spec.resources.ids = body.ids.or(spec.resources.ids);
-    spec.running = body.running;
+    spec.running = body.running && !spec.is_volume();
     clear_addresses(&mut spec);
     if body.isolated {
         spec = scrap_decide::backup::isolated(spec);
@@ -386,9 +395,11 @@ pub(crate) async fn clone(
 }
 
 /// Removes from a copied spec what belongs to one grain: its addresses, its host names, and the role of the proxy.
+/// The copy also has no devices, and cannot write to shared files.
 pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
     spec.remove_hosts(|_| true);
     spec.proxy = None;
+    spec.share_nothing_writable();
     for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
         (network.address, network.address6) = (None, None);
         // Two DHCP servers would assign the same addresses.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::apply::{data_left_behind, uncopied_data, uncopied_data_hint};
+use scrap_decide::apply::{adopting_node, data_left_behind, uncopied_data, uncopied_data_hint};
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::preview::Preview;
 use scrap_schema::api::DryRun;
@@ -52,16 +52,27 @@ impl Api {
 }
 
 fn left_data_error(grain: &Grain, data: &str, hint: String) -> ApiError {
-    let detail = format!("grain `{}` has data that is not copied: {data}", grain.name);
+    let detail = format!("{} `{}` has data that is not copied: {data}", grain.noun(), grain.name);
     ApiError::new(Code::WrongState, detail).hint(hint)
+}
+
+/// Returns the data that a move of a grain and its group would leave behind.
+fn left_by_group<'a>(
+    cluster: &'a Cluster,
+    grain: &'a Grain,
+) -> impl Iterator<Item = (&'a Grain, String)> {
+    cluster
+        .moved_with(grain)
+        .into_iter()
+        .filter_map(|it| Some((it, data_left_behind(cluster, it)?)))
 }
 
 /// Returns why a grain should not move: its owner has data that would stay there.
 pub(crate) fn check_move(cluster: &Cluster, grain: GrainId) -> ApiResult<()> {
     let Some(grain) = cluster.grains.get(&grain) else { return Ok(()) };
-    let Some(data) = data_left_behind(cluster, grain) else { return Ok(()) };
+    let Some((member, data)) = left_by_group(cluster, grain).next() else { return Ok(()) };
     let command = format!("scrapctl migrate {} --leave-child-datasets", grain.name);
-    Err(left_data_error(grain, &data, uncopied_data_hint(&command)))
+    Err(left_data_error(member, &data, uncopied_data_hint(&command)))
 }
 
 /// Adds to the preview of a move what would stay on the owner. `accepted` states that the client accepts this.
@@ -72,8 +83,9 @@ pub(crate) fn add_to_move(
     mut preview: Preview,
 ) -> Preview {
     if accepted {
-        let data = cluster.grains.get(&grain).and_then(|grain| data_left_behind(cluster, grain));
-        preview.steps.extend(data.map(|data| format!("leave {data}: it is not copied")));
+        let data =
+            cluster.grains.get(&grain).into_iter().flat_map(|grain| left_by_group(cluster, grain));
+        preview.steps.extend(data.map(|(_, data)| format!("leave {data}: it is not copied")));
     } else if preview.refused.is_none()
         && let Err(failure) = check_move(cluster, grain)
     {
@@ -85,7 +97,9 @@ pub(crate) fn add_to_move(
 
 /// Returns the data of a grain that each node would keep if the grain was removed.
 fn data_after_removal(cluster: &Cluster, grain: &Grain) -> Vec<String> {
-    let nodes = grain.child_datasets.keys();
+    // The children of an adopted dataset return with it.
+    let nodes =
+        grain.child_datasets.keys().filter(|node| Some(**node) != adopting_node(cluster, grain));
     nodes.filter_map(|node| uncopied_data(cluster, grain, *node)).collect()
 }
 

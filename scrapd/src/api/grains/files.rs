@@ -15,6 +15,7 @@ use scrap_host::runtime::Runtime;
 use scrap_host::runtime::file_copy::{
     COPIED, CopyTarget, FileCopy, IS_FILE, IS_FOLDER, IS_PACKED_FILE,
 };
+use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FoundFile;
 use scrap_schema::api::{MissingFiles, PACKED_FILE, file_mode, file_type};
 use scrap_schema::id::GrainId;
@@ -56,7 +57,7 @@ struct CopyProgram {
     path: String,
 }
 
-/// Copies a file or a folder into a running grain, or into an ordinary program that does not run.
+/// Copies a file or a folder into a running grain, into a volume, or into an ordinary program that does not run.
 #[utoipa::path(post, path = "/v1/grains/{name}/upload", tag = "grains",
     params(
         ("path" = String, Query, description = "The copy, or an existing folder that gets it. `/` is the root of the grain's files"),
@@ -85,6 +86,14 @@ pub(crate) async fn upload(
     closing.check_access(&name)?;
     api.daemon.audit_buffer.record(&who, &format!("copy files into grain {name}"), None);
     // If the copy is cancelled, its program is killed before the reservation ends.
+    let busy = || {
+        ApiError::new(Code::Busy, format!("volume `{name}` moves or is restored"))
+            .hint("repeat the copy later")
+    };
+    let in_volume = match is_volume(&api, grain) {
+        true => Some(DataAtRest::reserve(&api, grain, busy()).await?),
+        false => None,
+    };
     let (at_rest, program) = match CopyProgram::start(&api, grain, name.clone(), &copy).await {
         Err(failure) if failure.problem.code == Code::NotRunning => {
             let data = DataAtRest::reserve(&api, grain, failure).await?;
@@ -100,7 +109,7 @@ pub(crate) async fn upload(
                 },
             )
         }
-        started => (None, started?),
+        started => (in_volume, started?),
     };
     let result = tokio::select! {
         written = program.write(request.into_body().into_data_stream()) => written?,
@@ -116,6 +125,10 @@ pub(crate) async fn upload(
             StatusCode::NO_CONTENT.into_response()
         }
     })
+}
+
+fn is_volume(api: &Api, grain: GrainId) -> bool {
+    api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.is_volume()))
 }
 
 fn requested_upload(request: &Request) -> ApiResult<FileCopy> {
@@ -254,7 +267,15 @@ fn basename(name: &str) -> ApiResult<String> {
 
 impl CopyProgram {
     async fn start(api: &Api, grain: GrainId, name: String, copy: &FileCopy) -> ApiResult<Self> {
-        let started = api.daemon.host.runtime.copy(grain, copy).await;
+        let host = &api.daemon.host;
+        let started = match is_volume(api, grain) {
+            true => {
+                let mounted = host.datasets.ensure_head_mounted(grain).await;
+                mounted.map_err(|error| ApiError::unavailable(chain(&error)))?;
+                host.runtime.copy_in_volume(grain, &host.datasets.path(grain), copy).await
+            }
+            false => host.runtime.copy(grain, copy).await,
+        };
         let started = started.map_err(|error| from_runtime(&error, &name))?;
         let (on_host, is_app) = api.read(|cluster| {
             let spec = cluster.grains.get(&grain).map(|grain| &grain.spec);

@@ -18,6 +18,7 @@ use serde_json::Value;
 
 use super::merge::differences;
 use super::{AnyManifest, OneOrManyManifests, invalid_manifest, reject_ignored_metadata};
+use crate::api::access::grants::check_grants;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::grains::actions::restart_failed_grain;
 use crate::api::input::selector::Selector;
@@ -58,6 +59,7 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     let items: Vec<ApplyItem> = manifests.into_iter().map(to_apply_item).collect();
     let keep_until = clock::wall() + TRASH_KEPT;
     let command = Command::Apply { items: items.clone(), prune, keep_until, unchanged_after };
+    check_grants(&before, &request.principal, &command)?;
     let (after, expected) = dry_run(&before, command.clone());
     if let Some(refusal) = api.with_view_input(|input| sync_refusal(input, &after)) {
         return Err(refused(refusal));

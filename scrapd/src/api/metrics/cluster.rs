@@ -43,7 +43,9 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
         .values()
         .filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
     let grains: Vec<GrainView> = grains.map(|grain| view::grain(input, grain)).collect();
-    add_states(metrics, &grains);
+    let (volumes, programs): (Vec<_>, Vec<_>) = grains.iter().partition(|it| it.spec.is_volume());
+    add_states(metrics, &programs);
+    super::shared::add(metrics, input, &volumes, &programs);
     add_copies(metrics, input, &grains);
     add_failovers(metrics, &grains);
     super::sync::add(metrics, &grains);
@@ -64,7 +66,7 @@ const STATES: [GrainState; 8] = [
     GrainState::Lost,
 ];
 
-fn add_states(metrics: &mut Exposition, grains: &[GrainView]) {
+fn add_states(metrics: &mut Exposition, grains: &[&GrainView]) {
     let states = grains.iter().flat_map(|grain| {
         let node = grain.status.node.as_ref().map(ToString::to_string).unwrap_or_default();
         STATES.map(|state| {

@@ -2,12 +2,13 @@
 
 use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
 use scrap_decide::health::{
-    ViewInput, conditions, grain_backups, grain_state, limits_error, route_views, sync_view,
+    ViewInput, conditions, device_views, grain_backups, grain_state, limits_error, route_views,
+    sync_view,
 };
 use scrap_decide::place::stores_only;
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
-    MaintenanceView, MetadataView, UndoneView, UpdatesView,
+    MaintenanceView, MetadataView, UndoneView, UpdatesView, VolumeUser, VolumeView,
 };
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::NodeId;
@@ -35,6 +36,24 @@ pub(crate) fn grain(input: &ViewInput<'_>, grain: &Grain) -> GrainView {
         spec: grain.spec.clone(),
         status: status(input, grain),
     }
+}
+
+/// Returns the view of a volume.
+pub(crate) fn volume(input: &ViewInput<'_>, volume: &Grain) -> VolumeView {
+    let GrainView { api_version, metadata, spec, status, .. } = grain(input, volume);
+    VolumeView { api_version, kind: "Volume".to_owned(), metadata, spec: (&spec).into(), status }
+}
+
+/// Returns the grains outside the trash that mount a volume.
+fn users(input: &ViewInput<'_>, volume: &Grain) -> Vec<VolumeUser> {
+    let user = |grain: &Grain| {
+        let mount = grain.spec.volumes.iter().find(|it| it.name.as_ref() == Some(&volume.name))?;
+        Some(VolumeUser { grain: grain.name.clone(), read_only: mount.read_only })
+    };
+    let users = input.cluster.users_of(volume).filter(|it| it.trashed_until.is_none());
+    let mut users: Vec<VolumeUser> = users.filter_map(user).collect();
+    users.sort_by(|one, other| one.grain.cmp(&other.grain));
+    users
 }
 
 /// Returns the manifest of a grain.
@@ -76,6 +95,15 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         usage: usage(input, grain),
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         routes: route_views(input, grain),
+        used_by: users(input, grain),
+        group: input
+            .cluster
+            .group_of(grain)
+            .iter()
+            .filter(|it| it.id != grain.id)
+            .map(|it| it.name.clone())
+            .collect(),
+        devices: device_views(input.cluster, grain),
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use scrap_decide::cluster::Node;
 use scrap_decide::health::shutdown_waits_for;
-use scrap_decide::health::{ViewInput, node_state};
+use scrap_decide::health::{ViewInput, node_device_views, node_state};
 use scrap_decide::place::loads;
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
 use scrap_schema::feature::Feature;
@@ -70,7 +70,11 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         draining: node.drain.is_some(),
         battery: node.battery,
         shutdown_waits_for: shutdown_waits_for(input, node),
-        grains: owned_grains(input, node.id),
+        grains: owned(input, node.id, false),
+        volumes: owned(input, node.id, true),
+        devices: node_device_views(input.cluster, node),
+        directories: node.offer.directories.iter().cloned().collect(),
+        cannot_write_volumes: node.offer.lacks_idmap.as_ref().map(|why| format!("it {why}")),
         copies: replicated_grains(input, node.id),
     }
 }
@@ -87,8 +91,9 @@ pub(super) fn raft(input: &ViewInput<'_>, node: NodeId) -> &'static str {
     }
 }
 
-fn owned_grains(input: &ViewInput<'_>, node: NodeId) -> Vec<Name> {
-    let grains = input.cluster.grains.values();
+/// Returns the grains or the volumes of a node.
+fn owned(input: &ViewInput<'_>, node: NodeId, volumes: bool) -> Vec<Name> {
+    let grains = input.cluster.grains.values().filter(|it| it.is_volume() == volumes);
     let owned = grains.filter(|grain| grain.owner == Some(node) && grain.trashed_until.is_none());
     sort_names(owned.map(|grain| grain.name.clone()))
 }

@@ -133,7 +133,7 @@ impl Recovery<'_> {
         self.create(format!("labels of node {name}"), command).await
     }
 
-    /// Begins the restores. Grains that others need come first, and then the small ones.
+    /// Begins the restores. Volumes and grains that others need come first, and then the small ones.
     pub(super) async fn recover_grains(
         &mut self,
         Source { saved, series, .. }: &Source,
@@ -159,7 +159,9 @@ impl Recovery<'_> {
                 )),
             }
         }
-        restores.sort_by_key(|(it, backup)| (Reverse(it.spec.stop.order), backup.size));
+        restores.sort_by_key(|(it, backup)| {
+            (!it.spec.is_volume(), Reverse(it.spec.stop.order), backup.size)
+        });
         for (mut definition, Backup { id, time, warning, .. }) in restores {
             if *rehearse {
                 definition.spec = isolated(definition.spec);

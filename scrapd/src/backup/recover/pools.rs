@@ -43,7 +43,12 @@ pub async fn from_pools(
     let mut recovery =
         Recovery::new(local, by, dry_run, format!("the datasets on {}", names.join(", ")));
     // Newer ids are greater. Of two grains with one name, the newer one has replaced the other.
-    for (id, datasets) in grains.iter().rev() {
+    let mut grains: Vec<_> = grains.iter().rev().collect();
+    let is_volume =
+        |it: &&FoundGrain| it.description.iter().any(|it| it.record.definition.spec.is_volume());
+    // A grain needs its volumes.
+    grains.sort_by_key(|(_, datasets)| !datasets.iter().any(is_volume));
+    for (id, datasets) in grains {
         recovery.adopt(*id, datasets, &found).await?;
     }
     Ok(recovery.view)

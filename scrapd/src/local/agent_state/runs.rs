@@ -107,6 +107,7 @@ impl AgentState {
                 | StopReason::NotOwner
                 | StopReason::OldEpoch
                 | StopReason::NoHead
+                | StopReason::NoVolume
                 | StopReason::LeaseEnds
                 | StopReason::Moves
                 | StopReason::Restarts

@@ -49,7 +49,8 @@ pub(super) fn begin(
         Some(definition) => {
             let spec = source.backup.with_own_images(definition.spec.clone());
             let spec = crate::apply::hosts::without_taken(change.cluster, grain, spec);
-            let definition = GrainDefinition { spec, ..definition.clone() };
+            let definition =
+                GrainDefinition { spec: GrainSpec { adopt: None, ..spec }, ..definition.clone() };
             create(change, operation, grain, &definition, &record)?;
         }
         None => {
@@ -102,6 +103,7 @@ fn require_restorable(
     let (name, backed_up) = (&grain.name, &record.definition.spec);
     let as_new = format!("restore it as a new grain: scrapctl backup restore {name} --as NEW");
     if backed_up.template.is_isolated() != grain.spec.template.is_isolated()
+        || backed_up.is_volume() != grain.is_volume()
         || backed_up.architecture() != grain.spec.architecture()
         || backed_up.ids() > grain.spec.ids()
     {
@@ -180,7 +182,11 @@ pub(super) fn adopt(
     if grain_of_series(change.cluster, record.id).is_some() {
         return Err(Refusal::name_taken("grain", &record.definition.name));
     }
-    create_successor(change, operation, id, &record.definition, record)?;
+    // The node of an adopted dataset may not be a member yet.
+    let mut definition = record.definition.clone();
+    let adopt = definition.spec.adopt.take();
+    create_successor(change, operation, id, &definition, record)?;
+    change.grain_mut(id)?.spec.adopt = adopt;
     let armed = change.cluster.needs_lease_on(change.grain(id)?, Some(node));
     let grain = change.grain_mut(id)?;
     (grain.owner, grain.epoch, grain.stage) = (Some(node), epoch.next(), Stage::Stable);
@@ -218,7 +224,8 @@ pub(super) fn begin_test(
 fn spec_of_copy(mut spec: GrainSpec, size: Option<Bytes>) -> GrainSpec {
     const FOR_WRITES: u64 = 256 << 20;
     let needed = size.map(|size| Bytes(size.0.saturating_mul(2).saturating_add(FOR_WRITES)));
-    spec.resources.disk = needed.into_iter().fold(spec.resources.disk, Bytes::min);
+    let limit = Some(spec.resources.disk).filter(|limit| limit.0 > 0);
+    spec.resources.disk = needed.into_iter().chain(limit).min().unwrap_or_default();
     spec.resources.reserve = None;
     (spec.backup, spec.placement, spec.running) = (None, Placement::default(), true);
     isolated(spec)

@@ -119,6 +119,8 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
         drain: None,
         battery: None,
         battery_drain: None,
+        offer: Default::default(),
+        offer_changed: None,
         modified: change.index,
         created: change.at,
         generation,

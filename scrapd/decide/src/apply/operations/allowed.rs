@@ -18,6 +18,12 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
         not_removed(grain, *snapshot)?;
     }
     match work {
+        Work::Start { .. } | Work::Stop { .. } | Work::Restart { .. } if grain.is_volume() => {
+            Err(Refusal::Impossible {
+                why: format!("`{}` is a volume, which has no program", grain.name),
+                hint: format!("name a grain; these mount it: scrapctl volume info {}", grain.name),
+            })
+        }
         Work::Failover { to, .. } => {
             let Some(owner) = owner else { return wrong("not placed yet") };
             known_target(cluster, *to)?;
@@ -56,7 +62,8 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
             orphans::promotable(cluster, work)?;
             let is_confirmed = is_owner_confirmed_stopped(cluster, grain)
                 && cluster.all_run(DaemonVersion::V0_1_1);
-            let is_sure = owner.is_some_and(|owner| grain.is_verified_stopped_on(&owner.liveness));
+            let is_sure = !grain.is_volume()
+                && owner.is_some_and(|owner| grain.is_verified_stopped_on(&owner.liveness));
             if !is_sure && !is_confirmed {
                 owner_answers(grain, owner)?;
             }

@@ -18,11 +18,12 @@ pub(super) fn create(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         let begun =
             context.grain.epoch_history.iter().rev().find(|it| it.epoch == context.grain.epoch);
         let base = begun.and_then(|owner_epoch| owner_epoch.base.as_ref());
+        // A volume counts as started as soon as one of its grains does.
+        let has_started = context.grain.started.is_some()
+            || context.grain.is_volume() && begun.is_some_and(|it| it.answered);
         return match base.and_then(|base| orphan_ending_at(context, base)) {
             Some((epoch, _)) => restore_orphan(context, epoch, actions),
-            None if base.is_some() && context.grain.started.is_none() => {
-                reject_epoch(context, actions)
-            }
+            None if base.is_some() && !has_started => reject_epoch(context, actions),
             None => give_up_lost_data(context, actions),
         };
     }

@@ -5,10 +5,11 @@ use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::unit::Span;
 
 use crate::cluster::{EpochRejection, Stage};
-use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction};
+use crate::host::{DataFacts, DatasetRole, HostAction};
 use crate::mutant::{self, Mutant};
 use crate::plan_node::context::GrainContext;
 use crate::replicate::{OrphanAction, orphan_snapshot_name};
+use crate::rules::adopting_node;
 
 /// Time within which the leader commits that an owner is offline, or that it has lost its data.
 const LOSS_KNOWN_AFTER: Span = Span::from_secs(45);
@@ -18,7 +19,7 @@ const START_AWAITED_FOR: Span = Span::from_secs(1);
 /// Handles data of a grain that another node owns: a copy, or the writable dataset of a former owner.
 pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
     let grain = context.grain.id;
-    let at_rest = !context.is_alive() && !context.host.busy.contains(&ActionLock::Run(grain));
+    let at_rest = context.is_at_rest();
     if !at_rest || data.epoch > context.grain.epoch {
         return;
     }
@@ -54,7 +55,7 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
 /// Returns whether the grain has just migrated away from this node, and has not answered on the new one yet. If both
 /// nodes share processors or disks, as virtual machines do, the demotion would delay the start.
 fn awaits_start(context: GrainContext<'_>) -> bool {
-    let stopped = context.run.and_then(|run| run.stopped);
+    let stopped = context.stopped();
     matches!(context.grain.stage, Stage::Starting { from, .. } if from == context.me)
         && !context.grain.sync.requires(context.me)
         && stopped.is_some_and(|stopped| context.now.boot.since(stopped) < START_AWAITED_FOR)
@@ -82,7 +83,7 @@ pub(super) fn convert_head_to_copy(
     actions: &mut Vec<HostAction>,
 ) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    let stopped = context.run.and_then(|run| run.stopped);
+    let stopped = context.stopped();
     let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     actions.push(match (data.snapshots.is_empty(), measured) {
         (false, None) => HostAction::MeasureWrites { grain },
@@ -112,6 +113,8 @@ fn is_surplus(context: GrainContext<'_>) -> bool {
         && context.grain.stage == Stage::Stable
         && context.grain.trashed_until.is_none()
         && has_copy_in_step
+        // An adopted dataset has snapshots and children that no copy has.
+        && adopting_node(context.cluster, context.grain) != Some(context.me)
         && (!context.grain.receives(context.me) || mutant::is(Mutant::DestroysWanted))
 }
 
@@ -125,7 +128,7 @@ pub(super) fn demote_old_head(
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let base = fork_of(context, data);
     let at_base = base.is_some() && data.snapshots.last().map(|head| head.guid) == base;
-    let stopped = context.run.and_then(|run| run.stopped);
+    let stopped = context.stopped();
     let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     match (at_base, measured) {
         (true, Some(_) | None) if mutant::is(Mutant::OverwritesHead) => {

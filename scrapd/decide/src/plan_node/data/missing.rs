@@ -35,7 +35,7 @@ pub(in crate::plan_node) fn is_data_lost(context: GrainContext<'_>) -> bool {
 /// because an operator may bring a renamed dataset back.
 pub(super) fn give_up_lost_data(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let (grain, epoch, seen) = (context.grain.id, context.grain.epoch, context.seen());
-    if !is_data_lost(context) || !context.grain.should_run() {
+    if !is_data_lost(context) || !context.cluster.is_needed(context.grain) {
         return;
     }
     if context.grain.started.is_none() {

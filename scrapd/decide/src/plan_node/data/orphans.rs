@@ -47,7 +47,7 @@ pub(super) fn restore_orphan(
     epoch: Epoch,
     actions: &mut Vec<HostAction>,
 ) {
-    if !context.is_alive() && context.is_free(ActionLock::Run(context.grain.id)) {
+    if context.is_at_rest() && context.is_free(ActionLock::Run(context.grain.id)) {
         actions.push(HostAction::RestoreOrphan { grain: context.grain.id, epoch });
     }
 }

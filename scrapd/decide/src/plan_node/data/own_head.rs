@@ -16,7 +16,7 @@ use crate::rules::awaited_backup;
 /// Plans the snapshots of the writable dataset of the present epoch: for a hand-over, a restore or a user.
 pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    let at_rest = !context.is_alive() && !context.host.busy.contains(&ActionLock::Run(grain));
+    let at_rest = context.is_at_rest();
     if let Stage::Quiescing { operation, .. } = &context.grain.stage
         && (at_rest || mutant::is(Mutant::KeepsEarlyState) || mutant::is(Mutant::ReleasesRunning))
     {
@@ -56,7 +56,7 @@ fn take_final_snapshot(
     let newest = data.snapshots.last();
     let is_final_snapshot =
         newest.is_some_and(|newest| newest.name.purpose == purpose && newest.name.epoch == epoch);
-    let stopped = context.run.and_then(|run| run.stopped);
+    let stopped = context.stopped();
     let is_measured =
         data.dirty.is_some_and(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     if is_final_snapshot && !is_measured && !mutant::is(Mutant::KeepsEarlyState) {

@@ -49,13 +49,13 @@ pub(super) struct Bundle<'a> {
     service: &'a Service,
     image: Image,
     values: PrivateValues,
-    shared: &'a [String],
+    plan: &'a Plan,
 }
 
 impl<'a> Bundle<'a> {
     pub(super) fn new(plan: &'a Plan, name: &'a str) -> Result<Self> {
         let (service, image) = plan.service(name)?;
-        Ok(Self { name, service, image, values: plan.private_values()?, shared: &plan.shared })
+        Ok(Self { name, service, image, values: plan.private_values()?, plan })
     }
 
     /// Writes `config.json`, and the files of the project that the service mounts.
@@ -70,13 +70,21 @@ impl<'a> Bundle<'a> {
         let network = namespace_owner(self.name, service).map(|it| folder_of(it).join("net"));
         namespaces.extend(network.map(|path| json!({"type": "network", "path": path})));
         let masked: Vec<_> = MASKED.split(' ').collect();
+        let link = |it: &String| json!({"path": "/bin/ln", "args": ["ln", "-s", it, self.image.root.join("dev")]});
         let config = json!({
+            "hooks": {"createContainer": self.plan.devices.iter().map(link).collect::<Vec<_>>()},
             "ociVersion": "1.0.2",
             "root": {"path": self.image.root, "readonly": service.process.read_only},
             "hostname": hostname(self.name, service),
             "process": self.process(&self.command()?, None, &[], false)?,
             "mounts": self.mounts()?,
-            "linux": {"namespaces": namespaces, "maskedPaths": masked, "readonlyPaths": READ_ONLY},
+            "linux": {
+                "namespaces": namespaces,
+                "maskedPaths": masked,
+                "readonlyPaths": READ_ONLY,
+                // A device can be mounted while the service runs.
+                "rootfsPropagation": if self.plan.devices.is_empty() { "rprivate" } else { "rslave" },
+            },
         });
         write(&folder.join("config.json"), config.to_string())
     }
@@ -163,6 +171,8 @@ impl<'a> Bundle<'a> {
         }
         // Runtimes such as Java read their limits there.
         all.push(mount("cgroup", "cgroup", "/sys/fs/cgroup", "nosuid,nodev,noexec,ro"));
+        let devices = self.plan.devices.first().and_then(|link| link.rsplit_once('/'));
+        all.extend(devices.map(|(folder, _)| mount("bind", folder, folder, "rbind,rslave")));
         let (folder, own) = (folder_of(self.name), self.image.mounts(self.name, self.service));
         remove(&folder.join("files"))?;
         let names = ["hosts", "hostname", "resolv.conf"].map(|name| (name, format!("/etc/{name}")));
@@ -173,12 +183,24 @@ impl<'a> Bundle<'a> {
                 Some(bind(&folder.join(name), target, self.service.process.read_only)),
             );
         }
-        binds.extend(self.shared.iter().map(|it| (it, Some(bind(Path::new(it), it, true)))));
+        binds.extend(self.plan.shared.iter().map(|it| (it, Some(bind(Path::new(it), it, true)))));
+        for (it, target) in self.plan.volumes.iter().filter_map(|it| Some((it, it.path.as_ref()?)))
+        {
+            binds.insert(target, Some(self.shared_mount(it.source(), target, false)?));
+        }
         for (number, it) in own.iter().enumerate() {
             binds.insert(&it.target, self.own_mount(it, &folder.join(format!("files/{number}")))?);
         }
         all.extend(binds.into_values().flatten());
         Ok(all)
+    }
+
+    fn shared_mount(&self, source: &str, target: &str, read_only: bool) -> Result<Value> {
+        let path = volumes::shared_path(source)?;
+        self.image.clear_mount_point(target, path.is_dir());
+        // The container cannot remove these options from the mount that it has.
+        let options = if read_only { "rbind,ro,nosuid,nodev" } else { "rbind" };
+        Ok(mount("bind", &path.to_string_lossy(), target, options))
     }
 
     /// Returns a mount of the spec. `spare` is a path in memory for its files.
@@ -189,6 +211,7 @@ impl<'a> Bundle<'a> {
                 self.image.clear_mount_point(target, true);
                 Some(bind(&volumes::path_of(source)?, target, *read_only))
             }
+            MountKind::Shared => Some(self.shared_mount(source, target, *read_only)?),
             MountKind::Project => {
                 if !volumes::has_files(&self.values, source) {
                     return Err(format!("the secret has no file `{source}`: apply the file again"));

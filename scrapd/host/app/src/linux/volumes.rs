@@ -15,7 +15,7 @@ use scrap_schema::spec::app::{MountKind, PrivateValues, is_volume_path};
 use serde_json::json;
 
 use super::{Context as _, Result, remove};
-use crate::Plan;
+use crate::{Plan, SHARED};
 
 const VOLUMES: &str = "/volumes";
 /// Name of a volume while it is filled.
@@ -65,7 +65,24 @@ pub(super) fn record_version(plan: &Plan) -> Result<()> {
 
 /// Returns the path of a volume. Rejects links, which a service can create in a volume that contains another one.
 pub(super) fn path_of(source: &str) -> Result<PathBuf> {
-    let path = Path::new(VOLUMES).join(source);
+    without_links(Path::new(VOLUMES).join(source))
+}
+
+/// Returns the path of a shared volume, or of a folder in it. A missing folder is created for the owner of the volume.
+pub(super) fn shared_path(source: &str) -> Result<PathBuf> {
+    let name = source.split('/').next().unwrap_or_default();
+    let Ok(top) = fs::metadata(Path::new(SHARED).join(name)) else {
+        return Err(format!("the grain has no volume `{name}`: add it to `volumes`"));
+    };
+    let path = without_links(Path::new(SHARED).join(source))?;
+    if !path.exists() {
+        as_owner((top.uid(), top.gid()), || fs::create_dir_all(&path))
+            .cannot(format_args!("create the folder `{source}`"))?;
+    }
+    Ok(path)
+}
+
+fn without_links(path: PathBuf) -> Result<PathBuf> {
     match path.ancestors().find(|part| part.is_symlink()) {
         Some(link) => Err(format!("cannot mount the link {}: remove it", link.display())),
         None => Ok(path),

@@ -53,6 +53,10 @@ impl Sandbox for Jails {
         }
     }
 
+    async fn set_devices(&self, grain: GrainId, devices: &[crate::Device]) -> CauseResult<()> {
+        self.show_devices(grain, devices).await
+    }
+
     async fn forget(&self, grain: GrainId) -> CauseResult<()> {
         self.clean_up_if_ended(grain).await?;
         self.keepers.forget(grain).await

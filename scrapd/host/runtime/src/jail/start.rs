@@ -19,7 +19,7 @@ use super::{Jails, launcher, resources};
 use crate::keeper::protocol::{StartReply, SystemOrder};
 use crate::keepers::{blocking, io_cause, start_result};
 use crate::sandbox::Sandbox as _;
-use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
+use crate::{CauseResult, Device, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the creation of a jail.
 const BEGIN: Duration = Duration::from_secs(30);
@@ -58,6 +58,10 @@ fn plain_path(path: &Path) -> CauseResult<String> {
     })
 }
 
+fn present_devices(devices: &[Device]) -> Vec<String> {
+    devices.iter().filter(|it| it.source.is_some()).map(|it| it.name.clone()).collect()
+}
+
 fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpec> {
     mounts::check(system)?;
     let mount = |it: &Mount| {
@@ -76,7 +80,7 @@ fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpe
             processes: system.pids,
         },
         mounts: system.mounts.iter().map(mount).collect::<CauseResult<_>>()?,
-        devices: system.devices.iter().map(|device| device.name.clone()).collect(),
+        devices: present_devices(&system.devices),
         secrets: None,
         connect: interface
             .map(|it| scrap_host_net::jail_connect_commands(it, &name))
@@ -170,6 +174,20 @@ impl Jails {
         removed
             .await
             .map_err(|error| io_cause("cannot remove the mounts and limits of its jail", error))
+    }
+
+    /// Shows devices that have appeared since the start. The caller must hold the slot of the grain.
+    pub(super) async fn show_devices(&self, grain: GrainId, devices: &[Device]) -> CauseResult<()> {
+        mounts::check_devices(devices)?;
+        let (folder, devices) = (self.keepers.folder(grain), present_devices(devices));
+        let shown = blocking(move || {
+            ignore_not_found(spec::read(&folder, SPEC).and_then(|spec: JailSpec| {
+                let spec = JailSpec { devices, ..spec };
+                spec::write(&folder, SPEC, &spec)?;
+                resources::run_all(&spec.unhide_devices())
+            }))
+        });
+        shown.await.map_err(|error| io_cause("cannot show its devices", error))
     }
 
     /// See [`crate::Runtime::set_limits`]. The caller must hold the slot of the grain.

@@ -1,6 +1,6 @@
 //! Writes the configuration of a container for LXC. Pure: every line has a key of this file and a value whose
-//! characters were all checked, so no input can add a line. Includes no other files. The only program that it runs on
-//! the host is `tc`, for the filter of the network interface.
+//! characters were all checked, so no input can add a line. Includes no other files. The only programs of the host
+//! that it runs are `tc`, for the filter of the network interface, and `ln`, for the links to devices.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 use thiserror::Error;
 
 use super::machine::{Controller, HostFeatures, LXCFS};
-use crate::{Device, Mount, System};
+use crate::{DEVICE_FOLDER, Mount, System, device_links};
 
 mod limits;
 
@@ -73,6 +73,8 @@ fn invalid_value(what: impl Into<String>, why: impl Into<String>) -> InvalidValu
 pub(super) struct Description<'a> {
     pub(super) rootfs: &'a Path,
     pub(super) seccomp: &'a Path,
+    /// The folder with its device files.
+    pub(super) devices: &'a Path,
     /// Path of the grain's cgroup.
     pub(super) group: &'a str,
     pub(super) env: &'a BTreeMap<String, String>,
@@ -139,12 +141,12 @@ fn checked_interface_name(name: &str) -> Result<&str, InvalidValue> {
 fn checked_path(path: &Path) -> Result<&str, InvalidValue> {
     let text = path.to_str().unwrap_or_default();
     let plain =
-        |character: char| character.is_ascii_alphanumeric() || "/._-+@,~".contains(character);
+        |character: char| character.is_ascii_alphanumeric() || "/._-+@,~:".contains(character);
     if text.starts_with('/') && text.chars().all(plain) && !text.split('/').any(|one| one == "..") {
         return Ok(text);
     }
     let why =
-        "must be absolute, with only ASCII letters, digits and ./_-+@,~; choose another directory";
+        "must be absolute, with only ASCII letters, digits and ./_-+@,~:; choose another directory";
     Err(invalid_value(format!("the path {}", path.display()), why))
 }
 
@@ -176,7 +178,9 @@ fn mount_entry(mount: &Mount) -> Result<String, InvalidValue> {
     let target = checked_path(Path::new(&mount.target))?.trim_start_matches('/');
     let mode = if mount.is_writable { "rw" } else { "ro" };
     let create = if is_in_run(&mount.target) { ",create=dir" } else { "" };
-    Ok(format!("{source} {target} none bind,{mode}{create} 0 0"))
+    // The options of shared files are locked, so a new mount must not change them.
+    let options = if mount.shared.is_some() { "rbind".to_owned() } else { format!("bind,{mode}") };
+    Ok(format!("{source} {target} none {options}{create} 0 0"))
 }
 
 impl Description<'_> {
@@ -273,14 +277,24 @@ impl Description<'_> {
         for device in DEVICES {
             lines.add(allow, device);
         }
-        for Device { name, major, minor } in &self.system.devices {
-            let path = format!("/dev/{name}");
-            let path = checked_path(Path::new(&path))?;
+        if !self.system.devices.is_empty() {
+            // The numbers change when a device is plugged in again. A container cannot create device files, so it can
+            // open only those in this folder.
+            lines.add(allow, "c *:* rw");
+            let (source, target) =
+                (checked_path(self.devices)?, DEVICE_FOLDER.trim_start_matches('/'));
             lines.add(
                 "lxc.mount.entry",
-                format_args!("{path} dev/{name} none bind,create=file 0 0"),
+                format_args!("{source} {target} none rbind,create=dir 0 0"),
             );
-            lines.add(allow, format_args!("c {major}:{minor} rw"));
+        }
+        for link in device_links(&self.system.devices) {
+            let link = checked_path(Path::new(&link))?;
+            // LXC appends its own arguments.
+            lines.add(
+                "lxc.hook.autodev",
+                format_args!("/bin/ln -s {link} \"$LXC_ROOTFS_MOUNT/dev/\" && :"),
+            );
         }
         Ok(())
     }

@@ -17,7 +17,10 @@ use super::{Containers, idmap};
 use crate::file_copy::FileCopy;
 use crate::keepers::{self, Keepers, io_cause};
 use crate::sandbox::Sandbox;
-use crate::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceState, Start, Window};
+use crate::{
+    CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
+    ServiceState, Start, Window,
+};
 
 /// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
 const FREEZE: Duration = Duration::from_secs(10);
@@ -55,12 +58,29 @@ impl Sandbox for Containers {
 
     async fn after_stop(&self, grain: GrainId) -> CauseResult<()> {
         self.processors.release(grain);
-        Ok(())
+        self.unstage_if_ended(grain).await
+    }
+
+    async fn after_listing(&self, listing: &Listing) {
+        let stopped = listing.instances.iter().filter(|it| it.state == InstanceState::Stopped);
+        for grain in stopped.map(|it| it.grain) {
+            let Ok(_guard) = self.keepers.grain_lock(grain).try_lock_owned() else { continue };
+            if let Err(cause) = self.unstage_if_ended(grain).await {
+                tracing::warn!(%grain, ?cause, "cannot clean up after its container; retrying");
+            }
+        }
+    }
+
+    async fn set_devices(&self, grain: GrainId, devices: &[Device]) -> CauseResult<()> {
+        crate::mounts::check_devices(devices)?;
+        let (stage, devices) = (self.stage(grain), devices.to_vec());
+        blocking("cannot create its devices", move || stage.set_devices(&devices)).await
     }
 
     /// Also removes a cgroup that could not be removed when the grain ended.
     async fn forget(&self, grain: GrainId) -> CauseResult<()> {
         self.keepers.forget(grain).await?;
+        self.unstage_if_ended(grain).await?;
         self.processors.release(grain);
         let folder = self.lxc_folder().join(grain.to_string());
         let what = format!("cannot remove {}", folder.display());

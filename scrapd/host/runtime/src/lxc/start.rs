@@ -13,11 +13,12 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::config::{Description, is_in_run};
+use super::stage::Stage;
 use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
-use crate::keepers::{blocking, call, io_cause};
+use crate::keepers::{GrainRunState, blocking, call, io_cause};
 use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
@@ -95,6 +96,7 @@ impl Containers {
         let description = Description {
             rootfs: &root,
             seccomp: &profile,
+            devices: &self.stage(start.grain).devices(),
             group: &self.group(start.grain)?,
             env: &start.env,
             memory: start.memory,
@@ -143,7 +145,7 @@ impl Containers {
     /// Starts the container unless it is running already. The caller must hold the slot of the grain.
     pub(super) async fn start_container(&self, mut start: Start) -> CauseResult<()> {
         let grain = start.grain;
-        let Some(system) = start.system.take() else {
+        let Some(mut system) = start.system.take() else {
             return Err(RuntimeCause::NotPossible {
                 what: "this node runs only containers, but the grain has `template: process`",
                 hint: "create the grain from an imported template",
@@ -158,7 +160,42 @@ impl Containers {
             mounts::create_mountpoint(&start.data.join("rootfs"), target, system.ids.base)
                 .map_err(|error| io_cause(format!("cannot mount {target}"), error))?;
         }
-        self.write_config(&start, &system)?;
+        let stage = self.stage(grain);
+        let staged = blocking(move || Ok(stage.create(&mut system).map(|()| system))).await;
+        let started = match staged.map_err(|error| io_cause("cannot prepare its mounts", error))? {
+            Ok(system) => self.start_staged(start, &system).await,
+            Err(cause) => Err(cause),
+        };
+        if started.is_err() {
+            self.unstage_if_ended(grain).await?;
+        }
+        started
+    }
+
+    /// Returns the folder with the shared files and the devices of a container.
+    pub(super) fn stage(&self, grain: GrainId) -> Stage {
+        Stage(self.lxc_folder().join(format!("{grain}.node")))
+    }
+
+    /// Releases the volumes and devices of a container that does not run. The caller must hold the slot of the grain.
+    pub(super) async fn unstage_if_ended(&self, grain: GrainId) -> CauseResult<()> {
+        let stage = self.stage(grain);
+        if !stage.0.exists()
+            || !matches!(
+                self.keepers.run_state(grain).await?,
+                GrainRunState::Nothing | GrainRunState::Ended(_)
+            )
+        {
+            return Ok(());
+        }
+        blocking(move || stage.remove())
+            .await
+            .map_err(|error| io_cause("cannot unmount its volumes", error))
+    }
+
+    async fn start_staged(&self, mut start: Start, system: &System) -> CauseResult<()> {
+        let grain = start.grain;
+        self.write_config(&start, system)?;
         let program = start.command.first().cloned().unwrap_or_else(|| INIT.to_owned());
         let mut command =
             self.tool_command(&self.tools.start, grain, &["-F", "-C", "-q", "-l", "INFO"])?;

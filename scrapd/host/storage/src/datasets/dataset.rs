@@ -53,13 +53,15 @@ pub struct DatasetOptions {
     pub reservation: Bytes,
     /// Maximum size of the records in which files are stored: a power of two from 512 B to 128 KiB.
     pub record_size: Bytes,
+    /// Whether it is a volume. Grains write to it with the ids of the node, so set-user-id programs must have no effect.
+    pub is_shared: bool,
 }
 
 impl DatasetOptions {
     /// Returns options with this quota and defaults for the rest.
     #[must_use]
     pub fn of(quota: Bytes) -> Self {
-        Self { quota, reservation: Bytes(0), record_size: Bytes(0) }
+        Self { quota, reservation: Bytes(0), record_size: Bytes(0), is_shared: false }
     }
 }
 

@@ -71,6 +71,9 @@ pub enum Cause {
         /// The snapshot at which the stream begins; `None` for a full stream.
         from: Option<Guid>,
     },
+    /// An existing dataset cannot be adopted or given back. The text contains the reason and a remedy.
+    #[error("{0}")]
+    Adoption(String),
     /// A dataset or file that SCRAP did not create is in the way. SCRAP never removes it.
     #[error(
         "{what} was not created by SCRAP and blocks this operation: move it elsewhere or destroy it"

@@ -118,7 +118,7 @@ impl ZfsDataset {
     /// Records properties that were set since the dataset was read.
     pub(super) fn record_properties(&mut self, pairs: &[(String, String)]) {
         for (property, value) in pairs {
-            let value = PropertyValue { value: value.clone(), is_local: true };
+            let value = PropertyValue { value: value.clone(), is_local: true, is_computed: false };
             self.properties.insert(property.clone(), value);
         }
     }

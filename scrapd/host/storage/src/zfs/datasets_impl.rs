@@ -56,6 +56,20 @@ impl Datasets for ZfsDatasets {
         .await
     }
 
+    async fn adopt(
+        &self,
+        grain: GrainId,
+        epoch: Epoch,
+        dataset: &str,
+        options: DatasetOptions,
+    ) -> Result<()> {
+        let (id, dataset) = (DatasetId::Grain(grain), dataset.to_owned());
+        self.locked(id, "adopt", move |inner| async move {
+            inner.adopt(id, epoch, &dataset, options).await
+        })
+        .await
+    }
+
     async fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> Result<Dataset> {
         let id = DatasetId::Grain(grain);
         self.locked_with_cache(id, "change the role of", move |inner, mut held| async move {

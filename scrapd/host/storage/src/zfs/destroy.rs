@@ -1,6 +1,7 @@
 //! Removes datasets. First gives dependent clones the snapshots that they need. Never removes what SCRAP did not
 //! create, except for snapshots of its temporary datasets, which contain no data of their own.
 
+use super::adopt::Adopted;
 use super::{Result, ZfsBackend, random};
 use crate::datasets::{Cause, DatasetId};
 
@@ -23,6 +24,9 @@ impl ZfsBackend {
             && let Some((clone, _)) = self.dependents(&found.name).await?.first()
         {
             return Err(Cause::Held(format!("{} is a clone of it", self.names.short(clone))));
+        }
+        if let Some(record) = Adopted::of(&found).filter(|_| matches!(id, DatasetId::Grain(_))) {
+            return self.give_back(&found, &record).await;
         }
         self.remove(id).await
     }

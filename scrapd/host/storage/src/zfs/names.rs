@@ -19,6 +19,8 @@ pub(super) const EPOCH: &str = "scrap:epoch";
 pub(super) const BASE: &str = "scrap:base";
 /// Limit of a grain: how many bytes its files may take, in every role. `0` means no limit.
 pub(super) const LIMIT: &str = "scrap:limit";
+/// Marks the dataset of a volume: `yes`.
+pub(super) const SHARED: &str = "scrap:shared";
 /// Former reservation of an orphan, which its clone gets.
 pub(super) const RESERVED: &str = "scrap:reserved";
 /// Origin of a clone: the guid of the first snapshot of its line.

@@ -190,6 +190,7 @@ impl ZfsBackend {
         let Some(found) = self.find(id).await? else { return Ok(()) };
         if found.clone_of().is_some_and(|of| self.is_orphan_snapshot(of)) {
             tracing::debug!(dataset = %id, role = role_text(DatasetRole::Standby), "promoting the clone of its orphan");
+            self.take_over_children(&found).await?;
             self.tools.zfs(&["promote", &found.name]).await?;
         }
         Ok(())

@@ -74,6 +74,8 @@ pub(super) struct PropertyValue {
     pub(super) value: String,
     /// Whether it is set on this dataset itself, and not inherited.
     pub(super) is_local: bool,
+    /// Whether ZFS determines it, such as `used`.
+    pub(super) is_computed: bool,
 }
 
 /// Properties by the name of their dataset or snapshot.
@@ -90,7 +92,7 @@ pub(super) fn parse_properties(out: &str) -> PropertyTable {
             continue;
         };
         let is_local = matches!(source, "local" | "received" | "-");
-        let value = PropertyValue { value: value.to_owned(), is_local };
+        let value = PropertyValue { value: value.to_owned(), is_local, is_computed: source == "-" };
         all.entry(name.to_owned()).or_default().insert(property.to_owned(), value);
     }
     all

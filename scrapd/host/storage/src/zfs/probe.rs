@@ -96,6 +96,11 @@ impl KernelVersion {
         find("zfs-kmod-").or_else(|| find("zfs-"))
     }
 
+    /// Returns whether it supports idmapped mounts.
+    pub(super) fn maps_owners(self) -> bool {
+        self >= Self(2, 2, 0)
+    }
+
     /// Returns whether sending from an encrypted dataset leaves a key mapping behind (openzfs/zfs#12014). Later streams
     /// can then fail with permanent errors until the machine restarts.
     pub(super) fn leaks_key_mappings(self) -> bool {

@@ -367,7 +367,7 @@ impl ZfsBackend {
     ) -> Vec<(String, String)> {
         let mut properties = Vec::new();
         properties.push((LIMIT.to_owned(), found.quota().0.to_string()));
-        for limit in ["reservation", "recordsize"] {
+        for limit in ["reservation", "recordsize", names::SHARED] {
             if let Some(value) = found.value(limit).filter(|value| *value != "0") {
                 properties.push((limit.to_owned(), value.to_owned()));
             }

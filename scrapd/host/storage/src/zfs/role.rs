@@ -9,7 +9,7 @@ use scrap_schema::id::Epoch;
 use scrap_schema::unit::Bytes;
 
 use super::dataset::ZfsDataset;
-use super::names::{EPOCH, LIMIT, ROLE};
+use super::names::{EPOCH, LIMIT, ROLE, SHARED};
 use super::{DatasetLockGuard, Result, ZfsBackend, blocking, path_error};
 use crate::datasets::{Cause, Dataset, DatasetId, DatasetOptions, DatasetRole, check};
 
@@ -77,11 +77,16 @@ pub(super) fn option_properties(options: DatasetOptions) -> Result<Vec<(String, 
         );
         return Err(Cause::Io { what, source: std::io::ErrorKind::InvalidInput.into() });
     }
-    Ok(vec![
-        (LIMIT.to_owned(), options.quota.0.to_string()),
-        ("reservation".to_owned(), limit_text(options.reservation.0)),
-        ("recordsize".to_owned(), record.to_string()),
-    ])
+    let limit = (LIMIT.to_owned(), options.quota.0.to_string());
+    Ok(match options.is_shared {
+        // A volume has no settings for the others, and an adopted dataset keeps its own.
+        true => [vec![limit], pairs(&[(SHARED, "yes"), ("setuid", "off")])].concat(),
+        false => vec![
+            limit,
+            ("reservation".to_owned(), limit_text(options.reservation.0)),
+            ("recordsize".to_owned(), record.to_string()),
+        ],
+    })
 }
 
 /// Returns true if a separate file system is mounted at this path. Runs no program.
@@ -110,6 +115,17 @@ impl ZfsBackend {
         ])
     }
 
+    /// Returns these properties for an existing dataset, which can be that of a volume.
+    fn head_properties(&self, found: &ZfsDataset) -> Vec<(String, String)> {
+        let mut all = self.writable_properties(found.id);
+        for (_, value) in
+            all.iter_mut().filter(|(name, _)| name == "setuid" && found.value(SHARED).is_some())
+        {
+            "off".clone_into(value);
+        }
+        all
+    }
+
     /// Sets the properties that have another value, or would have one after the dataset has left `incoming`.
     pub(super) async fn enforce_properties(
         &self,
@@ -130,7 +146,7 @@ impl ZfsBackend {
 
     /// Makes a head writable and mounts it.
     pub(super) async fn mount_writable(&self, found: &ZfsDataset) -> Result<()> {
-        self.enforce_properties(found, &self.writable_properties(found.id)).await?;
+        self.enforce_properties(found, &self.head_properties(found)).await?;
         self.enforce_limits(found).await?;
         // Every grain gets here when the daemon starts, and each command takes time.
         if found.is_mounted() && is_mountpoint(&self.names.mountpoint(found.id)).await {
@@ -253,6 +269,7 @@ impl ZfsBackend {
             return Err(Cause::Exists);
         }
         let mut properties = self.writable_properties(id);
+        properties.retain(|(name, _)| name != "setuid" || !options.is_shared);
         properties.extend(option_properties(options)?);
         properties.extend(owner_limits(options.quota, 0));
         properties.extend(role_properties(DatasetRole::Owner, epoch));
@@ -309,7 +326,7 @@ impl ZfsBackend {
         let Some(mut found) = held.find(self).await? else { return Ok(()) };
         if found.role()? == DatasetRole::Standby {
             let properties = match expected {
-                true => self.writable_properties(found.id),
+                true => self.head_properties(&found),
                 false => pairs(&STANDBY_PROPERTIES),
             };
             if expected {
@@ -342,7 +359,7 @@ impl ZfsBackend {
             (DatasetRole::Owner, DatasetRole::Standby) => {
                 self.discard_unfinished(&found).await?;
                 self.disable_child_mounts(&found).await?;
-                let open = self.writable_properties(id);
+                let open = self.head_properties(&found);
                 self.enforce_properties(&found, &open).await?;
                 found.record_properties(&open);
                 // Runs in parallel, because a grain waits for this. An owner that was not mounted when this was
@@ -360,7 +377,7 @@ impl ZfsBackend {
             }
             (DatasetRole::Owner, DatasetRole::Owner) => {
                 self.mount_writable(&found).await?;
-                found.record_properties(&self.writable_properties(id));
+                found.record_properties(&self.head_properties(&found));
                 found.record_mounted(true);
             }
             (DatasetRole::Standby, DatasetRole::Owner) => {

@@ -123,7 +123,7 @@ async fn jail_gets_its_mounts_and_additional_devices() {
     let bench = JailBench::new().await;
     let shared = tempfile::tempdir().unwrap();
     let mounts = vec![Mount { is_writable: true, ..Mount::read_only(shared.path(), "/srv/box") }];
-    let devices = vec![Device { name: "full".to_owned(), major: 1, minor: 7 }];
+    let devices = vec![Device { name: "full".to_owned(), source: Some("/dev/full".into()) }];
     let system = System { mounts, devices, ..bench.system() };
     bench.runtime.start(Start { system: Some(system), ..bench.order(1) }).await.unwrap();
     let script = "echo new >/srv/box/a; [ -c /dev/full ] && echo full";

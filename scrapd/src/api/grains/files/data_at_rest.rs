@@ -92,8 +92,11 @@ async fn take_locks(api: &Api, grain: GrainId) -> ApiResult<Vec<Reserved>> {
     let (limit, pause) = ACTIONS_END;
     let take = async {
         let mut taken = Vec::new();
+        let locks =
+            [ActionLock::Run(grain), ActionLock::Dataset(grain), ActionLock::Snapshots(grain)];
+        // A volume is in use anyway, so its snapshots continue. The first lock prevents its hand-over.
         for lock in
-            [ActionLock::Run(grain), ActionLock::Dataset(grain), ActionLock::Snapshots(grain)]
+            locks.into_iter().take(if super::is_volume(api, grain) { 1 } else { locks.len() })
         {
             taken.push(loop {
                 match api.daemon.agent.reserve(lock) {

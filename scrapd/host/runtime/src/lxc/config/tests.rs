@@ -41,6 +41,7 @@ fn text(
     unified: bool,
 ) -> Result<String, InvalidValue> {
     let description = Description {
+        devices: Path::new("/run/scrap/lxc/g.node/dev"),
         rootfs: Path::new(rootfs),
         seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
         group: "scrap-0-g",
@@ -83,6 +84,7 @@ fn limits_use_cgroup_version_of_host() {
 fn unenforceable_limit_is_rejected() {
     let env = BTreeMap::new();
     let description = Description {
+        devices: Path::new("/run/scrap/lxc/g.node/dev"),
         rootfs: Path::new("/d/rootfs"),
         seccomp: Path::new("/s"),
         group: "scrap-0-g",
@@ -109,6 +111,7 @@ fn replaced_limits_are_those_of_a_new_configuration() {
         let old = text(&old_system, "/d/rootfs", &env, unified).unwrap();
         let new_system = System { pids: limits.pids, ..old_system };
         let description = Description {
+            devices: Path::new("/run/scrap/lxc/g.node/dev"),
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/run/scrap/lxc/g/seccomp"),
             group: "scrap-0-g",
@@ -134,6 +137,7 @@ fn limits_are_shown_by_lxcfs_if_it_runs() {
     let machine = HostFeatures::with(true);
     let mounts = |lxcfs| {
         let description = Description {
+            devices: Path::new("/run/scrap/lxc/g.node/dev"),
             rootfs: Path::new("/d/rootfs"),
             seccomp: Path::new("/s"),
             group: "scrap-0-g",

@@ -1,0 +1,127 @@
+//! Implements the `volume` commands.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use scrap_schema::api::{DryRun, GrainView, NodeView, OperationView, VolumeView};
+use scrap_schema::id::Name;
+use scrap_schema::manifest::API_VERSION;
+use scrap_schema::spec::Adoption;
+use serde_json::json;
+
+use super::names::{NODE, POLICY, VOLUME};
+use super::{Ctx, grain, operation, removal, show};
+use crate::cli::{LsArgs, NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::text::clean;
+use crate::render::{grains, volumes};
+
+/// Time limit for a release. The node that answers waits a minute for the rename.
+const RELEASE_LIMIT: Duration = Duration::from_secs(90);
+
+/// Runs a `volume` command.
+pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<(), CommandFailure> {
+    match command {
+        VolumeCommand::Ls(args) => ls(ctx, &args).await,
+        VolumeCommand::Info(args) => info(ctx, &args.volume).await,
+        VolumeCommand::Create(args) => create(ctx, &args.name, None, args.new).await,
+        VolumeCommand::Adopt(args) => adopt(ctx, args).await,
+        VolumeCommand::Release(args) => release(ctx, &args).await,
+        VolumeCommand::Rm(args) => removal::rm(ctx, &args, VOLUME).await,
+    }
+}
+
+async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
+    let call = ApiCall::get(&["volumes"]).query_if("selector", args.selector.as_ref());
+    let all: Vec<VolumeView> =
+        ctx.read(call.query_if("trashed", args.trashed.then_some(true))).await?;
+    let nothing = match (args.trashed, &args.selector) {
+        (true, _) => "no volume is in the trash",
+        (false, Some(_)) => "no volume matches the selector",
+        (false, None) => "there are no volumes yet; `scrapctl volume --help` shows how to make one",
+    };
+    let grid = |theme| match args.trashed {
+        true => grains::trash(
+            &all.iter().cloned().map(GrainView::from).collect::<Vec<_>>(),
+            &ctx.clock(),
+            theme,
+        ),
+        false => volumes::grid(&all, theme).with_states(ctx.is_stale()),
+    };
+    show::list(ctx, &all, grid, &args.list, nothing)
+}
+
+async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+    let view: VolumeView = ctx.read_object(VOLUME, name, &[]).await?;
+    let text = |theme| grains::info(&view.clone().into(), &ctx.clock(), theme);
+    show::one(ctx, &view, text, |theme| volumes::grid(std::slice::from_ref(&view), theme))
+}
+
+async fn create(
+    ctx: &Ctx,
+    name: &Name,
+    adopt: Option<Adoption>,
+    args: NewVolumeArgs,
+) -> Result<(), CommandFailure> {
+    let spec =
+        [("size", json!(args.size)), ("policy", json!(args.policy)), ("adopt", json!(adopt))];
+    let spec: BTreeMap<_, _> = spec.into_iter().filter(|(_, value)| !value.is_null()).collect();
+    let metadata = json!({"name": name, "labels": BTreeMap::from_iter(args.label)});
+    let manifest =
+        json!({"apiVersion": API_VERSION, "kind": "Volume", "metadata": metadata, "spec": spec});
+    let begun = ctx.client.send_for_json(&ApiCall::post(&["volumes"]).json(&manifest)).await;
+    let names =
+        args.policy.iter().map(|it| (POLICY, it)).chain(adopt.iter().map(|it| (NODE, &it.node)));
+    let begun: OperationView = ctx.with_name_hint(begun, &names.collect::<Vec<_>>()).await?;
+    operation::finish(ctx, vec![begun], args.wait).await
+}
+
+async fn adopt(
+    ctx: &Ctx,
+    VolumeAdoptArgs { dataset, name, node, new }: VolumeAdoptArgs,
+) -> Result<(), CommandFailure> {
+    let last = dataset.rsplit('/').next().unwrap_or_default();
+    let name = name
+        .or_else(|| last.to_lowercase().replace(['_', '.', ' '], "-").parse().ok())
+        .ok_or_else(|| {
+            CommandFailure::usage_with_hint(
+                format!("`{}` is not a name for a volume", clean(last)),
+                "choose one with `--name`",
+            )
+        })?;
+    let node = match node {
+        Some(node) => node,
+        None => only_node(ctx).await?,
+    };
+    create(ctx, &name, Some(Adoption { node, dataset }), new).await
+}
+
+async fn only_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
+    let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+    if let [only] = &nodes[..] {
+        return Ok(only.metadata.name.clone());
+    }
+    let names: Vec<_> = nodes.iter().map(|it| it.metadata.name.as_str()).collect();
+    let hint = format!("add `--node` with one of: {}", names.join(", "));
+    Err(CommandFailure::usage_with_hint("several nodes could have the dataset", hint))
+}
+
+async fn release(ctx: &Ctx, args: &VolumeReleaseArgs) -> Result<(), CommandFailure> {
+    let name = &args.volume.volume;
+    let call = ApiCall::post(&["volumes", name.as_str(), "release"]);
+    let plan: DryRun = ctx.json_about(VOLUME, name, &call.clone().query("dryRun", true)).await?;
+    if args.dry_run {
+        return grain::show_plan(ctx, &plan);
+    }
+    let steps: Vec<String> = plan.steps.iter().map(|step| ctx.clock().localize(step)).collect();
+    if !args.yes {
+        grain::confirm(ctx, &format!("The steps are: {}.", steps.join("; ")), name.as_str())?;
+    }
+    let call =
+        call.send_at_most_once().with_total_limit(RELEASE_LIMIT).with_node_limit(RELEASE_LIMIT);
+    let done: DryRun = ctx.client.send_for_json(&call).await?;
+    show::text(ctx, &done, |_| {
+        format!("volume {name} is released: its dataset has its former name and mountpoint\n")
+    })
+}

@@ -1,0 +1,99 @@
+//! Formats volumes as a table, and what a grain shares with others.
+
+use scrap_schema::api::{GrainView, VolumeUser, VolumeView};
+
+use super::grains;
+use super::grid::{Cell, Column, Grid};
+use super::text::{Theme, Tone, clean, labels, short_size, used_and_total};
+
+static COLUMNS: [Column; 10] = [
+    Column::new("NAME", "name"),
+    Column::new("STATE", "state"),
+    Column::new("NODE", "node"),
+    Column::new("USED", "used_bytes").align_right(),
+    Column::new("COPIES", "copies"),
+    Column::new("POLICY", "policy"),
+    Column::new("GRAINS", "grains"),
+    Column::new("ADOPTED", "adopted").wide(),
+    Column::new("LABELS", "labels").wide(),
+    Column::new("ID", "id").wide(),
+];
+
+/// Returns the table of `volume ls`.
+pub(crate) fn grid(volumes: &[VolumeView], theme: Theme) -> Grid {
+    let row = |volume: &VolumeView| {
+        let (spec, status, stored) =
+            (&volume.spec, &volume.status, GrainView::from(volume.clone()));
+        let text = |text: Option<String>| {
+            text.filter(|it| !it.is_empty()).map_or_else(|| Cell::empty(theme), Cell::new)
+        };
+        let used = status.usage.map(|it| {
+            Cell::raw(
+                spec.size.map_or_else(|| short_size(it.disk), |size| used_and_total(it.disk, size)),
+                it.disk.get(),
+            )
+        });
+        vec![
+            Cell::new(volume.metadata.name.as_str()).tone(Tone::Strong),
+            grains::state_cell(&stored),
+            grains::node_cell(&stored, theme),
+            used.unwrap_or_else(|| Cell::empty(theme)),
+            grains::copies_cell(status, theme),
+            Cell::new(spec.policy.as_str()),
+            text(Some(users(&status.used_by))),
+            text(spec.adopt.as_ref().map(|it| format!("{}:{}", it.node, it.dataset))),
+            Cell::new(labels(&volume.metadata.labels)),
+            text(volume.metadata.id.clone()),
+        ]
+    };
+    Grid::new(&COLUMNS, volumes.iter().map(row).collect())
+}
+
+fn users(all: &[VolumeUser]) -> String {
+    let user = |it: &VolumeUser| format!("{}{}", it.grain, if it.read_only { " (ro)" } else { "" });
+    all.iter().map(user).collect::<Vec<_>>().join(", ")
+}
+
+/// Adds the volumes and devices of a grain, the users of a volume, and their group.
+pub(super) fn shared_facts(
+    field: &mut impl FnMut(&str, &str),
+    GrainView { spec, status, .. }: &GrainView,
+) {
+    if let Some(adopt) = &spec.adopt {
+        field("adopted", &format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
+    }
+    if spec.is_volume() {
+        field(
+            "mounted by",
+            &if status.used_by.is_empty() { "no grain".to_owned() } else { users(&status.used_by) },
+        );
+    }
+    for mount in &spec.volumes {
+        let details = [
+            mount.path.as_ref().map(|path| format!(" at {}", clean(path))),
+            mount.read_only.then(|| ", read-only".to_owned()),
+            mount.user.map(|user| format!(", user {user}")),
+            mount.group.map(|group| format!(", group {group}")),
+        ];
+        let details: String = details.into_iter().flatten().collect();
+        field(
+            if mount.name.is_some() { "volume" } else { "directory" },
+            &format!("{}{details}", mount.source()),
+        );
+    }
+    if !status.group.is_empty() {
+        field(
+            "moves with",
+            &status.group.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+        );
+    }
+    for device in &status.devices {
+        let optional = if device.optional { ", optional" } else { "" };
+        let problem =
+            device.problem.as_ref().map(|why| format!("; missing: {why}")).unwrap_or_default();
+        field(
+            "device",
+            &clean(&format!("{} at {}{optional}{problem}", device.source, device.path)),
+        );
+    }
+}

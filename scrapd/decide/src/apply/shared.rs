@@ -1,0 +1,138 @@
+//! Ensures that a volume exists while grains mount it, and records the devices and directories of nodes.
+
+use scrap_schema::codes::EventCode;
+use scrap_schema::id::{NodeId, TemplateId};
+use scrap_schema::node::{NodeDevice, NodeOffer};
+use scrap_schema::spec::{DeviceSource, GrainSpec};
+
+use super::change::{EventSubject, StateChange};
+use crate::cluster::{Cluster, Grain, Outcome};
+use crate::refusal::Refusal;
+use crate::rules::may_run;
+
+/// Refuses a spec with a volume that does not exist, or with options that its runtime lacks.
+pub(super) fn require_available(
+    cluster: &Cluster,
+    template: Option<TemplateId>,
+    spec: &GrainSpec,
+) -> Result<(), Refusal> {
+    if let Some(name) = spec.volume_names().find(|name| cluster.volume_named(name).is_none()) {
+        let is_trashed = cluster.grains.values().any(|it| it.is_volume() && it.name == *name);
+        let hint = match is_trashed {
+            true => format!("it is in the trash: scrapctl undelete {name}"),
+            false => format!("create it: `scrapctl volume create {name}`, or restore its backup"),
+        };
+        return Err(Refusal::Impossible { why: format!("there is no volume `{name}`"), hint });
+    }
+    let is_jail =
+        template.and_then(|id| cluster.templates.get(&id)).is_some_and(|it| it.os == "freebsd");
+    let maps_ids = spec.volumes.iter().any(|it| it.user.or(it.group).is_some());
+    let has_other_path = spec.devices.iter().any(|it| DeviceSource::Path(it.target()) != it.source);
+    if is_jail && (maps_ids || has_other_path) {
+        return Err(Refusal::Impossible {
+            why: "a jail has the user ids of its volumes, and the paths of the devices on its node"
+                .to_owned(),
+            hint: "remove `user` and `group` from `volumes`, and name each device only by its path"
+                .to_owned(),
+        });
+    }
+    Ok(())
+}
+
+/// Refuses a new volume whose dataset is on an unknown node, or belongs to another volume.
+pub(super) fn require_adoptable(cluster: &Cluster, spec: &GrainSpec) -> Result<(), Refusal> {
+    let Some(adopt) = &spec.adopt else { return Ok(()) };
+    cluster.node_named(&adopt.node).ok_or_else(|| Refusal::no_node(&adopt.node))?;
+    match cluster.grains.values().find(|it| it.spec.adopt == spec.adopt) {
+        Some(other) => Err(Refusal::in_use("dataset", &adopt.dataset, other.display_name())),
+        None => Ok(()),
+    }
+}
+
+/// Returns the new spec of a grain or a volume, with what only its creation can set.
+pub(super) fn with_origin(held: &Grain, spec: &GrainSpec) -> Result<GrainSpec, Refusal> {
+    let name = &held.name;
+    if held.is_volume() != spec.is_volume() {
+        return Err(Refusal::Impossible {
+            why: format!(
+                "there is a {} `{name}`, and grains and volumes share their names",
+                held.noun()
+            ),
+            hint: "choose another name".to_owned(),
+        });
+    }
+    if spec.adopt.is_some() && spec.adopt != held.spec.adopt {
+        return Err(Refusal::Impossible {
+            why: format!("volume `{name}` has its data already, so it cannot adopt this dataset"),
+            hint: "remove `adopt`, or choose another name".to_owned(),
+        });
+    }
+    Ok(GrainSpec { adopt: held.spec.adopt.clone(), ..spec.clone() })
+}
+
+/// Refuses an update whose trial could not start, because a volume is on another node.
+pub(super) fn require_beside(
+    cluster: &Cluster,
+    held: &Grain,
+    spec: &GrainSpec,
+) -> Result<(), Refusal> {
+    let Some(volume) =
+        cluster.volumes_of(spec).find(|it| it.owner.is_some() && it.owner != held.owner)
+    else {
+        return Ok(());
+    };
+    let (name, node) = (&held.name, cluster.owner_name(volume));
+    Err(Refusal::Impossible {
+        why: format!(
+            "the new version of grain {name} needs {}, which is on node {node}",
+            volume.title()
+        ),
+        hint: format!("move the grain first: scrapctl migrate {name} --to {node}"),
+    })
+}
+
+/// Checks that a volume can be removed or renamed.
+///
+/// # Errors
+/// If a grain has it in its spec, or may still have it mounted.
+pub fn require_unused(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> {
+    let uses =
+        |it: &&Grain| it.trashed_until.is_none() && it.mounts(&volume.name) || may_run(cluster, it);
+    let users: Vec<_> = cluster.users_of(volume).filter(uses).map(Grain::display_name).collect();
+    if users.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::Impossible {
+        why: format!("volume `{}` is still used by {}", volume.name, users.join(", ")),
+        hint: "remove these grains, or the volume from their `volumes`, and wait until they have stopped".to_owned(),
+    })
+}
+
+pub(super) fn record_offer(
+    change: &mut StateChange<'_>,
+    id: NodeId,
+    offer: &NodeOffer,
+) -> Result<Outcome, Refusal> {
+    let node = change.node(id)?;
+    if node.offer == *offer {
+        return Ok(Outcome::Unchanged);
+    }
+    let mut messages = Vec::new();
+    let only_in = |one: &NodeOffer, other: &NodeOffer| -> Vec<String> {
+        let is_new = |source: &String| other.devices.iter().all(|it| it.source() != *source);
+        let exclusive = one.devices.iter().filter(|it| it.is_exclusive() && it.refused.is_none());
+        exclusive.map(NodeDevice::source).filter(is_new).collect()
+    };
+    for (devices, verb) in
+        [(only_in(offer, &node.offer), "has"), (only_in(&node.offer, offer), "has lost")]
+    {
+        messages.extend(devices.iter().map(|it| format!("node {} {verb} device {it}", node.name)));
+    }
+    let at = change.at;
+    let node = change.node_mut(id)?;
+    (node.offer, node.offer_changed) = (offer.clone(), Some(at));
+    for message in messages {
+        change.emit_info(EventCode::NodeDevicesChanged, EventSubject::node(id), message);
+    }
+    Ok(Outcome::Done)
+}

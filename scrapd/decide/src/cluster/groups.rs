@@ -1,0 +1,146 @@
+//! Relations between volumes and the grains that mount them. A volume is a [`Grain`] without a program.
+//!
+//! A *group* is what has to be on one node: the grains that should run, with their volumes, and with the other grains
+//! on these volumes. A stopped grain connects nothing.
+
+use scrap_schema::id::Name;
+use scrap_schema::spec::GrainSpec;
+
+use super::{Cluster, Grain};
+
+impl Grain {
+    /// Returns whether this is a volume.
+    #[must_use]
+    pub fn is_volume(&self) -> bool {
+        self.spec.is_volume()
+    }
+
+    /// Returns `grain` or `volume`.
+    #[must_use]
+    pub fn noun(&self) -> &'static str {
+        if self.is_volume() { "volume" } else { "grain" }
+    }
+
+    /// Returns noun and name, such as `volume photos`.
+    #[must_use]
+    pub fn title(&self) -> String {
+        format!("{} {}", self.noun(), self.name)
+    }
+
+    /// Returns whether this is a volume, or a grain that mounts one.
+    #[must_use]
+    pub fn shares(&self) -> bool {
+        self.is_volume() || self.spec.volume_names().next().is_some()
+    }
+
+    /// Returns whether its spec has this volume.
+    #[must_use]
+    pub fn mounts(&self, volume: &Name) -> bool {
+        self.spec.volume_names().any(|name| name == volume)
+    }
+}
+
+impl Cluster {
+    /// Returns the volume with this name, unless it is in the trash.
+    #[must_use]
+    pub fn volume_named(&self, name: &Name) -> Option<&Grain> {
+        self.grain_named(name).filter(|it| it.is_volume())
+    }
+
+    /// Returns the volumes that a spec mounts.
+    pub fn volumes_of<'a>(&'a self, spec: &'a GrainSpec) -> impl Iterator<Item = &'a Grain> {
+        spec.volume_names().filter_map(|name| self.volume_named(name))
+    }
+
+    /// Returns the grains whose processes can have a volume mounted. This includes those in the trash, and those that
+    /// were not restarted since it was removed from their spec. Returns nothing for a grain.
+    pub fn users_of<'a>(&'a self, volume: &'a Grain) -> impl Iterator<Item = &'a Grain> {
+        let is_mountable = volume.is_volume() && volume.trashed_until.is_none();
+        let all = is_mountable.then(|| self.grains.values()).into_iter().flatten();
+        all.filter(|it| it.mounts(&volume.name) || it.former_volumes.contains(&volume.name))
+    }
+
+    /// Returns a grain or a volume with the other members of its group: the volumes first, then by id.
+    #[must_use]
+    pub fn group_of<'a>(&'a self, grain: &'a Grain) -> Vec<&'a Grain> {
+        let mut group = vec![grain];
+        let mut done = 0;
+        while let Some(member) = group.get(done).copied().filter(|it| it.trashed_until.is_none()) {
+            let users =
+                self.users_of(member).filter(|it| it.is_wanted() && it.mounts(&member.name));
+            for other in users.chain(self.volumes_of(&member.spec)) {
+                if group.iter().all(|it| it.id != other.id) {
+                    group.push(other);
+                }
+            }
+            done = group.len().min(done.saturating_add(1));
+        }
+        group.sort_by_key(|it| (!it.is_volume(), it.id));
+        group
+    }
+
+    /// Returns what a migration of a grain takes along: its group, and the stopped grains beside it that mount only
+    /// volumes of this group.
+    #[must_use]
+    pub fn moved_with<'a>(&'a self, grain: &'a Grain) -> Vec<&'a Grain> {
+        let mut all = self.group_of(grain);
+        let has = |all: &[&Grain], other: &Grain| all.iter().any(|it| it.id == other.id);
+        for volume in all.clone() {
+            for user in self.users_of(volume).filter(|it| it.mounts(&volume.name)) {
+                let is_beside = user.owner == volume.owner && user.trashed_until.is_none();
+                let is_covered = self.volumes_of(&user.spec).all(|it| has(&all, it));
+                if is_beside && is_covered && !has(&all, user) {
+                    all.push(user);
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns the grains of the migration in progress, the one that leads it first. Without a migration of a group,
+    /// this is only the grain itself.
+    pub(crate) fn companions<'a>(&'a self, grain: &'a Grain) -> Vec<&'a Grain> {
+        let Some(lead) = grain.moves_with.filter(|_| grain.stage.is_migrating()) else {
+            return vec![grain];
+        };
+        let is_companion = |it: &&Grain| {
+            it.moves_with == Some(lead) && it.stage.operation() == grain.stage.operation()
+        };
+        let mut all: Vec<&Grain> = self.grains.values().filter(is_companion).collect();
+        all.sort_by_key(|it| it.id != lead);
+        all
+    }
+
+    /// Returns whether a grain should run now, or a volume is mounted by one that should.
+    #[must_use]
+    pub fn is_needed(&self, grain: &Grain) -> bool {
+        grain.should_run()
+            || self.users_of(grain).any(|it| it.should_run() && it.mounts(&grain.name))
+    }
+
+    /// Returns the grains that can write to a volume on its owner.
+    pub(crate) fn writers_of<'a>(&'a self, volume: &'a Grain) -> impl Iterator<Item = &'a Grain> {
+        self.users_of(volume).filter(|it| it.owner == volume.owner)
+    }
+
+    /// Returns whether nothing writes to the data of a grain or a volume after the lease of its owner has expired.
+    #[must_use]
+    pub fn is_armed(&self, grain: &Grain) -> bool {
+        grain.armed && self.writers_of(grain).all(|it| it.armed)
+    }
+
+    /// Corrects the noun in a message that was written for grains, if it is about a volume.
+    #[must_use]
+    pub fn with_nouns(&self, message: &str) -> String {
+        let mut parts = message.split("grain ");
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let is_letter = |it: char| it.is_ascii_alphanumeric() || it == '-';
+            let word = part.trim_start_matches('`').split(|it| !is_letter(it)).next();
+            let name = word.and_then(|word| word.parse::<Name>().ok());
+            let named = name.and_then(|name| self.grain_named(&name));
+            text.extend([named.map_or("grain", Grain::noun), " ", part]);
+        }
+        text
+    }
+}

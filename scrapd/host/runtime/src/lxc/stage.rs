@@ -1,0 +1,117 @@
+//! Prepares the shared files and the devices of a container in a memory file system of the node, from which LXC binds
+//! them. The kernel locks the options of these mounts for the container, so its root cannot make one writable.
+//!
+//! **Invariant:** only the root of the node and that of the grain can enter the folder, and it is removed when the
+//! grain has stopped. So it keeps no volume in use.
+//!
+//! **Never:** read or change the files of a volume. A start does not depend on their number.
+
+use std::ffi::CString;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::CWD;
+use rustix::io::Errno;
+use rustix::mount::{
+    MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
+    mount_bind, mount_change, move_mount, open_tree, unmount,
+};
+use scrap_host_os::ids::IdRange;
+use scrap_host_os::tmpfs::ignore_not_found;
+
+use crate::keepers::io_cause;
+use crate::{CauseResult, Device, Mount, RuntimeCause, SharedOwners, System};
+
+mod devices;
+mod owners;
+
+/// The folder of one container.
+#[derive(Debug, Clone)]
+pub(super) struct Stage(pub(super) PathBuf);
+
+impl Stage {
+    /// Returns the folder with the device files.
+    pub(super) fn devices(&self) -> PathBuf {
+        self.0.join("dev")
+    }
+
+    /// Prepares what a container needs, and replaces the sources of its shared mounts by the prepared ones.
+    pub(super) fn create(&self, system: &mut System) -> CauseResult<()> {
+        let failed = |error| io_cause(format!("cannot prepare {}", self.0.display()), error);
+        self.remove().map_err(failed)?;
+        if system.devices.is_empty() && system.mounts.iter().all(|it| it.shared.is_none()) {
+            return Ok(());
+        }
+        self.mount_folder(system.ids).map_err(failed)?;
+        self.set_devices(&system.devices)
+            .map_err(|error| io_cause("cannot create its devices", error))?;
+        for (number, mount) in system.mounts.iter_mut().enumerate() {
+            if let Some(owners) = mount.shared {
+                let path = self.0.join(number.to_string());
+                attach(mount, owners, system.ids, &path)?;
+                mount.source = path;
+            }
+        }
+        Ok(())
+    }
+
+    fn mount_folder(&self, ids: IdRange) -> io::Result<()> {
+        fs::create_dir_all(&self.0)?;
+        let options = CString::new(format!("mode=710,gid={},size=1m", ids.base))?;
+        mount("scrap", &self.0, "tmpfs", MountFlags::NOSUID | MountFlags::NOEXEC, &*options)?;
+        mount_change(&self.0, MountPropagationFlags::PRIVATE)?;
+        // Later mounts in this folder also appear in the container.
+        devices::create_folder(&self.devices())?;
+        mount_bind(self.devices(), self.devices())?;
+        Ok(mount_change(self.devices(), MountPropagationFlags::SHARED)?)
+    }
+
+    /// Makes these the only device files. Does nothing if the container was started without this folder.
+    pub(super) fn set_devices(&self, wanted: &[Device]) -> io::Result<()> {
+        match fs::metadata(&self.0) {
+            Ok(folder) if self.devices().is_dir() => {
+                devices::set(&self.devices(), wanted, folder.gid())
+            }
+            Ok(_) => Ok(()),
+            Err(error) => ignore_not_found(Err(error)),
+        }
+    }
+
+    /// Removes all mounts. Without the folder, they also disappear from the namespaces that have copied them.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        self.set_devices(&[])?;
+        match unmount(&self.0, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+            Ok(()) | Err(Errno::INVAL | Errno::NOENT) => ignore_not_found(fs::remove_dir(&self.0)),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Mounts shared files at `path`, with all file systems below them.
+fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> CauseResult<()> {
+    let failed = |error: io::Error| io_cause(format!("cannot mount {}", shared.target), error);
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_RECURSIVE;
+    let tree =
+        fs::File::from(open_tree(CWD, &shared.source, flags).map_err(|it| failed(it.into()))?);
+    let top = tree.metadata().map_err(failed)?;
+    let users = owners::namespace(ids, (top.uid(), owners.user), (top.gid(), owners.group))
+        .map_err(failed)?;
+    match owners::restrict(&tree, shared.is_writable, Some(&users)) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput && owners.is_required => {
+            return Err(RuntimeCause::NotReady {
+                what: format!("the file system of {} cannot map the owners of its files", shared.target),
+                hint: "use OpenZFS 2.2 or later, ext4, XFS or Btrfs; or mount it read-only, without `user`".to_owned(),
+            });
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => owners::restrict(&tree, shared.is_writable, None),
+        mapped => mapped,
+    }
+    .map_err(failed)?;
+    fs::create_dir(path).map_err(failed)?;
+    move_mount(&tree, "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        .map_err(|it| failed(it.into()))
+}

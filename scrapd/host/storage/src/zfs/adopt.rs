@@ -1,0 +1,263 @@
+//! Takes an existing dataset as that of a volume, and gives it back. Both rename it, and copy nothing.
+//!
+//! **Invariant:** the dataset records its former name and properties before anything else changes. With this record it
+//! is never destroyed.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::id::Epoch;
+use serde::{Deserialize, Serialize};
+
+use super::dataset::ZfsDataset;
+use super::names::encode_text;
+use super::role::{option_properties, role_properties};
+use super::{Result, ZfsBackend, remove_mountpoint};
+use crate::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole};
+
+/// Key of the record among the texts of a dataset.
+const RECORD: &str = "scrap:adopted";
+/// The properties that SCRAP sets, and that a dataset can inherit.
+const MANAGED: [&str; 7] =
+    ["mountpoint", "readonly", "exec", "setuid", "devices", "sharenfs", "sharesmb"];
+/// The others that it sets, with their defaults.
+const NOT_INHERITED: [(&str, &str); 3] =
+    [("canmount", "on"), ("quota", "none"), ("refquota", "none")];
+/// Properties whose inherited values stay although the dataset gets another parent.
+const KEPT: [&str; 14] = [
+    "aclinherit",
+    "aclmode",
+    "acltype",
+    "atime",
+    "checksum",
+    "compression",
+    "copies",
+    "dedup",
+    "dnodesize",
+    "recordsize",
+    "snapdir",
+    "special_small_blocks",
+    "sync",
+    "xattr",
+];
+
+/// What a dataset was before it was adopted.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Adopted {
+    name: String,
+    /// The properties that were set on the dataset itself.
+    properties: BTreeMap<String, String>,
+    /// The file systems that were mounted, by their names after that of the dataset, with their `canmount`.
+    mounted: BTreeMap<String, String>,
+}
+
+impl Adopted {
+    pub(super) fn of(found: &ZfsDataset) -> Option<Self> {
+        serde_json::from_str(found.custom_properties().get(RECORD)?).ok()
+    }
+}
+
+fn is_own(property: &str) -> bool {
+    property.starts_with("scrap:")
+}
+
+impl ZfsBackend {
+    /// See `Datasets::adopt`.
+    pub(super) async fn adopt(
+        &self,
+        id: DatasetId,
+        epoch: Epoch,
+        name: &str,
+        options: DatasetOptions,
+    ) -> Result<()> {
+        if self.find(id).await?.is_none() {
+            let found = self.adoptable(id, name).await?;
+            let record = self.record(&found).await?;
+            if let Err(cause) = self.take(&found, &record, epoch, options).await {
+                self.restore_properties(id, &record).await?;
+                self.finish_return(id, &record).await?;
+                return Err(match cause {
+                    Cause::Busy(_) => Cause::Adoption(format!(
+                        "dataset {name} is in use; stop the programs and shares that use it"
+                    )),
+                    cause => cause,
+                });
+            }
+        }
+        self.set_options(id, options).await?;
+        self.open_owner_head(id).await
+    }
+
+    /// Reads a dataset that is about to be adopted.
+    async fn adoptable(&self, id: DatasetId, name: &str) -> Result<ZfsDataset> {
+        let refuse = |why: &str| Err(Cause::Adoption(format!("dataset {name} {why}")));
+        let (root, pool) = (self.names.root(), self.names.pool());
+        let instead = "offer it as a directory (docs/volumes.md#directories-of-a-node), or copy its files into a new volume";
+        let is_below = |one: &str, other: &str| format!("{one}/").starts_with(&format!("{other}/"));
+        if !is_below(name, pool) {
+            return refuse(&format!(
+                "is not in pool {pool}, which has the grains of this node; {instead}"
+            ));
+        }
+        if is_below(name, root) || is_below(root, name) {
+            return refuse(&format!(
+                "overlaps {root}, which has the grains of this node; name another one"
+            ));
+        }
+        let Some(found) = self.find_named(id, name.to_owned()).await? else {
+            return refuse("does not exist; `zfs list` on the node shows the names");
+        };
+        let root_of_key = |it: &ZfsDataset| {
+            it.properties.get("encryptionroot").map(|it| it.value.clone()).filter(|it| it != "-")
+        };
+        let limit = found.properties.get("type").filter(|it| it.value != "filesystem");
+        if limit.is_some() {
+            refuse("is not a file system; name one")
+        } else if found.clone_of().is_some() {
+            refuse("is a clone; run `zfs promote` for it first")
+        } else if root_of_key(&found).is_some_and(|key| !is_below(root, &key)) {
+            refuse(&format!(
+                "has another encryption key than {root}, which its copies would lack; {instead}"
+            ))
+        } else if let Some(own) =
+            found.snaps.permanent.iter().map(|it| &it.full).chain(&found.snaps.temporary).next()
+        {
+            refuse(&format!(
+                "has the snapshot {own}, which SCRAP would take for one of its own; rename it"
+            ))
+        } else {
+            Ok(found)
+        }
+    }
+
+    /// Returns the record for a dataset. An attempt that was interrupted has left the right one.
+    async fn record(&self, found: &ZfsDataset) -> Result<Adopted> {
+        if let Some(record) = Adopted::of(found).filter(|it| it.name == found.name) {
+            return Ok(record);
+        }
+        let list =
+            ["list", "-H", "-t", "filesystem", "-r", "-o", "name,mounted,canmount", &found.name];
+        let listing = self.tools.zfs(&list).await?;
+        let mounted = listing
+            .lines()
+            .filter_map(|line| line.strip_prefix(&found.name)?.split_once("\tyes\t"));
+        let local = found
+            .properties
+            .iter()
+            .filter(|(name, it)| it.is_local && !it.is_computed && !is_own(name));
+        Ok(Adopted {
+            name: found.name.clone(),
+            properties: local.map(|(name, it)| (name.clone(), it.value.clone())).collect(),
+            mounted: mounted
+                .map(|(name, canmount)| (name.to_owned(), canmount.to_owned()))
+                .collect(),
+        })
+    }
+
+    async fn take(
+        &self,
+        found: &ZfsDataset,
+        record: &Adopted,
+        epoch: Epoch,
+        options: DatasetOptions,
+    ) -> Result<()> {
+        let text = serde_json::to_string(record).map_err(|it| Cause::Adoption(it.to_string()))?;
+        self.set(&found.name, &encode_text(RECORD, &text)).await?;
+        self.unmount(&found.name).await?;
+        let parent =
+            self.find_named(found.id, self.names.parent("grains")).await?.ok_or(Cause::Missing)?;
+        let kept = KEPT.iter().filter_map(|name| Some((*name, found.properties.get(*name)?)));
+        let kept = kept.filter(|(name, it)| !it.is_local && !parent.has_property(name, &it.value));
+        let mut properties: Vec<_> =
+            kept.map(|(name, it)| (name.to_owned(), it.value.clone())).collect();
+        properties.extend(option_properties(options)?);
+        properties.extend(role_properties(DatasetRole::Owner, epoch));
+        self.set(&found.name, &properties).await?;
+        self.rename(&found.name, &self.names.of(found.id)).await
+    }
+
+    /// Gives an adopted dataset back, without the snapshots and bookmarks of SCRAP.
+    pub(super) async fn give_back(&self, found: &ZfsDataset, record: &Adopted) -> Result<()> {
+        let name = &record.name;
+        if self.find_named(found.id, name.clone()).await?.is_some() {
+            let own = &found.name;
+            return Err(Cause::Adoption(format!(
+                "another dataset has the name {name} now; rename it, then {own} gets this name"
+            )));
+        }
+        let needed = self.dependents(&found.name).await?;
+        let own = found
+            .snaps
+            .permanent
+            .iter()
+            .filter(|it| needed.iter().all(|(_, origin)| *origin != it.full));
+        self.release_before_destroy(&own.clone().collect::<Vec<_>>()).await?;
+        let own: Vec<String> =
+            own.map(|it| it.full.clone()).chain(found.snaps.temporary.clone()).collect();
+        self.unmount(&found.name).await?;
+        self.destroy_snapshots(&found.name, &own).await?;
+        for bookmark in &found.snaps.bookmarks {
+            self.tools.zfs(&["destroy", &bookmark.full]).await?;
+        }
+        self.restore_properties(found.id, &Adopted { name: found.name.clone(), ..record.clone() })
+            .await?;
+        self.tools.zfs(&["rename", "-p", &found.name, name]).await?;
+        remove_mountpoint(self.names.mountpoint(found.id)).await?;
+        self.finish_return(found.id, record).await
+    }
+
+    /// Sets the properties of the dataset that a record names to those of the record. The admin's later changes of other
+    /// properties stay.
+    async fn restore_properties(&self, id: DatasetId, record: &Adopted) -> Result<()> {
+        let found = self.find_named(id, record.name.clone()).await?.ok_or(Cause::Missing)?;
+        let is_new =
+            |name: &str| found.value(name).is_some() && !record.properties.contains_key(name);
+        for name in MANAGED.into_iter().chain(KEPT).filter(|name| is_new(name)) {
+            self.unset(&found.name, name).await?;
+        }
+        let defaults = NOT_INHERITED.into_iter().filter(|(name, _)| is_new(name));
+        let is_managed =
+            |name: &str| MANAGED.contains(&name) || NOT_INHERITED.iter().any(|(it, _)| *it == name);
+        let former = record.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let former = former.filter(|(name, value)| {
+            found.value(name).is_none_or(|it| it != *value && is_managed(name))
+        });
+        let changed = defaults.chain(former).map(|(name, value)| {
+            let is_unlimited =
+                value == "0" && (name.ends_with("quota") || name.ends_with("reservation"));
+            (name.to_owned(), if is_unlimited { "none" } else { value }.to_owned())
+        });
+        self.set(&found.name, &changed.collect::<Vec<_>>()).await
+    }
+
+    /// Mounts what was mounted, and removes the properties of SCRAP from a dataset that has its own name.
+    async fn finish_return(&self, id: DatasetId, record: &Adopted) -> Result<()> {
+        let found = self.find_named(id, record.name.clone()).await?.ok_or(Cause::Missing)?;
+        for (name, _) in found.properties.iter().filter(|(name, it)| it.is_local && is_own(name)) {
+            self.unset(&found.name, name).await?;
+        }
+        for (rest, canmount) in &record.mounted {
+            let name = format!("{}{rest}", record.name);
+            let present = self.find_named(id, name.clone()).await?;
+            let Some(present) = present else { continue };
+            if !present.has_property("canmount", canmount) {
+                self.set(&name, &[("canmount".to_owned(), canmount.clone())]).await?;
+            }
+            if let Err(cause) = self.mount(&name).await {
+                tracing::warn!(dataset = name, %cause, "cannot mount a dataset that was given back");
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the child datasets of an adopted dataset that has become an orphan to its clone, which replaces it.
+    pub(super) async fn take_over_children(&self, clone: &ZfsDataset) -> Result<()> {
+        let origin = clone.clone_of().and_then(|full| full.split_once('@'));
+        let Some((orphan, _)) = origin.filter(|_| Adopted::of(clone).is_some()) else {
+            return Ok(());
+        };
+        for child in self.child_names(orphan).await? {
+            self.rename(&child, &child.replacen(orphan, &clone.name, 1)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! Gives grains their volumes, directories and devices, and reports the devices and directories of this node.
+//!
+//! **Invariant:** a running grain has a device at most two seconds after it is plugged in, also without a leader.
+//!
+//! **Never:** take a path of the node from the spec of a grain, unless a scan has listed it as a device for grains.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_decide::apply::NodeDevices;
+use scrap_decide::cluster::Grain;
+use scrap_decide::plan_node::may_mount_volumes;
+use scrap_host::os::clock;
+use scrap_host::runtime::{Device, Mount, Runtime as _, SharedOwners};
+use scrap_host::storage::datasets::Datasets as _;
+use scrap_schema::command::{Command, Proposal};
+use scrap_schema::feature::Feature;
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
+use scrap_schema::spec::{DeviceSource, GPUS, GrainDevice, VolumeMount};
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use crate::local::LocalNode;
+use crate::logging::{BoxError, chain};
+
+/// Interval of the scans.
+const SCAN_EVERY: Duration = Duration::from_secs(2);
+/// The user and the group of the top folder of a new volume: the first user of most systems and images.
+const FIRST_USER: u32 = 1000;
+
+/// What a grain gets at its start.
+#[derive(Debug, Default)]
+pub(crate) struct Attached {
+    pub(crate) mounts: Vec<Mount>,
+    pub(crate) devices: Vec<Device>,
+    /// The paths of the volumes, for a program without isolation.
+    pub(crate) env: BTreeMap<String, String>,
+}
+
+/// Collects the volumes, directories and devices for the start of a grain.
+pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Attached, BoxError> {
+    let mut attached = Attached::default();
+    for mount in &grain.spec.volumes {
+        let source = source_of(local, grain, mount).await?;
+        if !grain.spec.template.is_isolated() {
+            let name = mount.source().to_uppercase().replace('-', "_");
+            attached.env.insert(format!("SCRAP_VOLUME_{name}"), source.display().to_string());
+        }
+        let own = mount.path.clone().filter(|_| grain.spec.app.is_none());
+        let target =
+            own.unwrap_or_else(|| format!("{}/{}", scrap_host::app::SHARED, mount.source()));
+        let (user, group) = (mount.user, mount.group.or(mount.user));
+        let shared = Some(SharedOwners { is_required: mount.needs_idmap(), user, group });
+        attached.mounts.push(Mount { source, target, is_writable: !mount.read_only, shared });
+    }
+    if !grain.spec.devices.is_empty() {
+        let missing;
+        (attached.devices, missing) =
+            devices(local, grain, &local.host.offer.scan(BTreeSet::new()));
+        missing.map_or(Ok(()), |why| Err(format!("the node {why}")))?;
+    }
+    Ok(attached)
+}
+
+/// Returns the path of a volume or a directory on this node.
+async fn source_of(
+    local: &Arc<LocalNode>,
+    grain: &Grain,
+    mount: &VolumeMount,
+) -> Result<PathBuf, BoxError> {
+    let missing = || format!("`{}` is not available on this node", mount.source());
+    if let Some(name) = mount.directory.clone() {
+        let host = local.host.clone();
+        let found = on_own_thread(move || host.offer.directory(&name).map(Path::to_owned));
+        return Ok(found.await?.ok_or_else(missing)?);
+    }
+    let volume = local.consensus.read(|cluster| {
+        let is_here = local
+            .agent
+            .with(|state| may_mount_volumes(local.me, cluster, &state.facts, clock::now(), grain));
+        cluster.volume_named(mount.name.as_ref()?).filter(|_| is_here).map(|it| it.id)
+    });
+    let volume = volume.ok_or_else(missing)?;
+    local.host.datasets.ensure_head_mounted(volume).await?;
+    Ok(local.host.datasets.path(volume))
+}
+
+/// Runs work that can hang, on a thread that does not delay the end of the daemon.
+fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (sender, receiver) = oneshot::channel();
+    // Without a thread, the receiver gets an error.
+    drop(std::thread::Builder::new().spawn(move || drop(sender.send(work()))));
+    receiver
+}
+
+/// Gives the top folder of a new volume to an ordinary user and its group, unless the daemon is such a user itself.
+pub(crate) fn prepare_new_volume(folder: &Path) -> std::io::Result<()> {
+    if std::fs::metadata(folder).is_ok_and(|it| it.uid() == 0) {
+        std::os::unix::fs::chown(folder, Some(FIRST_USER), Some(FIRST_USER))?;
+        std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o775))?;
+    }
+    Ok(())
+}
+
+/// Returns the device files of a grain, and why it lacks a required one.
+fn devices(local: &LocalNode, grain: &Grain, offer: &NodeOffer) -> (Vec<Device>, Option<String>) {
+    local.consensus.read(|cluster| {
+        let (mut files, mut missing) = (Vec::new(), None);
+        for wanted in &grain.spec.devices {
+            let found = NodeDevices { cluster, node: local.me, offer }.find(Some(grain), wanted);
+            files.extend(device_files(wanted, found.as_ref().ok().copied()));
+            missing = missing.or(found.err().filter(|_| !wanted.optional));
+        }
+        (files, missing)
+    })
+}
+
+fn device_files(wanted: &GrainDevice, found: Option<&NodeDevice>) -> Vec<Device> {
+    let file = |path: &str, source: Option<&String>| Device {
+        name: path.trim_start_matches("/dev/").to_owned(),
+        source: source.map(PathBuf::from),
+    };
+    let (target, first) = (wanted.target(), found.and_then(|it| it.files.first()));
+    let mut files = match &wanted.source {
+        DeviceSource::Path(path) if path == GPUS => {
+            let all = found.into_iter().flat_map(|it| it.files.iter().skip(1));
+            let all = all.map(|it| file(&it.replacen(GPUS, &target, 1), Some(it)));
+            return all.chain([file(&target, None)]).collect();
+        }
+        DeviceSource::Path(path) => return vec![file(&target, found.and(Some(path)))],
+        DeviceSource::Usb(_) | DeviceSource::Named(_) => vec![file(&target, first)],
+    };
+    // libusb finds a device by the numbers of its bus.
+    let raw = first.filter(|_| found.is_some_and(|it| it.kind == DeviceKind::Usb));
+    files.push(raw.map_or_else(|| file("bus", None), |path| file(path, raw)));
+    files
+}
+
+/// Keeps the devices of the running grains, and the replicated state, equal to what this node has.
+pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    let (directories, known) = watch::channel(None::<BTreeSet<Name>>);
+    let (offers, mut scanned) = watch::channel(None::<NodeOffer>);
+    let find_directories = async {
+        loop {
+            let host = local.host.clone();
+            directories.send_replace(on_own_thread(move || host.offer.directories()).await.ok());
+            tokio::time::sleep(SCAN_EVERY * 5).await;
+        }
+    };
+    let find_devices = async {
+        let (mut known, mut errors) = (known, BTreeMap::new());
+        drop(tokio::time::timeout(SCAN_EVERY, known.changed()).await);
+        loop {
+            let directories = known.borrow().clone().unwrap_or_default();
+            let offer = local.host.offer.scan(directories);
+            update_grains(&local, &offer, &mut errors).await;
+            offers.send_replace(Some(offer));
+            tokio::time::sleep(SCAN_EVERY * if local.host.offer.is_empty() { 30 } else { 1 }).await;
+        }
+    };
+    let report_offers = async {
+        while scanned.changed().await.is_ok() {
+            let offer = scanned.borrow_and_update().clone();
+            report(&local, offer.unwrap_or_default()).await;
+        }
+    };
+    shutdown
+        .run_until_cancelled(async { tokio::join!(find_directories, find_devices, report_offers) })
+        .await;
+}
+
+/// Updates the device files of the running grains. `errors` has the last error for each, so that it is logged once.
+async fn update_grains(
+    local: &LocalNode,
+    offer: &NodeOffer,
+    errors: &mut BTreeMap<GrainId, String>,
+) {
+    let grains: Vec<Grain> = local.consensus.read(|cluster| {
+        let is_here = |it: &&Grain| it.owner == Some(local.me) && !it.spec.devices.is_empty();
+        cluster.grains.values().filter(is_here).cloned().collect()
+    });
+    for grain in grains {
+        // A start and a stop hold the lock of the grain, and have no use for this.
+        let runs = local.agent.with(|state| {
+            state.facts.runs.get(&grain.id).is_some_and(|it| it.alive && it.stopping.is_none())
+        });
+        if !runs {
+            continue;
+        }
+        match local.host.runtime.set_devices(grain.id, &devices(local, &grain, offer).0).await {
+            Ok(()) => drop(errors.remove(&grain.id)),
+            Err(error) => {
+                let error = chain(&error);
+                if errors.insert(grain.id, error.clone()).as_ref() != Some(&error) {
+                    tracing::warn!(grain = grain.name.as_str(), error, "cannot update its devices");
+                }
+            }
+        }
+    }
+}
+
+async fn report(local: &LocalNode, offer: NodeOffer) {
+    let is_new = local.consensus.read(|cluster| {
+        let node = cluster.nodes.get(&local.me).filter(|it| it.liveness.is_online());
+        node.is_some_and(|it| it.offer != offer) && cluster.all_run(Feature::Devices.since())
+    });
+    if !is_new {
+        return;
+    }
+    let proposal = Proposal::own(clock::wall(), Command::OfferChanged { node: local.me, offer });
+    match local.consensus.propose(proposal).await {
+        Ok(committed) => local.wait_applied(committed.index).await,
+        Err(error) => tracing::debug!(%error, "cannot report the devices; retrying"),
+    }
+}
