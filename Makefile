@@ -137,6 +137,10 @@ test-roles: build packages ## As root: set up nodes and services in labs with th
 		tests/roles/services --suite $$suite || exit 1; \
 	done
 
+test-samba: build ## As root: run the example for Samba in a lab, through a move, a power cut and a restore
+	@./.ci/tools platform
+	@tests/lab/samba $(BIN_DIR)
+
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
 	@./.ci/tools playbooks
 	@tests/playbooks/run
@@ -222,4 +226,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
