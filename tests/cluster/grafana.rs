@@ -25,7 +25,12 @@ spec: {service: ntfy, secret: missing}
 apiVersion: scrap/v1
 kind: Grain
 metadata: {name: huge}
-spec: {command: [sleep, infinity], resources: {memory: 100TiB}}
+spec: {command: [sleep, infinity], resources: {memory: 100TiB}, devices: [{source: /dev/dri}]}
+---
+apiVersion: scrap/v1
+kind: Volume
+metadata: {name: photos}
+spec: {size: 16MiB}
 ";
 
 /// A metric that a panel reads, and the labels that the panel needs in one of its samples.

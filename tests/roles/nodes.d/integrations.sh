@@ -62,10 +62,10 @@ test_monitoring() {
   converges monitoring "${play[@]}"
   eventually 'the list of targets that are up' "$all" targets_up
   eventually 'the health of the rules' ok prometheus rules '[.data.groups[].rules[].health] | unique | join(" ")'
-  # The metrics of failovers exist only during and after one, those of backups only with a target, and those of names
-  # only with a proxy grain.
+  # The metrics of failovers exist only during and after one, those of backups only with a target, those of names
+  # only with a proxy grain, and those of volumes and devices only with one.
   mapfile -t metrics < <(grep -oE '\b(scrap|node)_[a-z_]+' "$rules" |
-    grep -vE '^scrap_(failover|backup|restore_test|route)' | sort -u)
+    grep -vE '^scrap_(failover|backup|restore_test|route|volume|grain_device)' | sort -u)
   for metric in "${metrics[@]}"; do
     eventually "whether the metric $metric exists" true prometheus "query?query=$metric" '.data.result != []'
   done

@@ -41,13 +41,13 @@ groups:
         expr: max by (grain, reason) (scrap_failovers_blocked) > 0
         labels: {severity: critical}
         annotations:
-          summary: Grain {{ $labels.grain }} is down and needs an operator ({{ $labels.reason }}).
+          summary: Grain or volume {{ $labels.grain }} is down and needs an operator ({{ $labels.reason }}).
 
       - alert: ScrapFailover
         expr: time() - max by (grain) (scrap_failover_last_timestamp_seconds) < 600
         labels: {severity: warning}
         annotations:
-          summary: Grain {{ $labels.grain }} was started from a copy. Run `scrapctl events --topic failover`.
+          summary: Grain or volume {{ $labels.grain }} has failed over. Run `scrapctl events --topic failover`.
 
       - alert: ScrapNoSynchronousCopy
         expr: max by (grain, state) (scrap_sync_state{state=~"suspended|silent"}) > 0
@@ -86,12 +86,26 @@ groups:
         annotations:
           summary: Grain {{ $labels.grain }} uses more than 90 % of `resources.disk`.
 
+      - alert: ScrapVolumeAlmostFull
+        expr: max by (volume) (scrap_volume_used_bytes / scrap_volume_size_bytes) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Volume {{ $labels.volume }} uses more than 90 % of its `size`.
+
+      - alert: ScrapDeviceMissing
+        expr: max by (grain, device) (scrap_grain_device_present{optional="false"}) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Grain {{ $labels.grain }} lacks the device {{ $labels.device }}. Run `scrapctl node devices`.
+
       - alert: ScrapBackupTooOld
         expr: scrap_backup_overdue == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The last good backup of grain {{ $labels.grain }} on target {{ $labels.target }} is too old.
+          summary: The last good backup of {{ $labels.grain }} on target {{ $labels.target }} is too old.
 
       - alert: ScrapBackupFailing
         expr: scrap_backup_failing == 1 or scrap_backup_target_failing == 1
