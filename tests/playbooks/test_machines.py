@@ -121,22 +121,21 @@ def test_node_without_a_configuration_keeps_its_identity(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    ("state", "owner", "copy", "is_old"),
+    ("owner", "copy", "is_old"),
     [
-        ("running", "ada", {"node": "ben", "lagMs": 6000}, True),
-        ("running", "ben", {"node": "ada", "lagMs": 6000}, True),
-        ("running", "ada", {"node": "ben", "lagMs": None}, True),
-        ("running", "ada", {"node": "ben", "lagMs": 4000}, False),
-        ("running", "ben", {"node": "cleo", "lagMs": 6000}, False),
-        ("stopped", "ada", {"node": "ben", "lagMs": 6000}, False),
+        ("ada", {"node": "ben", "lagMs": 6000}, True),
+        ("ben", {"node": "ada", "lagMs": 6000}, True),
+        ("ada", {"node": "ben", "lagMs": None}, True),
+        ("ada", {"node": "ben", "lagMs": 4000}, False),
+        ("ben", {"node": "cleo", "lagMs": 6000}, False),
     ],
 )
 def test_copy_is_fresh_if_it_is_newer_than_the_wait(
-    state: str, owner: str, copy: dict[str, Any], is_old: bool
+    owner: str, copy: dict[str, Any], is_old: bool
 ) -> None:
-    """Only copies of running grains from and to the node count."""
+    """Only copies from and to the node count."""
     grain = {
         "metadata": {"name": "web"},
-        "status": {"state": state, "node": owner, "copies": [copy]},
+        "status": {"node": owner, "copies": [copy]},
     }
     assert bool(wait.old_copies([grain], "ada", 5000)) == is_old

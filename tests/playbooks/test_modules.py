@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
@@ -19,6 +20,7 @@ GRAIN = {"kind": "Grain", "name": "web"}
 CHANGE = {"pointer": "/spec/running", "before": False, "after": True}
 UPDATED = {"changed": True, "items": [{**GRAIN, "action": "updated", "changes": [CHANGE]}]}
 UNCHANGED = {"changed": False, "items": [{**GRAIN, "action": "unchanged"}]}
+FILMS = {"metadata": {"name": "films"}, "spec": {"adopt": {}}, "status": {"state": "pending"}}
 
 
 def run(module: str, scrapctl: Scrapctl, **options: Any) -> dict[str, Any]:  # noqa: ANN401
@@ -35,6 +37,12 @@ def run(module: str, scrapctl: Scrapctl, **options: Any) -> dict[str, Any]:  # n
 def prints(value: Any, status: int = 0) -> str:  # noqa: ANN401
     """Return a script that prints a value as JSON."""
     return f"cat <<'END'\n{json.dumps(value)}\nEND\nexit {status}"
+
+
+def answers(cases: dict[str, str]) -> str:
+    """Return a script that runs the first case whose words are among its arguments."""
+    lines = "".join(f'*"{words}"*) {script};;\n' for words, script in cases.items())
+    return f"case $* in {lines}*) exit 2;; esac"
 
 
 @pytest.mark.parametrize(
@@ -116,9 +124,8 @@ def test_apply_removes_only_unused_secrets_of_its_notifier(
     names = [old, of_grain, shared, "notifier-phone", f"notifier-mail-{'3' * 16}"]
     secrets = [{"name": name, "grains": ["web"] if name == of_grain else []} for name in names]
     notifiers = [{"metadata": {"name": "tablet"}, "spec": {"secret": shared}}]
-    answers = {"secret ls": secrets, "notify ls": notifiers, "json apply": UNCHANGED}
-    cases = "".join(f'*"{words}"*) {prints(it)};;\n' for words, it in answers.items())
-    fake = scrapctl(f"cat >/dev/null\ncase $* in {cases}esac")
+    cases = {"secret ls": secrets, "notify ls": notifiers, "json apply": UNCHANGED, "secret": None}
+    fake = scrapctl("cat >/dev/null\n" + answers({key: prints(it) for key, it in cases.items()}))
     manifests = [{"kind": "Notifier", "metadata": {"name": "phone"}, "spec": {}}]
     result = run("apply", fake, manifests=manifests, notifier_urls={"phone": "https://a/hush"})
     assert [call.split()[-1] for call in fake.calls() if "secret rm" in call] == [old]
@@ -144,3 +151,61 @@ def test_token_is_not_created_in_check_mode(scrapctl: Callable[[str], Scrapctl])
     """The previous token stays valid."""
     result = run("token", scrapctl("exit 1"), name="a", role="viewer", _ansible_check_mode=True)
     assert (result["changed"], result["bearer"]) == (True, "")
+
+
+@pytest.mark.parametrize(
+    ("state", "mount", "late"),
+    [
+        ("running", {"name": "films"}, ["web", "films"]),
+        ("running", {"name": "films", "readOnly": True}, ["web"]),
+        ("running", {"directory": "films"}, ["web"]),
+        ("stopped", {"name": "films"}, []),
+    ],
+)
+def test_wait_requires_fresh_copies_of_data_that_can_change(
+    scrapctl: Callable[[str], Scrapctl], state: str, mount: dict[str, Any], late: list[str]
+) -> None:
+    """Without a writer, the module lists no volumes, which an older cluster would refuse."""
+    status = {"state": state, "node": "ada", "copies": [{"node": "ben", "lagMs": None}]}
+    web = {"metadata": {"name": "web"}, "spec": {"volumes": [mount]}, "status": status}
+    volumes = [{"metadata": {"name": name}, "status": status} for name in ("films", "idle")]
+    ada = {"metadata": {"name": "ada"}, "status": {"state": "online", "facts": {"version": "1"}}}
+    cases = {"status": {"leader": "ada"}, "/v1/nodes": ada, "volume ls": volumes, "ls": [web]}
+    fake = scrapctl(answers({words: prints(it) for words, it in cases.items()}))
+    message = run("wait", fake, node="ada", fresh=True, timeout=0).get("msg", "")
+    assert re.findall(r"the copy of (\w+)", message) == late
+    assert any("volume ls" in call for call in fake.calls()) == ("films" in late)
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"state": "absent"}, "rm films --yes"),
+        ({"state": "released", "timeout": "5m"}, "release films --yes --timeout 5m"),
+        ({"state": "released", "_ansible_check_mode": True}, "release films --yes --dry-run"),
+    ],
+)
+def test_volume_is_removed_or_released(
+    scrapctl: Callable[[str], Scrapctl], options: dict[str, Any], words: str
+) -> None:
+    """The module never purges."""
+    fake = scrapctl(answers({"volume ls": prints([FILMS]), "--yes": "true"}))
+    assert run("volume", fake, name="films", **options)["changed"] is True
+    assert fake.calls()[1].endswith(f"-o json volume {words}")
+
+
+@pytest.mark.parametrize(
+    ("state", "cases", "message"),
+    [
+        ("released", {"--trashed": prints([FILMS]), "volume ls": prints([])}, "in the trash"),
+        ("absent", {"volume ls": prints([FILMS]), "rm": prints({"refused": "used"}, 1)}, "used"),
+        ("present", {"volume ls": prints([FILMS]), "apply": prints(UNCHANGED)}, "has no node"),
+    ],
+)
+def test_volume_fails_if_it_does_not_reach_its_state(
+    scrapctl: Callable[[str], Scrapctl], state: str, cases: dict[str, str], message: str
+) -> None:
+    """In these cases, scrapctl prints no error."""
+    result = run("volume", scrapctl(answers(cases)), name="films", state=state)
+    assert result["failed"] is True
+    assert message in result["msg"]

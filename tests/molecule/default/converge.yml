@@ -6,6 +6,11 @@
     - name: Apply the manifests
       scrap.cluster.apply:
         src: manifests/
+    - name: Create a volume
+      scrap.cluster.volume:
+        name: spare
+        size: 0.25GiB
+        labels: {app: notes}
     - name: Set up a notifier
       ansible.builtin.import_tasks: notifier.yml
     - name: Read the inventory again

@@ -11,11 +11,21 @@
     - name: Preview a change
       scrap.cluster.apply:
         manifests:
-          - "{{ lookup('file', 'manifests/notes.yaml') | from_yaml | combine({'spec': {'env': {'A': 'b'}}}, recursive=true) }}"
+          - "{{ lookup('file', 'manifests/notes.yaml') | from_yaml_all | first | combine({'spec': {'env': {'A': 'b'}}}, recursive=true) }}"
       check_mode: true
       register: preview
+    - name: Preview a limit for a volume
+      scrap.cluster.volume: {name: papers, size: 1GiB}
+      check_mode: true
+      register: limited
+    - name: Remove the limit of a volume
+      scrap.cluster.volume: {name: spare, size: unlimited}
+      register: unlimited
+    - name: Remove this volume
+      scrap.cluster.volume: {name: spare, state: absent}
     - name: Read the state of the cluster
       scrap.cluster.info:
+        gather: [nodes, grains, volumes, devices]
       register: scrap
     - name: Compare the results
       ansible.builtin.assert:
@@ -25,6 +35,11 @@
           - scrap.nodes | length == 3
           - preview is changed
           - "'A' not in scrap.grains[0].spec.env | default({})"
+          - "limited.diff[0].before == '' and limited.diff[0].after.startswith('/spec/size: ')"
+          - "'size' not in unlimited.volume.spec and unlimited.volume.metadata.labels.app == 'notes'"
+          - "scrap.volumes | map(attribute='spec') | list == [{'policy': 'relaxed', 'placement': {'prefer': 'ada'}}]"
+          - scrap.volumes[0].status.node == 'ben'
+          - scrap.devices == []
 
 - name: Change the token of the notifier
   hosts: localhost

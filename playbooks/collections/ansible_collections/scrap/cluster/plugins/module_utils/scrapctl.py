@@ -57,3 +57,13 @@ def run(module: AnsibleModule, *arguments: str, data: str | None = None) -> tupl
     """Run ``scrapctl`` and return its exit status, the parsed output, and the error message."""
     status, output, errors = run_for_text(module, "-o", "json", *arguments, data=data)
     return status, json.loads(output) if output.strip() else None, errors
+
+
+def call(module: AnsibleModule, *words: str, data: str | None = None) -> Any:  # noqa: ANN401
+    """Return the parsed output of ``scrapctl``. The task fails if the command fails."""
+    status, output, errors = run(module, *words, data=data)
+    if status != 0:
+        # A dry run prints its refusal as part of the plan.
+        refusal = output.get("refused") if isinstance(output, dict) else None
+        module.fail_json(msg=refusal or errors, rc=status)
+    return output

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: apply
-short_description: Create and change grains from manifests and compose files
+short_description: Create and change grains and volumes from manifests and compose files
 description:
   - Applies all manifests as one change, or none of them.
   - Waits until the grains of the manifests run, and fails if one cannot run.
@@ -48,7 +48,8 @@ options:
     type: bool
     default: false
   prune:
-    description: A label, as C(key=value). Grains that have it go to the trash if no manifest contains them.
+    description:
+      - A label, as C(key=value). Grains that have it go to the trash if no manifest contains them. Volumes stay.
     type: str
   wait:
     description: Whether to wait until the grains run.
@@ -91,6 +92,20 @@ EXAMPLES = r"""
           template: debian
           network: {name: grains}
 
+- name: Run a grain with a shared volume and a device
+  scrap.cluster.apply:
+    manifests:
+      - apiVersion: scrap/v1
+        kind: Volume
+        metadata: {name: films}
+      - apiVersion: scrap/v1
+        kind: Grain
+        metadata: {name: player}
+        spec:
+          template: debian
+          volumes: [{name: films, path: /srv/films, readOnly: true}]
+          devices: [{source: /dev/dri, optional: true}]
+
 - name: Send notifications to a phone
   scrap.cluster.apply:
     manifests:
@@ -130,7 +145,7 @@ import re
 from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.scrap.cluster.plugins.module_utils import scrapctl
+from ansible_collections.scrap.cluster.plugins.module_utils import manifests, scrapctl
 
 #: Rounds of PBKDF2 for the name of a secret. They make it slow to guess the value from the name.
 NAME_ROUNDS = 100_000
@@ -152,13 +167,6 @@ def arguments(params: dict[str, Any], *, check: bool) -> list[str]:
     elif not params["wait"]:
         words.append("--no-wait")
     return words
-
-
-def documents(manifests: list[dict[str, Any]] | None) -> str | None:
-    """Return the manifests as a YAML text. JSON documents are valid YAML."""
-    if manifests is None:
-        return None
-    return "".join(f"---\n{json.dumps(manifest)}\n" for manifest in manifests)
 
 
 def environment(variables: dict[str, Any]) -> dict[str, str]:
@@ -198,21 +206,13 @@ def name_secrets(module: AnsibleModule) -> dict[str, str]:
     return secrets
 
 
-def call(module: AnsibleModule, *words: str, data: str | None = None) -> Any:  # noqa: ANN401
-    """Return the parsed output of ``scrapctl``. The task fails if the command fails."""
-    status, output, errors = scrapctl.run(module, *words, data=data)
-    if status != 0:
-        module.fail_json(msg=errors, rc=status)
-    return output
-
-
 def store_secrets(module: AnsibleModule, secrets: dict[str, str]) -> list[dict[str, Any]]:
     """Store the secrets that the cluster lacks, and return them as items of the result."""
-    stored = {secret["name"] for secret in call(module, "secret", "ls")}
+    stored = {secret["name"] for secret in scrapctl.call(module, "secret", "ls")}
     missing = [name for name in secrets if name not in stored]
     if not module.check_mode:
         for name in missing:
-            call(module, "secret", "set", name, data=secrets[name])
+            scrapctl.call(module, "secret", "set", name, data=secrets[name])
     return [{"kind": "Secret", "name": name, "action": "created"} for name in missing]
 
 
@@ -220,46 +220,20 @@ def prune_secrets(module: AnsibleModule, secrets: dict[str, str]) -> list[dict[s
     """Remove the unused secrets of previous URLs, and return them as items of the result."""
     names = module.params["notifier_urls"]
     # In check mode, the notifiers of this task still have their previous secrets.
-    others = [it for it in call(module, "notify", "ls") if it["metadata"]["name"] not in names]
+    others = [
+        it for it in scrapctl.call(module, "notify", "ls") if it["metadata"]["name"] not in names
+    ]
     used = {*secrets, *(notifier["spec"]["secret"] for notifier in others)}
     own = "|".join(re.escape(secret_prefix(name)) + "[0-9a-f]{16}" for name in names)
     unused = [
         it["name"]
-        for it in call(module, "secret", "ls")
+        for it in scrapctl.call(module, "secret", "ls")
         if re.fullmatch(own, it["name"]) and it["name"] not in used and not it["grains"]
     ]
     if not module.check_mode:
         for name in unused:
-            call(module, "secret", "rm", name)
+            scrapctl.call(module, "secret", "rm", name)
     return [{"kind": "Secret", "name": name, "action": "pruned"} for name in unused]
-
-
-def differences(items: list[dict[str, Any]]) -> list[dict[str, str]]:
-    """Return the changed fields in the format of Ansible."""
-    shown = []
-    for item in items:
-        if item["action"] == "unchanged":
-            continue
-        name = f"{item['kind']}/{item['name']}"
-        before: list[str] = []
-        after: list[str] = []
-        for change in item.get("changes", []):
-            for lines, side in ((before, "before"), (after, "after")):
-                if side in change:
-                    lines.append(f"{change['pointer']}: {json.dumps(change[side])}\n")
-        if item["action"] == "created":
-            after.append(f"{name}\n")
-        elif item["action"] == "pruned":
-            before.append(f"{name}\n")
-        shown.append(
-            {
-                "before_header": name,
-                "after_header": f"{name} ({item['action']})",
-                "before": "".join(before),
-                "after": "".join(after),
-            }
-        )
-    return shown
 
 
 def main() -> None:
@@ -286,7 +260,7 @@ def main() -> None:
     of_secrets = store_secrets(module, secrets) if secrets else []
     words = arguments(module.params, check=module.check_mode)
     status, applied, errors = scrapctl.run(
-        module, *words, data=documents(module.params["manifests"])
+        module, *words, data=manifests.documents(module.params["manifests"])
     )
     applied = applied or {"changed": False, "items": []}
     for note in applied.get("notes", []):
@@ -298,7 +272,7 @@ def main() -> None:
         "changed": applied["changed"] or bool(of_secrets),
         "items": items,
         "notices": applied.get("notices", []),
-        "diff": differences(items),
+        "diff": manifests.differences(items),
     }
     if status != 0:
         # The manifests can be applied although a grain cannot run.

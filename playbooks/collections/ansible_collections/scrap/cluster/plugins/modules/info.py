@@ -15,7 +15,7 @@ options:
     description: What to return. A token for the grains of one user can only read V(grains).
     type: list
     elements: str
-    choices: [cluster, nodes, grains, templates, authority]
+    choices: [cluster, nodes, grains, volumes, devices, templates, authority]
     default: [cluster, nodes, grains]
 extends_documentation_fragment:
   - scrap.cluster.scrapctl
@@ -48,6 +48,16 @@ grains:
   returned: if requested
   type: list
   elements: dict
+volumes:
+  description: Shared volumes, as C(scrapctl -o json volume ls) prints them.
+  returned: if requested
+  type: list
+  elements: dict
+devices:
+  description: Devices of all nodes, as C(scrapctl -o json node devices) prints them.
+  returned: if requested
+  type: list
+  elements: dict
 templates:
   description: Templates, as C(scrapctl -o json template ls) prints them.
   returned: if requested
@@ -66,6 +76,8 @@ COMMANDS = {
     "cluster": ["status"],
     "nodes": ["node", "ls"],
     "grains": ["ls"],
+    "volumes": ["volume", "ls"],
+    "devices": ["node", "devices"],
     "templates": ["template", "ls"],
     "authority": ["api", "get", "/v1/authority"],
 }

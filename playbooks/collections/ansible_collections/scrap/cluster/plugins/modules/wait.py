@@ -26,7 +26,8 @@ options:
   fresh:
     description:
       - Whether the copies from and to O(node) must contain everything that was written before the task began.
-      - Applies to running grains. It takes as long as C(replicate.every) of their policies.
+      - Applies to running grains, and to the volumes that they can write. It takes as long as C(replicate.every) of
+        their policies.
     type: bool
     default: false
   timeout:
@@ -78,12 +79,21 @@ def ask(module: AnsibleModule, *arguments: str) -> Any:  # noqa: ANN401
     return output
 
 
+def changing_data(module: AnsibleModule) -> list[dict[str, Any]]:
+    """Return the running grains, and the volumes that they can write."""
+    grains = [it for it in ask(module, "ls") if it["status"]["state"] == "running"]
+    mounts = [mount for it in grains for mount in it["spec"].get("volumes", [])]
+    names = {it["name"] for it in mounts if "name" in it and not it.get("readOnly")}
+    # During an upgrade, scrapctl or the leader can have a version without volumes.
+    volumes = ask(module, "volume", "ls") if names else []
+    return grains + [it for it in volumes if it["metadata"]["name"] in names]
+
+
 def old_copies(grains: list[dict[str, Any]], node: str, elapsed_ms: float) -> list[str]:
     """Describe the copies from and to a node that are older than the beginning of the wait."""
     return [
         f"the copy of {grain['metadata']['name']} on {copy['node']} has not been updated yet"
         for grain in grains
-        if grain["status"]["state"] == "running"
         for copy in grain["status"].get("copies", [])
         if node in (grain["status"]["node"], copy["node"])
         and (copy.get("lagMs") is None or copy["lagMs"] > elapsed_ms)
@@ -108,7 +118,7 @@ def unmet_conditions(module: AnsibleModule, elapsed_ms: float) -> list[str]:
         if module.params["version"] not in (None, version):
             unmet.append(f"node {name} still runs the version {version}")
         if module.params["fresh"]:
-            unmet += old_copies(ask(module, "ls"), name, elapsed_ms)
+            unmet += old_copies(changing_data(module), name, elapsed_ms)
     return unmet
 
 

@@ -44,6 +44,14 @@ argument_specs:
         description: The labels with which the node joins.
         type: dict
         default: {}
+      scrapd_directories:
+        description: The paths of existing directories that grains can mount, by their names.
+        type: dict
+        default: {}
+      scrapd_devices:
+        description: The paths of devices that grains can request, by their names.
+        type: dict
+        default: {}
       scrapd_config:
         description: Further keys of scrapd.toml. A section is a dictionary.
         type: dict
