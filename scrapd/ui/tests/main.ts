@@ -7,4 +7,5 @@ import './applications';
 import './routes';
 import './settings';
 import './access';
+import './volumes';
 import './failures';

@@ -2,7 +2,8 @@
 import { useSignal } from '@preact/signals';
 import { useLocation } from 'preact-iso';
 import { api, body, named } from '../api/client';
-import type { DryRun, Grain } from '../api/types';
+import type { DryRun, Grain, Stored } from '../api/types';
+import { isVolume } from '../grains/status';
 import { useRead } from '../live/resource';
 import { CheckField, NameField, SelectField, TextField } from '../parts/fields';
 import { option, pairOptions, pairsIn, scrapctl } from '../text/command';
@@ -54,7 +55,7 @@ export function Move({ grain }: { grain: Grain }) {
   );
 }
 
-export function FailOver({ grain }: { grain: Grain }) {
+export function FailOver({ grain }: { grain: Stored }) {
   const { name } = grain.metadata;
   const [to, acceptLoss, ownerIsOff] = [useSignal(''), useSignal(''), useSignal(false)];
   const owner = grain.status.node ?? 'its node';
@@ -80,7 +81,8 @@ export function FailOver({ grain }: { grain: Grain }) {
   );
 }
 
-export function Clone({ name, snapshot }: { name: string; snapshot?: string }) {
+export function Clone({ grain, snapshot }: { grain: Grain; snapshot?: string }) {
+  const { name } = grain.metadata;
   const [newName, envText, running] = [useSignal(`${name}-copy`), useSignal(''), useSignal(false)];
   const env = pairsIn(envText.value);
   const request = { name: newName.value, snapshot, env, running: running.value };
@@ -89,15 +91,20 @@ export function Clone({ name, snapshot }: { name: string; snapshot?: string }) {
     <Action title={`Clone ${name}`} button="Clone now" command={scrapctl('clone', name, newName.value, options)}
       effects={{ downtime: ['None', `${name} is not stopped`], loss: ['None', `${name} keeps its data`] }}
       run={() => started(api.POST('/v1/grains/{name}/clone', { ...named(name), body: request }))}>
-      <NameField label="Name of the new grain" value={newName} />
-      <TextField label="Other variables" value={envText} rows={2} help="One KEY=VALUE in each line, such as its port" />
-      <CheckField label="Start the new grain" value={running} />
+      <NameField label={`Name of the new ${isVolume(grain) ? 'volume' : 'grain'}`} value={newName} />
+      {!isVolume(grain) && (
+        <>
+          <TextField label="Other variables" value={envText} rows={2}
+            help="One KEY=VALUE in each line, such as its port" />
+          <CheckField label="Start the new grain" value={running} />
+        </>
+      )}
     </Action>
   );
 }
 
-/** Moves a grain to the trash, or deletes one that is there. */
-export function Remove({ grain }: { grain: Grain }) {
+/** Moves a grain or a volume to the trash, or deletes one that is there. */
+export function Remove({ grain }: { grain: Stored }) {
   const { name, id = name } = grain.metadata;
   const purge = grain.status.state === 'trashed';
   const { route } = useLocation();
@@ -118,14 +125,16 @@ export function Remove({ grain }: { grain: Grain }) {
     <Action title={purge ? `Delete ${name} permanently` : `Move ${name} to the trash`} isDangerous
       button={purge ? 'Delete permanently' : 'Move to the trash'}
       command={purge ? scrapctl('rm', id, '--purge') : scrapctl('rm', name)}
-      effects={{ downtime: [purge ? 'Permanent' : 'Until you restore it', 'It does not run any more'], loss }}
+      effects={isVolume(grain)
+        ? undefined
+        : { downtime: [purge ? 'Permanent' : 'Until you restore it', 'It does not run any more'], loss }}
       plan={async () => (await body(call(true))) as DryRun} run={run}>
       {purge && <CheckField label="I do not need its data any more" value={isSure} required />}
     </Action>
   );
 }
 
-export function Undelete({ grain: { metadata } }: { grain: Grain }) {
+export function Undelete({ grain: { metadata } }: { grain: Stored }) {
   const id = metadata.id ?? metadata.name;
   return (
     <Action title={`Restore ${metadata.name} from the trash`} button="Restore now" command={scrapctl('undelete', id)}

@@ -36,6 +36,7 @@ const REQUIREMENTS = {
   upload: ['POST /v1/grains/{name}/upload', 'owner', true],
   cancel: ['DELETE /v1/operations/{id}', 'owner', true],
   create: ['POST /v1/grains', 'operator', true],
+  createVolume: ['POST /v1/volumes', 'operator', true],
   move: ['POST /v1/grains/{name}/migrate', 'operator', true],
   failOver: ['POST /v1/grains/{name}/failover', 'operator', true],
   remove: ['DELETE /v1/grains/{name}', 'operator', true],

@@ -21,3 +21,6 @@ export type Problem = Schemas['Problem'];
 export type Role = Schemas['Role'];
 export type Route = Schemas['RouteView'];
 export type Target = Schemas['TargetView'];
+export type Volume = Schemas['VolumeView'];
+/** A grain or a volume. */
+export type Stored = Grain | Volume;

@@ -4,7 +4,7 @@ import { Action, started } from '../actions/action';
 import { api, body } from '../api/client';
 import { may } from '../api/roles';
 import type { DryRun, GrainManifest } from '../api/types';
-import { grains } from '../live/lists';
+import { grains, volumes } from '../live/lists';
 import { Sentence } from '../parts/text';
 import { manifestOf } from '../text/manifest';
 
@@ -18,9 +18,9 @@ interface Props {
 
 async function planOf(manifest: GrainManifest, isComplete: boolean): Promise<DryRun> {
   const { name } = manifest.metadata;
-  if (grains.reading.peek().data?.some((it) => it.metadata.name === name)) {
-    return { steps: [], refused: `grain ${name} exists already`, hint: 'choose another name' };
-  }
+  const stored = [...(grains.reading.peek().data ?? []), ...(volumes.reading.peek().data ?? [])];
+  const kind = stored.find((it) => it.metadata.name === name)?.kind.toLowerCase();
+  if (kind) return { steps: [], refused: `${kind} ${name} exists already`, hint: 'choose another name' };
   if (!isComplete) return { steps: ['pull its images', 'create it on the best node, and start it'] };
   if (!may('readPlacement')) return { steps: ['create it on the best node, and start it'] };
   const { nodes } = await body(api.POST('/v1/place', { body: manifest }));

@@ -55,18 +55,23 @@ export function useNetwork(settings: Settings): string | undefined {
     .find((it) => !settings.network.value || it === settings.network.value);
 }
 
+export function PolicyField({ settings }: { settings: Settings }) {
+  const all = useResource(policies).data?.map((it) => it.metadata.name);
+  const shared = { label: 'Policy', value: settings.policy, help: 'Copies, failover and backups' };
+  return all ? <SelectField {...shared} choices={[['', 'The default'], ...all]} /> : <TextField {...shared} />;
+}
+
+export function LabelsField({ settings }: { settings: Settings }) {
+  return <TextField label="Labels" value={settings.labels} rows={3} help="One KEY=VALUE in each line" />;
+}
+
 export function SettingsFields({ settings, isContainer }: { settings: Settings; isContainer: boolean }) {
-  const allPolicies = useResource(policies).data?.map((it) => it.metadata.name);
   const allNetworks = useResource(networks).data?.map((it) => it.metadata.name) ?? [];
   const networkChoices = allNetworks.map((it, at): [string, string] => [at === 0 ? '' : it, it]);
-  const help = 'Copies, failover and backups';
   return (
     <>
       <div class="row">
-        {allPolicies
-          ? <SelectField label="Policy" value={settings.policy} help={help}
-            choices={[['', 'The default'], ...allPolicies]} />
-          : <TextField label="Policy" value={settings.policy} help={help} />}
+        <PolicyField settings={settings} />
         {isContainer && allNetworks.length > 0 && (
           <SelectField label="Network" value={settings.network} choices={networkChoices} />
         )}
@@ -78,7 +83,7 @@ export function SettingsFields({ settings, isContainer }: { settings: Settings; 
       </div>
       <div class="row">
         <TextField label="Variables" value={settings.env} rows={3} help="One KEY=VALUE in each line" />
-        <TextField label="Labels" value={settings.labels} rows={3} help="One KEY=VALUE in each line" />
+        <LabelsField settings={settings} />
       </div>
     </>
   );

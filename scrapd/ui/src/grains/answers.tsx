@@ -8,7 +8,7 @@ import { backIn, failureId, OUTCOMES } from '../overview/failures';
 import type { Answer } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { ago, budgetMonth, capital, span, spanAtMost } from '../text/format';
-import { budgetTone } from './status';
+import { budgetTone, isVolume } from './status';
 
 function failureAnswer(label: string, grain: Grain, failure: Failure | undefined): Answer {
   const effect = failure?.grains.find((it) => it.name === grain.metadata.name);
@@ -73,5 +73,7 @@ function budgetAnswer(grain: Grain): Answer {
 }
 
 export function grainAnswers(grain: Grain, forecast: Reading<Schemas['ForecastView']>): Answer[] {
+  // The forecast and the downtime of a volume are those of its grains.
+  if (isVolume(grain)) return [backupAnswer(grain)];
   return [...(may('readForecast') ? forecastAnswers(grain, forecast) : []), backupAnswer(grain), budgetAnswer(grain)];
 }

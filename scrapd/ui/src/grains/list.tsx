@@ -1,10 +1,10 @@
-// The list of grains with its search, the orphans and the trash.
+// The list of grains and volumes with its search, the orphans and the trash.
 import { useLocation } from 'preact-iso';
 import { Remove, Undelete } from '../actions/grain';
 import { api, body, withQuery } from '../api/client';
 import { may } from '../api/roles';
-import type { Grain } from '../api/types';
-import { grains, orphans } from '../live/lists';
+import type { Stored } from '../api/types';
+import { grains, orphans, volumes } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { Search } from '../parts/fields';
@@ -12,24 +12,27 @@ import { Card, Head, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
 import { count, dayAndClock } from '../text/format';
 import { Orphans } from './orphans';
+import { stateOf } from './status';
 import { GrainTable } from './table';
+import { NewVolume, VolumesCard } from './volumes';
 
 /** Returns whether a grain has every word of a search. `KEY=VALUE` must be one of its labels exactly. */
-function matches({ metadata, status }: Grain, search: string): boolean {
+function matches(it: Stored, search: string): boolean {
+  const { metadata, status } = it;
   const labels = Object.entries(metadata.labels ?? {}).map(([key, value]) => `${key}=${value}`);
-  const text = [metadata.name, status.state, status.node, status.address, ...labels].join('\n').toLowerCase();
+  const text = [metadata.name, stateOf(it)[1], status.node, status.address, ...labels].join('\n').toLowerCase();
   const has = (word: string) => (/.=./.test(word) ? labels.includes(word) : text.includes(word.toLowerCase()));
   return search.split(/\s+/).every(has);
 }
 
 function Trash() {
-  const { data } = useRead(
-    (query) => body(api.GET('/v1/grains', { params: { query: { ...query, trashed: true } } })),
-    [], { everyMs: 30_000 },
-  );
-  const rows = data?.filter((it) => it.status.state === 'trashed') ?? [];
+  const { data } = useRead((query) => {
+    const init = { params: { query: { ...query, trashed: true } } };
+    return Promise.all([body(api.GET('/v1/grains', init)), body(api.GET('/v1/volumes', init))]);
+  }, [], { everyMs: 30_000 });
+  const rows = data?.flat().filter((it) => it.status.state === 'trashed') ?? [];
   if (rows.length === 0) return null;
-  const buttons = (it: Grain) => (
+  const buttons = (it: Stored) => (
     <>
       <ActionButton needs="undelete" kind="small" about={it.metadata.name} dialog={<Undelete grain={it} />}>
         Restore…
@@ -43,6 +46,7 @@ function Trash() {
     <Card title="Trash">
       <Table rows={rows} id={(it) => it.metadata.id ?? it.metadata.name} empty="" columns={[
         { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
+        { head: 'Kind', class: 'wide', cell: (it) => it.kind },
         {
           head: 'Kept until',
           class: 'wide',
@@ -62,7 +66,10 @@ export function GrainsPage() {
   const onInput = (q: string) => route(withQuery('/ui/grains', { q }), true);
   return (
     <>
-      <Head title="Grains">{may('create') && <a class="btn main" href="/ui/new">New grain</a>}</Head>
+      <Head title="Grains">
+        <ActionButton needs="createVolume" dialog={<NewVolume />}>New volume…</ActionButton>
+        {may('create') && <a class="btn main" href="/ui/new">New grain</a>}
+      </Head>
       <section class="card">
         <header>
           <Search label="Name, label, node or state" value={search} onInput={onInput} />
@@ -72,6 +79,7 @@ export function GrainsPage() {
           {() => <GrainTable rows={found} isFull empty={search ? 'No grain matches.' : 'There are no grains yet.'} />}
         </Loaded>
       </section>
+      <VolumesCard rows={useResource(volumes).data?.filter((it) => matches(it, search)) ?? []} />
       <Orphans rows={useResource(orphans).data ?? []} />
       <Trash />
     </>

@@ -1,4 +1,4 @@
-// The page of a grain: its heading with the actions, and its tabs.
+// The page of a grain or a volume: its heading with the actions, and its tabs.
 import { RestoreSnapshot } from '../actions/data';
 import { Clone, FailOver, Move, Remove, Restart, Start, Stop } from '../actions/grain';
 import { OperationDialog } from '../actions/progress';
@@ -9,7 +9,8 @@ import { may } from '../api/roles';
 import type { Grain } from '../api/types';
 import { ManifestEditor } from '../create/editor';
 import { isLive, stateWord } from '../live/connection';
-import { useRead } from '../live/resource';
+import { volumes } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
 import { ActionButton, openDialog } from '../parts/dialog';
 import { Badge, Mark } from '../parts/icon';
 import { Head, Loaded, Tabs } from '../parts/layout';
@@ -19,9 +20,10 @@ import { manifestOf } from '../text/manifest';
 import { Log } from './log';
 import { ProxyNote, RouteLink } from './routes';
 import { SnapshotsAndBackups } from './snapshots';
-import { GRAIN_TONES } from './status';
+import { isOffline, isVolume, stateOf } from './status';
 import { Summary } from './summary';
 import { TerminalTab } from './terminal';
+import { usedSpace } from './volumes';
 
 function Actions({ grain }: { grain: Grain }) {
   const { metadata: { name }, spec, status } = grain;
@@ -30,27 +32,31 @@ function Actions({ grain }: { grain: Grain }) {
   return (
     <>
       <ActionButton needs="remove" dialog={<Remove grain={grain} />}>Remove…</ActionButton>
-      <ActionButton needs="clone" dialog={<Clone name={name} />}>Clone…</ActionButton>
+      <ActionButton needs="clone" dialog={<Clone grain={grain} />}>Clone…</ActionButton>
       {before && (
         <ActionButton needs="restore" dialog={<RestoreSnapshot grain={name} snapshot={before} isUndo />}>
           Undo update…
         </ActionButton>
       )}
       {spec.app && <ActionButton needs="pull" dialog={<Update name={name} />}>Update…</ActionButton>}
-      {spec.running === false ? <ActionButton needs="start" dialog={<Start name={name} />}>Start…</ActionButton> : (
+      {spec.running === false && !isVolume(grain) && (
+        <ActionButton needs="start" dialog={<Start name={name} />}>Start…</ActionButton>
+      )}
+      {spec.running !== false && (
         <>
           <ActionButton needs="stop" dialog={<Stop name={name} />}>Stop…</ActionButton>
           <ActionButton needs="restart" dialog={<Restart name={name} />}>Restart…</ActionButton>
         </>
       )}
-      {status.state === 'lost'
+      {isOffline(grain)
         ? <ActionButton needs="failOver" kind="main" dialog={<FailOver grain={grain} />}>Fail over…</ActionButton>
         : <ActionButton needs="move" kind="main" dialog={<Move grain={grain} />}>Move…</ActionButton>}
     </>
   );
 }
 
-function HeadFacts({ grain: { metadata, spec, status } }: { grain: Grain }) {
+function HeadFacts({ grain }: { grain: Grain }) {
+  const { metadata, spec, status } = grain;
   const { node, started, state, movingTo } = status;
   return (
     <>
@@ -64,7 +70,10 @@ function HeadFacts({ grain: { metadata, spec, status } }: { grain: Grain }) {
       )}
       {[status.address, status.address6].map((it) => it && <span key={it}>{it}</span>)}
       <span>Policy {spec.protect}</span>
-      <span>{spec.app ? 'Application' : `Template ${spec.template ?? ''}`}</span>
+      {isVolume(grain)
+        ? <span>Volume, {usedSpace(status, spec.resources?.disk)} used</span>
+        : <span>{spec.app ? 'Application' : `Template ${spec.template ?? ''}`}</span>}
+      {spec.adopt && <span>Adopted from <bdi>{spec.adopt.dataset}</bdi> on {spec.adopt.node}</span>}
       <LabelList labels={metadata.labels} />
     </>
   );
@@ -97,11 +106,13 @@ function Notes({ grain: { metadata, status: { waiting, operation, updates } } }:
 }
 
 function Content({ grain }: { grain: Grain }) {
-  const { metadata: { name }, status: { state } } = grain;
-  const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(grain)} canEdit={may('apply')} />;
+  const [{ name, id }, [tone, word], hasProgram] = [grain.metadata, stateOf(grain), !isVolume(grain)];
+  const volume = useResource(volumes).data?.find((it) => it.metadata.id === id);
+  const source = hasProgram ? grain : volume;
+  const manifest = () => source && <ManifestEditor title="Manifest" text={manifestOf(source)} canEdit={may('apply')} />;
   return (
     <>
-      <Head title={name} badge={<Badge tone={GRAIN_TONES[state]}>{stateWord(state)}</Badge>}
+      <Head title={name} badge={<Badge tone={tone}>{stateWord(word)}</Badge>}
         facts={<HeadFacts grain={grain} />}>
         <Actions grain={grain} />
       </Head>
@@ -109,8 +120,14 @@ function Content({ grain }: { grain: Grain }) {
       <ProxyNote grain={grain} />
       <Tabs base={`/ui/grains/${name}`} label="Grain" tabs={[
         { id: '', title: 'Summary', content: () => <Summary grain={grain} /> },
-        { id: 'logs', title: 'Logs', isShown: may('readLogs'), content: () => <Log kind="grains" name={name} /> },
-        { id: 'terminal', title: 'Terminal', isShown: may('exec'), content: () => <TerminalTab grain={grain} /> },
+        {
+          id: 'logs', title: 'Logs', isShown: hasProgram && may('readLogs'),
+          content: () => <Log kind="grains" name={name} />,
+        },
+        {
+          id: 'terminal', title: 'Terminal', isShown: hasProgram && may('exec'),
+          content: () => <TerminalTab grain={grain} />,
+        },
         {
           id: 'snapshots', title: <>Snapshots<span class="wide"> and backups</span></>, isShown: may('readSnapshots'),
           content: () => <SnapshotsAndBackups grain={grain} />,

@@ -17,7 +17,8 @@ import { dayAndClock, size } from '../text/format';
 
 type Snapshot = Schemas['SnapshotView'];
 
-function Buttons({ grain, snapshot }: { grain: string; snapshot: Snapshot }) {
+function Buttons({ of, snapshot }: { of: Grain; snapshot: Snapshot }) {
+  const grain = of.metadata.name;
   const shared = { kind: 'small', about: snapshot.name ?? dayAndClock(snapshot.created) } as const;
   return (
     <>
@@ -26,7 +27,7 @@ function Buttons({ grain, snapshot }: { grain: string; snapshot: Snapshot }) {
           Delete…
         </ActionButton>
       )}
-      <ActionButton needs="clone" {...shared} dialog={<Clone name={grain} snapshot={snapshot.guid} />}>
+      <ActionButton needs="clone" {...shared} dialog={<Clone grain={of} snapshot={snapshot.guid} />}>
         Clone…
       </ActionButton>
       <a class="btn small" href={filesUrl({ kind: 'snapshot', id: snapshot.guid, grain, time: snapshot.created })}>
@@ -39,7 +40,8 @@ function Buttons({ grain, snapshot }: { grain: string; snapshot: Snapshot }) {
   );
 }
 
-function Snapshots({ name }: { name: string }) {
+function Snapshots({ grain }: { grain: Grain }) {
+  const { name } = grain.metadata;
   const read = useRead(
     (query) => body(api.GET('/v1/grains/{name}/snapshots', { params: { path: { name }, query } })),
     [name], { everyMs: 15_000 },
@@ -68,7 +70,7 @@ function Snapshots({ name }: { name: string }) {
                   head: 'Written', class: 'wide num', cell: (it) => it.written && size(it.written),
                 },
                 may('readFiles') && {
-                  head: 'Actions', class: 'buttons', cell: (it) => <Buttons grain={name} snapshot={it} />,
+                  head: 'Actions', class: 'buttons', cell: (it) => <Buttons of={grain} snapshot={it} />,
                 },
               ]} />
           </>
@@ -93,5 +95,5 @@ function Backups({ grain: { metadata: { name, id }, status } }: { grain: Grain }
 }
 
 export function SnapshotsAndBackups({ grain }: { grain: Grain }) {
-  return <><Snapshots name={grain.metadata.name} />{may('readBackups') && <Backups grain={grain} />}</>;
+  return <><Snapshots grain={grain} />{may('readBackups') && <Backups grain={grain} />}</>;
 }

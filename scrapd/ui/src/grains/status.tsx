@@ -1,5 +1,5 @@
 // Describes the state of a grain.
-import type { Grain, Schemas } from '../api/types';
+import type { Grain, Schemas, Stored } from '../api/types';
 import { needsAttention } from '../backups/status';
 import type { Tone } from '../parts/icon';
 import { Meter } from '../parts/layout';
@@ -8,10 +8,26 @@ import { span } from '../text/format';
 /** The share of the downtime budget from which the cluster warns. */
 const BUDGET_WARNING = 0.8;
 
-export const GRAIN_TONES: Record<Schemas['GrainState'], Tone> = {
+const GRAIN_TONES: Record<Schemas['GrainState'], Tone> = {
   running: 'ok', pending: 'plan', starting: 'plan', stopping: 'plan', moving: 'plan',
   stopped: 'dim', trashed: 'dim', unhealthy: 'bad', lost: 'bad',
 };
+
+/** Also accepts the form in which `/v1/grains/{name}` returns a volume. */
+export function isVolume({ kind, spec }: Stored): boolean {
+  return kind === 'Volume' || ('template' in spec && spec.template === 'VOLUME');
+}
+
+/** Returns the tone and the word of a state. The API calls a volume `stopped`, because it has no program. */
+export function stateOf(it: Stored): [Tone, string] {
+  const { state, conditions } = it.status;
+  if (state !== 'stopped' || !isVolume(it)) return [GRAIN_TONES[state], state];
+  return conditions.some(({ reason }) => reason === 'OwnerLost') ? ['warn', 'offline'] : ['ok', 'available'];
+}
+
+export function isOffline(it: Stored): boolean {
+  return ['lost', 'offline'].includes(stateOf(it)[1]);
+}
 
 export function budgetShare({ status: { downtime } }: Grain): number {
   if (downtime?.budgetMs == null || downtime.usedMs === 0) return 0;

@@ -20,6 +20,8 @@ import { Downtime } from './downtime';
 import { LatestOutput } from './log';
 import { Orphans } from './orphans';
 import { Routes } from './routes';
+import { isOffline, isVolume } from './status';
+import { Devices, Mounts } from './volumes';
 
 interface PlaceProps {
   icon: IconName;
@@ -42,7 +44,8 @@ function CopyNote({ copy }: { copy: Schemas['CopyView'] }) {
   return bytesOf(copy.pending) > 0 ? <span class="dim">{size(copy.pending)} to send</span> : null;
 }
 
-function Places({ grain: { status } }: { grain: Grain }) {
+function Places({ grain }: { grain: Grain }) {
+  const { status } = grain;
   const allNodes = useResource(nodes).data;
   const inZone = (name: string) => {
     const zone = zoneOf(allNodes?.find((it) => it.metadata.name === name));
@@ -53,8 +56,9 @@ function Places({ grain: { status } }: { grain: Grain }) {
     <Card title="Where the data are" aside={status.usage && `${size(status.usage.disk)} of files`}>
       <ul class="places">
         {status.node && (
-          <Place icon="grain" name={status.node} what={`The grain${inZone(status.node)}`} age={<b>original</b>}>
-            {status.state === 'lost' && <State tone="bad">Not online</State>}
+          <Place icon="grain" name={status.node} age={<b>original</b>}
+            what={`The ${isVolume(grain) ? 'volume' : 'grain'}${inZone(status.node)}`}>
+            {isOffline(grain) && <State tone="bad">Not online</State>}
           </Place>
         )}
         {status.copies.map((it) => (
@@ -72,7 +76,8 @@ function Places({ grain: { status } }: { grain: Grain }) {
   );
 }
 
-function Conditions({ grain: { status } }: { grain: Grain }) {
+function Conditions({ grain }: { grain: Grain }) {
+  const { status } = grain;
   const toneOf = (it: Schemas['Condition']) =>
     (it.severity ?? 'info') === 'info' && it.status ? 'ok' : SEVERITY_TONES[it.severity ?? 'info'];
   const titleOf = ({ type, status: holds }: Schemas['Condition']) =>
@@ -80,7 +85,7 @@ function Conditions({ grain: { status } }: { grain: Grain }) {
   return (
     <Card title="Conditions">
       <ul class="checks">
-        {status.conditions.map((it) => (
+        {status.conditions.filter((it) => it.type !== 'Healthy' || !isVolume(grain)).map((it) => (
           <Check key={it.type} tone={toneOf(it)} title={titleOf(it)}>
             <Sentence text={it.message} />{it.hint && <>. <Sentence text={it.hint} /></>}
           </Check>
@@ -151,9 +156,16 @@ export function Summary({ grain }: { grain: Grain }) {
       {status.routes?.[0] && <Routes from={{ data: status.routes }} />}
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
+      <Mounts grain={grain} /><Devices grain={grain} />
       {hasServices && may('readServices') && <Services name={name} app={grain.spec.app} />}
-      {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />}
-      <div class="two">{may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} /></div>
+      {!isVolume(grain) && (
+        <>
+          {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />}
+          <div class="two">
+            {may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} />
+          </div>
+        </>
+      )}
       {notes.length > 0 && (
         <Card title="Annotations"><Facts facts={notes.map(([key, text]) => [key, <bdi>{text}</bdi>])} /></Card>
       )}

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { withQuery } from '../api/client';
 import { may } from '../api/roles';
-import type { Backup, Grain } from '../api/types';
+import type { Backup, Grain, Stored } from '../api/types';
 import { Calendar, Proof } from '../backups/status';
 import { stateWord } from '../live/connection';
 import { backups } from '../live/lists';
@@ -11,16 +11,13 @@ import { State } from '../parts/icon';
 import { Table } from '../parts/table';
 import { LabelList, Name } from '../parts/text';
 import { budgetMonth, size, span } from '../text/format';
-import { Budget, GRAIN_TONES } from './status';
+import { Budget, stateOf } from './status';
 
 const CALENDAR_DAYS = 14;
 
-function GrainState({ grain: { status } }: { grain: Grain }) {
-  return (
-    <State tone={GRAIN_TONES[status.state]}>
-      {stateWord(status.state)}{status.node && <span class="dim wide"> on {status.node}</span>}
-    </State>
-  );
+export function GrainState({ grain }: { grain: Stored }) {
+  const [[tone, word], { node }] = [stateOf(grain), grain.status];
+  return <State tone={tone}>{stateWord(word)}{node && <span class="dim wide"> on {node}</span>}</State>;
 }
 
 export function GrainTable({ rows, empty, isFull }: { rows: Grain[]; empty: ComponentChildren; isFull?: boolean }) {

@@ -1,10 +1,12 @@
 // The resources that several screens share.
 import { computed } from '@preact/signals';
 import { api, body } from '../api/client';
-import type { Node } from '../api/types';
+import type { Node, Stored } from '../api/types';
 import { Resource } from './resource';
 
 export const grains = new Resource((query) => body(api.GET('/v1/grains', { params: { query } })));
+
+export const volumes = new Resource((query) => body(api.GET('/v1/volumes', { params: { query } })));
 
 export const routes = new Resource((query) => body(api.GET('/v1/routes', { params: { query } })));
 
@@ -47,9 +49,9 @@ export const templates = new Resource((query) => body(api.GET('/v1/templates', {
   everyMs: 30_000,
 });
 
-/** The names of all grains and nodes that were read. */
+/** The names of all grains, volumes and nodes that were read. */
 export const knownNames = computed(() => {
-  const objects = [...(grains.reading.value.data ?? []), ...(nodes.reading.value.data ?? [])];
+  const objects = [grains, volumes, nodes].flatMap<Stored | Node>((it) => it.reading.value.data ?? []);
   return new Set(objects.map((it) => it.metadata.name));
 });
 

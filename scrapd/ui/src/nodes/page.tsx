@@ -1,18 +1,20 @@
 // The page of a node.
 import { ConfirmOff, Drain, RemoveNode, SwitchNode } from '../actions/node';
 import { may } from '../api/roles';
-import type { Node } from '../api/types';
+import type { Node, Schemas } from '../api/types';
 import { ManifestEditor } from '../create/editor';
 import { Log } from '../grains/log';
 import { GrainTable } from '../grains/table';
+import { VolumesCard } from '../grains/volumes';
 import { stateWord } from '../live/connection';
-import { grains, nodes } from '../live/lists';
+import { grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { UsageCharts } from '../parts/charts';
 import { ActionButton } from '../parts/dialog';
-import { Badge, Mark } from '../parts/icon';
+import { Badge, Mark, State } from '../parts/icon';
 import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
-import { LabelList, Sentence } from '../parts/text';
+import { Table } from '../parts/table';
+import { LabelList, Names, Sentence } from '../parts/text';
 import { ago, count, size, span } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { NODE_TONES, Pool } from './list';
@@ -24,7 +26,7 @@ function Actions({ node: { metadata: { name }, spec, status } }: { node: Node })
   const isOnline = status.state === 'online';
   return (
     <>
-      {status.grains.length === 0 && (
+      {status.grains.length === 0 && !status.volumes && (
         <ActionButton needs="manageNodes" dialog={<RemoveNode name={name} />}>Remove…</ActionButton>
       )}
       {spec.cordoned ? switchButton('uncordon', 'Uncordon…') : switchButton('cordon', 'Cordon…')}
@@ -43,18 +45,37 @@ function Actions({ node: { metadata: { name }, spec, status } }: { node: Node })
 
 const FENCED = 'it does not answer, so its grains may start elsewhere. Check its power and its cable';
 
+function Devices({ rows }: { rows: Schemas['NodeDeviceView'][] }) {
+  const users = ({ refused, grains: names }: Schemas['NodeDeviceView']) => {
+    if (refused) return <State tone="dim">Refused: {refused}</State>;
+    return names.length > 0 ? <Names names={names} /> : <span class="dim">free</span>;
+  };
+  return (
+    <Card title="Devices">
+      <Table rows={rows} id={(it) => it.source + it.files.join()} empty="" columns={[
+        { head: 'Device', class: 'text', cell: (it) => <bdi><b>{it.source}</b> {it.description}</bdi> },
+        { head: 'Path', class: 'wide text', cell: (it) => <bdi>{it.files[0]}</bdi> },
+        { head: 'Used by', class: 'text', cell: users },
+      ]} />
+    </Card>
+  );
+}
+
 function Summary({ node }: { node: Node }) {
   const { metadata: { name }, status } = node;
-  const { facts, reserved, pool, battery } = status;
+  const { facts, reserved, pool, battery, cannotWriteVolumes } = status;
+  const copies = count(status.copies.length, 'other grain or volume', 'other grains and volumes');
   const own = useResource(grains).data?.filter((it) => it.status.node === name) ?? [];
   return (
     <>
       {status.state === 'online' && may('readUsage') && (
         <UsageCharts kind="nodes" name={name} now={status.usage} limits={facts} />
       )}
-      <Card title="Grains" aside={`It keeps copies of ${count(status.copies.length, 'other grain')}`}>
+      <Card title="Grains" aside={`It keeps copies of ${copies}`}>
         <GrainTable rows={own} empty="The node owns no grain." />
       </Card>
+      <VolumesCard rows={useResource(volumes).data?.filter((it) => it.status.node === name) ?? []} />
+      {status.devices && <Devices rows={status.devices} />}
       <Card title="Machine">
         <Facts facts={[
           ['Pool', <Pool node={node} />],
@@ -63,6 +84,8 @@ function Summary({ node }: { node: Node }) {
           ['Battery', battery && `In use since ${ago(battery.since)}${battery.low ? ', low' : ''}`],
           ['System', `${facts.os} on ${facts.arch}`],
           ['Runtimes', facts.runtimes?.join(', ')],
+          ['Directories for grains', status.directories?.join(', ')],
+          ['Containers cannot write to volumes', cannotWriteVolumes && <Sentence text={cannotWriteVolumes} />],
           ['Version', facts.version],
           ['API', status.addresses.api],
           ['Between nodes', status.addresses.peer],

@@ -1,10 +1,10 @@
 // The four answers of the overview.
 import { may } from '../api/roles';
-import type { Failure, Grain, Schemas } from '../api/types';
+import type { Failure, Grain, Schemas, Stored } from '../api/types';
 import { needsAttention, newestProof } from '../backups/status';
-import { budgetShare, budgetTone } from '../grains/status';
+import { budgetShare, budgetTone, isVolume } from '../grains/status';
 import { isLive } from '../live/connection';
-import { nodes, zoneOf } from '../live/lists';
+import { nodes, volumes, zoneOf } from '../live/lists';
 import type { Reading } from '../live/resource';
 import type { Answer } from '../parts/layout';
 import { count, highest, span, spanAtMost } from '../text/format';
@@ -62,20 +62,21 @@ function forecastAnswers({ data, problem }: Reading<Schemas['ForecastView']>): A
   return [failureAnswer(NODE, data.failures.filter((it) => !it.zone)), zoneAnswer(data.failures)];
 }
 
-function backupAnswer(all: Grain[]): Answer {
+function backupAnswer(all: Stored[]): Answer {
+  const [one, many] = all.some(isVolume) ? ['grain or volume', 'grains and volumes'] : ['grain', 'grains'];
   const answer = { label: 'Backups', href: may('readBackups') ? '/ui/backups' : undefined };
-  const statusesOf = (it: Grain) => it.status.backups ?? [];
+  const statusesOf = (it: Stored) => it.status.backups ?? [];
   const troubled = all.filter((it) => statusesOf(it).some(needsAttention));
   const without = all.filter((it) => !statusesOf(it).some((status) => status.lastGood)).length;
   const proven = all.filter((it) => newestProof(statusesOf(it)) && !statusesOf(it).some(needsAttention)).length;
   const title = `${proven} of ${all.length} proven`;
   if (troubled[0]) {
-    const detail = `Problems in ${troubled.length > 1 ? count(troubled.length, 'grain') : troubled[0].metadata.name}`;
+    const detail = `Problems in ${troubled.length > 1 ? count(troubled.length, one, many) : troubled[0].metadata.name}`;
     return { ...answer, tone: 'warn', title, detail };
   }
-  if (without === all.length) return { ...answer, tone: 'warn', title: 'None', detail: 'No grain has a backup' };
+  if (without === all.length) return { ...answer, tone: 'warn', title: 'None', detail: `No ${one} has a backup` };
   if (without > 0) {
-    return { ...answer, tone: 'warn', title, detail: `${count(without, 'grain has', 'grains have')} no backup` };
+    return { ...answer, tone: 'warn', title, detail: `${count(without, `${one} has`, `${many} have`)} no backup` };
   }
   if (proven < all.length) return { ...answer, tone: 'dim', title, detail: 'The others have had no restore test yet' };
   return { ...answer, tone: 'ok', title, detail: 'Each has passed a restore test' };
@@ -97,5 +98,6 @@ function budgetAnswer(all: Grain[]): Answer {
 }
 
 export function overviewAnswers(all: Grain[], forecast: Reading<Schemas['ForecastView']>): Answer[] {
-  return [...(may('readForecast') ? forecastAnswers(forecast) : []), backupAnswer(all), budgetAnswer(all)];
+  const stored = [...all, ...(volumes.reading.value.data ?? [])];
+  return [...(may('readForecast') ? forecastAnswers(forecast) : []), backupAnswer(stored), budgetAnswer(all)];
 }

@@ -6,8 +6,9 @@ import { Orphans } from '../grains/orphans';
 import { Routes } from '../grains/routes';
 import { urgency } from '../grains/status';
 import { GrainTable } from '../grains/table';
+import { VolumesCard } from '../grains/volumes';
 import { isLive } from '../live/connection';
-import { cluster, forecast, grains, routes } from '../live/lists';
+import { cluster, forecast, grains, routes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { NodesCard } from '../nodes/list';
 import { Badge } from '../parts/icon';
@@ -65,6 +66,7 @@ function Grains({ all }: { all: Grain[] }) {
 
 function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
   const [failures, names] = [useResource(forecast), useResource(routes)];
+  const allVolumes = useResource(volumes).data ?? [];
   const hasNames = Boolean(names.data?.length);
   return (
     <>
@@ -77,7 +79,8 @@ function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
       )}
       <div class="two narrow">{all.length > 0 && <Grains all={all} />}{may('readEvents') && <EventFeed />}</div>
       {!hasNames && all.length > 0 && <Routes from={names} />}
-      <Orphans rows={all.flatMap((it) => it.status.orphans ?? [])} />
+      <VolumesCard rows={allVolumes} />
+      <Orphans rows={[...all, ...allVolumes].flatMap((it) => it.status.orphans ?? [])} />
       {may('readNodes') && <NodesCard />}
       {view && <Notices view={view} all={all} />}
     </>

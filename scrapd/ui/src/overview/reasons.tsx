@@ -3,7 +3,9 @@ import { BackUp } from '../actions/data';
 import { FailOver, Restart } from '../actions/grain';
 import { Arm } from '../actions/node';
 import { may } from '../api/roles';
-import type { Cluster, Finding, Grain } from '../api/types';
+import type { Cluster, Finding, Grain, Stored } from '../api/types';
+import { volumes } from '../live/lists';
+import { useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { Icon, Mark, SEVERITY_TONES } from '../parts/icon';
 import { Card } from '../parts/layout';
@@ -40,7 +42,8 @@ function linkOf(finding: Finding, all: Grain[]): [string, string] | undefined {
 
 function Remedy({ finding, all }: FindingProps) {
   const names = subjectsOf(finding, 'grains');
-  const only = names.length === 1 ? all.find((it) => it.metadata.name === names[0]) : undefined;
+  const stored: Stored[] = [...all, ...(useResource(volumes).data ?? [])];
+  const only = names.length === 1 ? stored.find((it) => it.metadata.name === names[0]) : undefined;
   const name = only?.metadata.name;
   switch (finding.code) {
     case 'restore-test-failed':

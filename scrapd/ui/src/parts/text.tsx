@@ -22,6 +22,11 @@ export function Name({ kind, name }: { kind: 'grains' | 'nodes'; name: string })
   return <a class="name" href={`/ui/${kind}/${name}`} title={name}>{name}</a>;
 }
 
+/** Links to grains or volumes. */
+export function Names({ names = [] }: { names?: string[] }) {
+  return <>{names.map((it, at) => [at > 0 && ', ', <a key={it} class="link" href={`/ui/grains/${it}`}>{it}</a>])}</>;
+}
+
 export function LabelList({ labels, href }: { labels?: Labels; href?: (pair: string) => string }) {
   return (
     <span class="chips">

@@ -4,7 +4,7 @@ import { useEffect, useRef } from 'preact/hooks';
 import type { Node } from '../api/types';
 import { needsAttention } from '../backups/status';
 import { connection, info, isLive, watchCluster } from '../live/connection';
-import { grains, nodes } from '../live/lists';
+import { grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { closeDialog, DialogHost, openDialog } from '../parts/dialog';
 import { Icon, Logo, Mark } from '../parts/icon';
@@ -21,7 +21,8 @@ function Navigation({ current }: { current: string }) {
   const counts: Record<string, number | undefined> = {
     grains: allGrains?.length, nodes: useResource(nodes).data?.length,
   };
-  const troubled = allGrains?.filter((it) => it.status.backups?.some(needsAttention)).length ?? 0;
+  const stored = [...(allGrains ?? []), ...(useResource(volumes).data ?? [])];
+  const troubled = stored.filter((it) => it.status.backups?.some(needsAttention)).length;
   return (
     <nav aria-label="Main">
       {allowedSections().map(({ id, title, icon }) => (

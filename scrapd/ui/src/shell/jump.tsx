@@ -1,7 +1,7 @@
-// Finds a screen, a grain or a node by its name.
+// Finds a screen, a grain, a volume or a node by its name.
 import { useState } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
-import { grains, nodes } from '../live/lists';
+import { grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { closeDialog, DialogTitle } from '../parts/dialog';
 import { onSubmit, Search } from '../parts/fields';
@@ -18,6 +18,7 @@ export function Jump() {
     objects.map(({ metadata: { name } }) => ({ id: `${icon}s/${name}`, title: name, icon }));
   const all = [
     ...allowedSections(), ...places('grain', useResource(grains).data), ...places('node', useResource(nodes).data),
+    ...places('grain', useResource(volumes).data),
   ];
   const position = (it: Section) => it.title.toLowerCase().indexOf(text.trim().toLowerCase());
   const found = all.filter((it) => position(it) >= 0).sort((a, b) => position(a) - position(b)).slice(0, RESULTS);
