@@ -51,6 +51,11 @@ proptest! {
     }
 
     #[test]
+    fn volumes_never_have_writers_on_two_nodes(case in HistoryKind::Volumes.cases()) {
+        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
+    }
+
+    #[test]
     fn orphan_operations_lose_no_data(case in orphan_case()) {
         case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
     }

@@ -276,6 +276,14 @@ root_dataset() {
 keep_datasets() {
   dataset=$(root_dataset)
   [ -n "$dataset" ] || return 0
+  adopted=$(zfs get -rH -s local -o name scrap:text:scrap:adopted "$dataset" 2>/dev/null) || true
+  if [ -n "$adopted" ]; then
+    kept="${kept}Kept the ZFS dataset $dataset. Do not destroy it before you have moved these adopted datasets out of it
+with \`zfs rename\` (docs/uninstall.md):
+$adopted
+"
+    return 0
+  fi
   keep "the data of grains in the ZFS dataset $dataset" \
     "zfs list -H -o userrefs,name -t snapshot -r $(quote "$dataset") | grep -v ^0 | cut -f 2 | xargs -r -n 1 zfs release scrap:held
   for try in 1 2 3 4 5; do zfs destroy -r $(quote "$dataset") && break; sleep 1; done"

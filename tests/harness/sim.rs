@@ -37,6 +37,7 @@ mod script_words;
 pub mod streams;
 pub mod trace;
 mod updates;
+mod volumes;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,7 +11,7 @@ use crate::{launch, start_prepared_lab};
 const NOT_LINUX: &str = "is freebsd, but the template is for linux";
 
 /// Packs the folder of a jail. Its busybox has the number of FreeBSD in the ELF header, which Linux ignores.
-const PACK_JAIL: &str = r"
+pub(super) const PACK_JAIL: &str = r"
 mkdir -p jails/mail/root/bin jails/mail/root/etc
 cd jails/mail
 touch jail.conf

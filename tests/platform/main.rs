@@ -24,6 +24,7 @@ mod limits;
 mod names;
 mod planted;
 mod share;
+mod shared;
 mod stacks;
 mod story;
 mod sync;

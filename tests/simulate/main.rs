@@ -53,8 +53,8 @@ struct SimulateArgs {
     #[arg(long)]
     minutes: Option<u64>,
     /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
-    /// `battery`, `updates`, `sync`. By default, the first six take turns, every 23rd history has updates, and every 19th
-    /// synchronous replication.
+    /// `battery`, `updates`, `sync`, `volumes`. By default, the first six take turns, every 23rd history has updates,
+    /// every 19th synchronous replication, and every 11th volumes.
     #[arg(long)]
     kind: Option<HistoryKind>,
     /// Plant one bug after another, and print the history that finds it. `--seeds` limits the histories for each bug.
@@ -110,6 +110,7 @@ fn kind_of(seed: u64, only: Option<HistoryKind>) -> HistoryKind {
     only.unwrap_or(match (seed % 23, seed % 19) {
         (22, _) => HistoryKind::Updates,
         (_, 16) => HistoryKind::Sync,
+        _ if seed % 11 == 4 => HistoryKind::Volumes,
         _ => HistoryKind::ALL[turn],
     })
 }

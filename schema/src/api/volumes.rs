@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{GrainStatus, GrainView, MetadataView};
 use crate::id::Name;
+use crate::kind::{Kind as _, Volumes};
 use crate::node::NodeDevice;
 use crate::spec::{DeviceSource, VolumeSpec};
 
@@ -26,6 +27,12 @@ pub struct VolumeView {
 impl From<VolumeView> for GrainView {
     fn from(VolumeView { api_version, kind, metadata, spec, status }: VolumeView) -> Self {
         Self { api_version, kind, metadata, spec: spec.into(), status }
+    }
+}
+
+impl From<GrainView> for VolumeView {
+    fn from(GrainView { api_version, metadata, spec, status, .. }: GrainView) -> Self {
+        Self { api_version, kind: Volumes::NAME.to_owned(), metadata, spec: (&spec).into(), status }
     }
 }
 

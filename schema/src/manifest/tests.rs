@@ -191,7 +191,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "grain.spec.replicas",
         expect![[r#"
             `grain.spec` has no key `replicas`
-              hint: use one of `app`, `backup`, `command`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `proxy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`"#]],
+              hint: use one of `adopt`, `app`, `backup`, `command`, `devices`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `proxy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`, `volumes`"#]],
     );
     check_explain(
         "grain.spec.running.always",
@@ -209,7 +209,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "",
         expect![[r#"
             there is no kind ``
-              hint: use one of `grain`, `policy`, `node`, `network`, `backuptarget`, `notifier`"#]],
+              hint: use one of `grain`, `volume`, `policy`, `node`, `network`, `backuptarget`, `notifier`"#]],
     );
 }
 

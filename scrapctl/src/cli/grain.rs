@@ -99,7 +99,7 @@ pub(crate) struct LaunchArgs {
     /// Port of the image that accepts connections, such as `80`, `8080:80`, `53/udp`; may be repeated
     #[arg(long, value_name = "[PORT:]TARGET", value_parser = parse_published, requires = "image")]
     pub(crate) publish: Vec<app::PublishedPort>,
-    /// Shared volume: `photos:/photos`, `photos:/photos:ro,user=33`; or only a path of an image whose data the grain keeps; may be repeated
+    /// Shared volume: `photos:/photos`, `photos:/photos:ro,user=33,group=33`; or only a path of an image whose data the grain keeps; may be repeated
     #[arg(long, value_name = "[NAME:]PATH[:OPTIONS]", value_parser = parse_volume)]
     pub(crate) volume: Vec<LaunchVolume>,
     /// Directory that nodes offer under this name, with the options of `--volume`; may be repeated

@@ -219,6 +219,9 @@ pub(crate) fn accept_not_found(
 
 /// Prints a grain with all details.
 pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<(), CommandFailure> {
+    if view.spec.is_volume() {
+        return super::volume::show_one(ctx, &view.clone().into());
+    }
     let clock = ctx.clock();
     show::one(
         ctx,

@@ -53,9 +53,13 @@ async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
 }
 
 async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
-    let view: VolumeView = ctx.read_object(VOLUME, name, &[]).await?;
+    show_one(ctx, &ctx.read_object(VOLUME, name, &[]).await?)
+}
+
+/// Prints a volume with all details.
+pub(super) fn show_one(ctx: &Ctx, view: &VolumeView) -> Result<(), CommandFailure> {
     let text = |theme| grains::info(&view.clone().into(), &ctx.clock(), theme);
-    show::one(ctx, &view, text, |theme| volumes::grid(std::slice::from_ref(&view), theme))
+    show::one(ctx, view, text, |theme| volumes::grid(std::slice::from_ref(view), theme))
 }
 
 async fn create(

@@ -57,6 +57,14 @@ pub(crate) fn state(state: GrainState) -> (&'static str, Tone) {
 /// Like [`state`], for a grain or a volume. A volume has no program that could be stopped.
 pub(crate) fn state_of(grain: &GrainView) -> (&'static str, Tone) {
     match grain.spec.is_volume() && grain.status.state == GrainState::Stopped {
+        true if grain
+            .status
+            .conditions
+            .iter()
+            .any(|it| it.reason == ConditionReason::OwnerLost) =>
+        {
+            ("offline", Tone::Bad)
+        }
         true => ("available", Tone::Good),
         false => state(grain.status.state),
     }
@@ -117,7 +125,12 @@ fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
             Cell::raw(used_and_total(used.memory, resources.memory), used.memory.get())
         }),
         used.map_or_else(none, |used| {
-            Cell::raw(used_and_total(used.disk, resources.disk), used.disk.get())
+            let text = if resources.disk.0 == 0 {
+                short_size(used.disk)
+            } else {
+                used_and_total(used.disk, resources.disk)
+            };
+            Cell::raw(text, used.disk.get())
         }),
         copies_cell(&grain.status, theme),
         grain.status.lag_ms.map_or_else(none, |ms| Cell::raw(short_span(ms), ms)).tone(lag_tone),
@@ -366,7 +379,11 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             field("used", &format!("{}{}", used.disk.rounded(), limit.unwrap_or_default()));
             field("snapshots", &snapshots(used.snapshots));
         }
-        None if grain.spec.is_volume() => (),
+        None if grain.spec.is_volume() => {
+            if resources.disk.0 > 0 {
+                field("size", &resources.disk.rounded());
+            }
+        }
         Some(used) => {
             field("cpu", &format!("{} of {} cores", used.cpu, resources.cpu));
             let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());

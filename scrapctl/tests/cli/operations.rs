@@ -373,7 +373,7 @@ fn purge_finds_a_name_in_the_trash_if_no_living_grain_has_it() {
     let node = full_trash(1);
     let ran = run(&[&node.address], &["rm", "--purge", "--yes", "web"]);
     assert_eq!(ran.all(&[]), "exit 0\n-- stderr\nweb is permanently deleted\n");
-    assert_eq!(node.lines()[3], format!("DELETE /v1/grains/{id}?purge=true"));
+    assert_eq!(node.lines()[4], format!("DELETE /v1/grains/{id}?purge=true"));
     let ran = run(&[&full_trash(2).address], &["rm", "--purge", "--yes", "web"]);
     assert_eq!(ran.status, 1, "{ran:?}");
     assert!(ran.stderr.contains(&format!("use the id instead of the name: {id}, {id}")), "{ran:?}");

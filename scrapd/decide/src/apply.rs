@@ -59,7 +59,7 @@ pub use crate::rules::{
 };
 pub use change::EVENTS_MAX;
 pub use nodes::removal_refusals;
-pub use shared::require_unused;
+pub use shared::{require_program, require_unused};
 
 /// The result of an applied entry.
 #[derive(Debug, Clone, PartialEq)]

@@ -95,5 +95,8 @@ fn destination(
     // A directory can be missing while its server starts, and an operator has to decide about another version of ZFS.
     let devices = NodeDevices::of(cluster, owner.id).filter(|_| is_settled)?;
     grain.spec.devices.iter().find(|it| !it.optional && devices.find(Some(grain), it).is_err())?;
-    target(view, grain, None, loads).ok()
+    // If the node with the device cannot take the group, the user should learn why.
+    let has_it =
+        || cluster.nodes.keys().copied().find(|node| view.is_online(*node) && has_all(*node));
+    target(view, grain, None, loads).ok().or_else(has_it)
 }

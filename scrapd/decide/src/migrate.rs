@@ -380,17 +380,10 @@ fn finish_migration(
         // A grain goes back once. If it answers on neither node it stays there, and its owner continues to start it. A
         // promoted orphan stays as well, because an operator has chosen this data.
         let promoted = promotion(view.cluster, id, operation).is_some();
-        // A group that has come together here stays, too, as does a grain that has followed its device.
-        let can_return = |it: &&Grain| {
-            matches!(it.stage, Stage::Starting { from: its, .. } if its == from)
-                && lacks_offer(view.cluster, it, from).filter(|_| it.should_run()).is_none()
-        };
-        let is_whole =
-            view.cluster.group_of(grain).iter().filter(|it| it.owner.is_some()).all(can_return);
         let back = grain.rolled_back_by != Some(operation)
             && view.is_online(from)
             && !promoted
-            && is_whole;
+            && can_return(view, grain, from);
         // Version 0.1.0 does not keep the reason.
         let keeps_reason = view.cluster.all_run(DaemonVersion::V0_1_1);
         let why = start_failure(view, grain).filter(|_| keeps_reason);
@@ -404,6 +397,14 @@ fn finish_migration(
     }
     let owner = view.cluster.node_name(owner);
     report_blocked(all, grain, operation, &starting(view, grain, owner), plan);
+}
+
+/// Returns whether a grain can go back. A group that has come together stays, as does one that has followed its device.
+fn can_return(view: PlannerInput<'_>, grain: &Grain, from: NodeId) -> bool {
+    view.cluster.group_of(grain).iter().filter(|it| it.owner.is_some()).all(|it| {
+        matches!(it.stage, Stage::Starting { from: its, .. } if its == from)
+            && lacks_offer(view.cluster, it, from).filter(|_| it.should_run()).is_none()
+    })
 }
 
 #[cfg(test)]

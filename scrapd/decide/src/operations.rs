@@ -203,7 +203,7 @@ pub(crate) fn fail_without_place(
         .or_else(|| shared_hint(view.cluster, grain));
     let hint = obstacle.unwrap_or_else(|| {
         format!(
-            "grain {name} starts as soon as a node can take it; what each node lacks: scrapctl place {name} --explain"
+            "{} {} as soon as a node can take it; what each node lacks: scrapctl place {name} --explain", grain.title(), if grain.is_volume() { "is created" } else { "starts" }
         )
     });
     // Version 0.1.0 does not store the code, and every node must have the same state.

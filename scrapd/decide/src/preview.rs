@@ -30,7 +30,6 @@ use crate::refusal::Refusal;
 use crate::rules::{changes_needing_restart, common_limit, data_left_behind, loss_text};
 
 mod downtime;
-mod groups;
 mod orphans;
 
 pub use downtime::{DowntimeForecast, forecast_downtime};
@@ -86,11 +85,11 @@ pub fn migrate(
     let to = match migrate::target(view, grain, to, &loads) {
         Ok(to) => to,
         Err(refusals) => {
-            let name = &grain.name;
+            let name = grain.title();
             let refused = match (refusals.is_empty(), to) {
-                (true, _) => format!("there is no other node that could take grain {name}"),
-                (false, None) => format!("no node can take grain {name}: {refusals}"),
-                (false, Some(_)) => format!("grain {name} cannot move there: {refusals}"),
+                (true, _) => format!("there is no other node that could take {name}"),
+                (false, None) => format!("no node can take {name}: {refusals}"),
+                (false, Some(_)) => format!("{name} cannot move there: {refusals}"),
             };
             let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
             let hint = Some(hint.unwrap_or_else(|| place_hint(cluster, grain)));
@@ -100,7 +99,7 @@ pub fn migrate(
     let mut members = cluster.moved_with(grain);
     members.retain(|it| it.owner.is_some_and(|owner| owner != to));
     if members.len() > 1 || grain.is_volume() {
-        return groups::migrate(view, &members, to);
+        return migrate_group(view, &members, to);
     }
     let target = cluster.node_name(to);
     let first = copy_step(view, grain, to);
@@ -125,6 +124,28 @@ pub fn migrate(
         waits: false,
         hint: None,
     }
+}
+
+/// Lists grains and volumes: `volume photos, grain gallery`.
+fn titles(members: &[&Grain]) -> String {
+    members.iter().map(|it| it.title()).collect::<Vec<_>>().join(", ")
+}
+
+/// Previews the migration of these grains and volumes. They stop and start at the same time, so the slowest one
+/// determines the downtime.
+fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> Preview {
+    let target = view.cluster.node_name(to);
+    let running: Vec<&Grain> = members.iter().copied().filter(|it| it.should_run()).collect();
+    let of_running = |step: String| Some(step).filter(|_| !running.is_empty());
+    let mut steps: Vec<String> = members.iter().map(|it| copy_step(view, it, to)).collect();
+    steps.extend(of_running(format!("stop {}", titles(&running))));
+    steps.push(format!("take a final snapshot of each, and copy it to node {target}"));
+    steps.extend(of_running(format!("start {} on node {target}", titles(&running))));
+    steps.push("keep the previous data as copies".to_owned());
+    let downtime =
+        |it: &&Grain| forecast_downtime(view.cluster, view.observed, it, Some(to)).total.ms();
+    let expected_downtime_ms = members.iter().map(downtime).max().filter(|_| !running.is_empty());
+    Preview { steps, expected_downtime_ms, ..Preview::default() }
 }
 
 /// Describes the first step of a migration.
@@ -428,7 +449,7 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
                 let members = cluster.moved_with(grain);
                 members.iter().for_each(|it| loads.will_run(to, it));
                 let to = cluster.node_name(to);
-                preview.steps.push(format!("move {} to node {to}", groups::titles(&members)));
+                preview.steps.push(format!("move {} to node {to}", titles(&members)));
             }
             Err(refusals) => {
                 let step = format!("grain {} waits: no node can take it: {refusals}", grain.name);

@@ -102,14 +102,7 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
     let host = &*local.host;
     match action {
         HostAction::Create { grain, epoch } => create_dataset(local, grain, epoch).await,
-        HostAction::Promote { grain, epoch } => {
-            // A volume is never mounted without its options.
-            let options = grain_dataset_options(local, grain);
-            if options.is_shared {
-                host.datasets.set_options(grain, options).await?;
-            }
-            set_role(host, grain, DatasetRole::Owner, epoch).await
-        }
+        HostAction::Promote { grain, epoch } => promote(local, grain, epoch).await,
         HostAction::Demote { grain, epoch } => {
             set_role(host, grain, DatasetRole::Standby, epoch).await
         }
@@ -172,6 +165,15 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         HostAction::ExtendDeadlines { deadline } => run::extend_deadlines(local, deadline).await,
         HostAction::Report { command } => propose_report(local, *command).await,
     }
+}
+
+async fn promote(local: &Arc<LocalNode>, grain: GrainId, epoch: Epoch) -> ActionResult {
+    // A volume is never mounted without its options.
+    let options = grain_dataset_options(local, grain);
+    if options.is_shared {
+        local.host.datasets.set_options(grain, options).await?;
+    }
+    set_role(&local.host, grain, DatasetRole::Owner, epoch).await
 }
 
 /// Measures the writes of a grain, and passes the result to its gate.

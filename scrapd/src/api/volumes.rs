@@ -15,6 +15,7 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::kind::{Kind as _, Volumes};
 use scrap_schema::problem::Code;
+use scrap_schema::spec::Adoption;
 
 use super::access::principal::Principal;
 use super::error::{ApiError, ApiResult};
@@ -95,6 +96,7 @@ fn show(api: &Api, name: &str) -> ApiResult {
     request_body(content((VolumeManifest = "application/json"), (VolumeManifest = "application/yaml"))),
     responses((status = 200, description = "The volume after the change", body = VolumeView)))]
 pub(super) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+    request.query(&["force"])?;
     api.read(|cluster| find_volume(cluster, &name).map(drop))?;
     grains::put(api.clone(), Named(name.clone()), request).await?;
     show(&api, &name)
@@ -162,6 +164,15 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
             adopt.node
         );
         return refuse(why, format!("scrapctl migrate {name} --to {}", adopt.node));
+    }
+    let is_above = |it: &Adoption| {
+        it.node == adopt.node && adopt.dataset.starts_with(&format!("{}/", it.dataset))
+    };
+    if let Some(above) =
+        cluster.grains.values().find(|it| it.spec.adopt.as_ref().is_some_and(is_above))
+    {
+        let why = format!("the parent of dataset {} is volume `{}`", adopt.dataset, above.name);
+        return refuse(why, format!("release it first: scrapctl volume release {}", above.name));
     }
     if cluster.orphans.keys().any(|it| it.grain == volume.id) {
         let hint = "save what you need of it, and discard it: scrapctl orphan ls".to_owned();

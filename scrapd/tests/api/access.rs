@@ -14,6 +14,7 @@ use tower::ServiceExt;
 use super::document::operations;
 use super::lab::{LIMIT, Lab, Node};
 
+mod grants;
 mod scope;
 mod streams;
 
@@ -29,6 +30,8 @@ const INTEGRATION_PATHS: &[&str] = &[
     "/v1/cluster",
     "/v1/grains",
     "/v1/grains/{name}",
+    "/v1/volumes",
+    "/v1/volumes/{name}",
     "/v1/availability",
     "/v1/grains/{name}/availability",
     "/v1/routes",
@@ -72,7 +75,7 @@ fn least_role(method: &str, path: &str) -> usize {
     let of_a_grain = path.starts_with("/v1/grains/{name}/");
     match method {
         _ if path.ends_with('z') || path == "/v1/authority" || path == "/v1/session" => 0,
-        _ if path == "/v1/session/links" => ADMIN,
+        _ if path == "/v1/session/links" || last == "release" => ADMIN,
         "POST" if path.starts_with("/v1/login") => 0,
         // Ends the login of the client itself.
         "DELETE" if path.starts_with("/v1/login") => 1,

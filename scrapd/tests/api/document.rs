@@ -32,6 +32,8 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/notifiers"), ("GET", "/v1/notifiers/{name}"), ("PUT", "/v1/notifiers/{name}"), ("DELETE", "/v1/notifiers/{name}"),
     ("POST", "/v1/notifiers/{name}/test"),
     ("GET", "/v1/login"), ("POST", "/v1/login"), ("POST", "/v1/login/token"), ("DELETE", "/v1/login/{name}"),
+    ("GET", "/v1/volumes"), ("POST", "/v1/volumes"), ("GET", "/v1/volumes/{name}"), ("PUT", "/v1/volumes/{name}"),
+    ("DELETE", "/v1/volumes/{name}"), ("POST", "/v1/volumes/{name}/release"),
     ("GET", "/v1/networks"), ("GET", "/v1/networks/{name}"), ("PUT", "/v1/networks/{name}"), ("DELETE", "/v1/networks/{name}"),
     ("GET", "/v1/templates"), ("POST", "/v1/templates"), ("GET", "/v1/templates/{name}"), ("DELETE", "/v1/templates/{name}"),
     ("GET", "/v1/nodes"), ("POST", "/v1/nodes"),

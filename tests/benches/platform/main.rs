@@ -19,6 +19,8 @@ mod plain;
 mod streams;
 #[cfg(target_os = "linux")]
 mod sync;
+#[cfg(target_os = "linux")]
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -29,8 +31,18 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 9] =
-    ["stream", "increment", "migrate", "launch", "many", "backup", "image", "sync", "ingress"];
+const ALL: [&str; 10] = [
+    "stream",
+    "increment",
+    "migrate",
+    "launch",
+    "many",
+    "backup",
+    "image",
+    "sync",
+    "ingress",
+    "volumes",
+];
 
 /// Returns the median.
 #[cfg(target_os = "linux")]
@@ -83,6 +95,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
     }
     if name == "sync" {
         return sync::sync().await;
+    }
+    if name == "volumes" {
+        return volumes::volumes().await;
     }
     let kinds: &[WebServer] = match name {
         "many" | "backup" => &[WebServer::Busybox],

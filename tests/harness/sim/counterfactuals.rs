@@ -164,7 +164,9 @@ fn change_run_facts(
             "its dataset is being changed"
         }
     };
-    host.runs.insert(id, run);
+    if cluster.grains.get(&id).is_none_or(|it| !it.spec.is_volume()) {
+        host.runs.insert(id, run);
+    }
     Some(description)
 }
 

@@ -175,6 +175,7 @@ impl Sim {
             let lock = running.action.lock();
             let data_removed_from = self.judge.removes_data_of(&running.action);
             let action = running.action.clone();
+            self.judge_volume_action(at, &action);
             match self.apply_action(at, running) {
                 Ok(()) => drop(self.machines[at].failed.remove(&lock)),
                 Err(error) => self.record_failed_action(at, &action, error),

@@ -273,6 +273,7 @@ impl Sim {
         let nodes = before.nodes.iter();
         let mut nodes = nodes.filter_map(|(id, old)| Some((old, after.nodes.get(id)?)));
         let log_summary = &self.judge.log_summary;
+        let assigned = super::volumes::assignments(before, after, command);
         nodes.find_map(|(old, new)| liveness_error(before, old, new, command)).or_else(|| {
             before.grains.values().find_map(|old| {
                 let Some(new) = after.grains.get(&old.id) else {
@@ -282,8 +283,9 @@ impl Sim {
                     });
                 };
                 let moved = new.owner != old.owner || new.epoch != old.epoch;
-                match command {
-                    Command::AssignGrain { grain, to, base, cause, .. } if *grain == old.id => {
+let is_own = |it: &&Command| matches!(it, Command::AssignGrain { grain, .. } if *grain == old.id);
+                match assigned.iter().find(is_own) {
+                    Some(Command::AssignGrain { to, base, cause, .. }) => {
                         log_summary.assignment_error(
                             before,
                             after,

@@ -13,7 +13,7 @@ use scrap_schema::node::{NodeFacts, NodeRole, PoolState, RuntimeKind};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{
     Check, Egress, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec, Placement,
-    Policy, Resources, Stop, TcpCheck, Template,
+    Policy, Resources, Stop, TcpCheck, Template, VolumeSpec,
 };
 use scrap_schema::time::BootTime;
 use scrap_schema::timing::Timing;
@@ -25,6 +25,7 @@ use super::guard::{Pauses, SimSharedState};
 use super::machine::{SimClock, SimMachine};
 use super::network::addresses;
 use super::updates::SimVersion;
+use super::volumes;
 use super::{STEP_MS, Sim};
 
 /// Content of `world.toml`.
@@ -113,6 +114,12 @@ pub struct GrainSetting {
     pub second_network: Option<GrainNetwork>,
     /// Time after a start in which failed health checks do not count.
     pub grace: Span,
+    /// Whether it is a volume.
+    pub volume: bool,
+    /// The volumes that it writes to.
+    pub mounts: Vec<Name>,
+    /// Whether it needs the USB device, which is plugged into its home node at the beginning.
+    pub stick: bool,
 }
 
 impl Default for GrainSetting {
@@ -132,6 +139,9 @@ impl Default for GrainSetting {
             network: None,
             second_network: None,
             grace: Span::ZERO,
+            volume: false,
+            mounts: Vec::new(),
+            stick: false,
         }
     }
 }
@@ -143,8 +153,8 @@ impl GrainSetting {
         let resources =
             Resources { memory: self.memory.unwrap_or(Bytes(64 << 20)), ..Resources::default() };
         let spec = GrainSpec {
-            volumes: Vec::new(),
-            devices: Vec::new(),
+            volumes: self.mounts.iter().map(|name| volumes::mount(name, &self.template)).collect(),
+            devices: Vec::from_iter(self.stick.then(volumes::stick)),
             adopt: None,
             backup: None,
             template: self.template.clone(),
@@ -181,7 +191,11 @@ impl GrainSetting {
             name: name.clone(),
             labels: self.labels.clone(),
             annotations: Labels::new(),
-            spec,
+            spec: if self.volume {
+                VolumeSpec { size: None, ..VolumeSpec::from(&spec) }.into()
+            } else {
+                spec
+            },
         }
     }
 }
@@ -321,7 +335,11 @@ impl InitialCluster {
             sim.import(name, machine)?;
         }
         sim.run_until(3_000);
-        for (name, setting) in &self.grain {
+        if let Some(setting) = self.grain.values().find(|it| it.stick) {
+            sim.plug(setting.home.as_ref());
+        }
+        let (volumes, grains): (Vec<_>, Vec<_>) = self.grain.iter().partition(|(_, it)| it.volume);
+        for (name, setting) in volumes.into_iter().chain(grains) {
             sim.create(name, setting);
         }
         self.come_to_rest(&mut sim)?;

@@ -40,12 +40,13 @@ impl LogSummary {
             | Command::EpochRejected { grain, epoch, verified: true } => {
                 self.released.insert((*grain, *epoch));
             }
-            // The grain runs again on its owner.
-            Command::AbortMigration { grain, epoch, .. } => {
-                self.released.remove(&(*grain, *epoch));
-            }
             _ => (),
         }
+    }
+
+    /// Records that a grain runs again on its owner, because its migration was aborted.
+    pub(super) fn take_back(&mut self, grain: &Grain) {
+        self.released.remove(&(grain.id, grain.epoch));
     }
 
     /// Handles a recovery of the cluster from an older state. Later entries do not count any more.
@@ -113,6 +114,8 @@ impl LogSummary {
         // them.
         let is_shut_down = |node: &Node| matches!(node.liveness, Liveness::ShutDown { .. });
         let off = known.is_some_and(|node| node.off.is_some() || is_shut_down(node));
+        // The leases of its grains protect a volume.
+        let is_armed = old.armed || old.spec.is_volume();
         match cause {
             AssignCause::Migrate { .. } => {
                 let assigned = base.map(|base| (to, base.guid));
@@ -122,7 +125,7 @@ impl LogSummary {
             }
             AssignCause::Failover { .. } => {
                 let never_started = old.epoch_rejection != EpochRejection::No;
-                if !old.armed && !off && !never_started && !owner_declared_off(before, old) {
+                if !is_armed && !off && !never_started && !owner_declared_off(before, old) {
                     return Some(
                         "its lease is disabled and its owner is not confirmed off".to_owned(),
                     );
@@ -130,7 +133,7 @@ impl LogSummary {
                 (most_nodes_unresponsive(before) && !has_failover_request(before, old))
                     .then(|| "more than half of the data nodes are unresponsive".to_owned())
             }
-            AssignCause::Promote { .. } => (!old.armed && !released && !off)
+            AssignCause::Promote { .. } => (!is_armed && !released && !off)
                 .then(|| "its lease is disabled and its owner has not released it".to_owned()),
             AssignCause::Place => None,
         }

@@ -17,6 +17,7 @@ use scrap_schema::unit::Span;
 use super::disk::{Content, SimDataset};
 use super::invariants::LogSummary;
 use super::rows::differs;
+use super::volumes::assignments;
 use super::{Sim, WRITE_EVERY_MS};
 
 /// Ledger of all writes, and the violations that were found.
@@ -127,6 +128,8 @@ impl Sim {
         let (mut violations, mut answered) = (Vec::new(), Vec::new());
         for (index, machine) in self.machines.iter_mut().enumerate().filter(|(_, it)| it.up) {
             let Now { wall: at, boot } = machine.now(now);
+            // A volume gets one write, like a grain, however many grains mount it.
+            let mut written = BTreeSet::new();
             for (grain, instance) in &machine.instances {
                 let is_quiet = self.log_start > 0 && self.quiet.contains(grain);
                 if machine.never_ready.contains(grain) || is_quiet {
@@ -152,6 +155,13 @@ impl Sim {
                 dataset.head.write(write);
                 self.versions.record_write(*grain, write, instance.version);
                 ledger.push(at);
+                for volume in instance.volumes.iter().filter(|it| written.insert(**it)) {
+                    let ledger = self.judge.ledger.entry(*volume).or_default();
+                    if let Some(dataset) = machine.datasets.get_mut(volume) {
+                        dataset.head.write(u32::try_from(ledger.len()).unwrap());
+                        ledger.push(at);
+                    }
+                }
                 match machine.gates.admit(*grain, write, boot) {
                     true => answered.push((index, *grain, write)),
                     false => machine.changed = true,
@@ -214,6 +224,7 @@ impl Sim {
             }
         }
         violations.into_iter().for_each(|violation| self.report_violation(violation));
+        self.judge_volumes();
         self.judge_listing();
         if self.committed.index != self.checked_index {
             self.checked_index = self.committed.index;
@@ -286,20 +297,9 @@ impl Sim {
             return;
         }
         self.judge_rules(before, proposal);
-        if let Command::AssignGrain { grain, to, base, cause, .. } = &proposal.command
-            && let Some(before) = before
-        {
-            let (log_summary, base) = (&mut self.judge.log_summary, base.as_ref());
-            let error =
-                log_summary.assignment_error(before, &self.committed, *grain, *to, base, cause);
-            let epoch = self.committed.grains.get(grain).map(|grain| grain.epoch);
-            let error =
-                epoch.and_then(|epoch| log_summary.record_assignment(*grain, epoch, *to)).or(error);
-            if let Some(error) = error {
-                let name = self.name(*grain);
-                self.report_violation(format!(
-                    "grain {name} is assigned to node {to}, but {error}"
-                ));
+        if let Some(before) = before {
+            for command in assignments(before, &self.committed, &proposal.command) {
+                self.judge_assignment(before, &command);
             }
         }
         self.judge.log_summary.record(&proposal.command);
@@ -311,27 +311,39 @@ impl Sim {
                 self.judge_sync_copy(*grain, *node);
             }
             Command::ConfirmNodeOff { node, .. } => self.judge_off(*node),
-            Command::AssignGrain { grain, to, base: Some(base), cause, .. } => {
-                if let Some(before) = before {
-                    self.judge_assign(before, *grain, *to, base, cause);
-                }
+            Command::AbortMigration { operation, .. } => {
+                let all = before.into_iter().flat_map(|it| it.grains.values());
+                all.filter(|it| it.operation == Some(*operation))
+                    .for_each(|it| self.judge.log_summary.take_back(it));
             }
             Command::GrainLeaseEnabled { grain, .. } => {
                 self.judge_lease_enabled(*grain);
             }
             Command::GrainStopped { grain, .. } | Command::GrainReleased { grain, .. } => {
                 let name = self.name(*grain);
-                if self
-                    .machines
-                    .iter()
-                    .any(|machine| machine.up && machine.instances.contains_key(grain))
-                {
+                if self.machines.iter().any(|machine| machine.writes_to(*grain)) {
                     self.report_violation(format!(
                         "grain {name} was reported as stopped while it runs"
                     ));
                 }
             }
             _ => (),
+        }
+    }
+
+    fn judge_assignment(&mut self, before: &Cluster, command: &Command) {
+        let Command::AssignGrain { grain, to, base, cause, .. } = command else { return };
+        let (log_summary, base) = (&mut self.judge.log_summary, base.as_ref());
+        let error = log_summary.assignment_error(before, &self.committed, *grain, *to, base, cause);
+        let epoch = self.committed.grains.get(grain).map(|grain| grain.epoch);
+        let error =
+            epoch.and_then(|epoch| log_summary.record_assignment(*grain, epoch, *to)).or(error);
+        if let Some(error) = error {
+            let name = self.name(*grain);
+            self.report_violation(format!("grain {name} is assigned to node {to}, but {error}"));
+        }
+        if let Some(base) = base {
+            self.judge_assign(before, *grain, *to, base, cause);
         }
     }
 
@@ -388,9 +400,7 @@ impl Sim {
     ) {
         let name = self.name(grain);
         let Some(old) = before.grains.get(&grain) else { return };
-        if let Some(other) =
-            self.machines.iter().find(|it| it.up && it.instances.contains_key(&grain))
-        {
+        if let Some(other) = self.machines.iter().find(|it| it.writes_to(grain)) {
             let violation = format!(
                 "grain {name} is assigned to another node while it runs on node {}",
                 other.name

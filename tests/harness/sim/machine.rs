@@ -68,6 +68,8 @@ pub struct SimInstance {
     pub started: Timestamp,
     /// Its version.
     pub version: super::updates::SimVersion,
+    /// The volumes that it has mounted.
+    pub volumes: Vec<GrainId>,
 }
 
 /// An action in progress.

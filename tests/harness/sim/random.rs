@@ -39,6 +39,8 @@ pub struct Case {
     pub swift: bool,
     /// Whether the policies with copies are synchronous.
     pub sync: bool,
+    /// Whether some grains are volumes that the others mount, and one needs a device.
+    pub shares: bool,
     /// Seed of all other random decisions.
     pub seed: u64,
 }
@@ -77,6 +79,8 @@ pub enum HistoryKind {
     Updates,
     /// The faults of the other kinds, with synchronous replication. Not part of [`HistoryKind::ALL`].
     Sync,
+    /// The faults of the other kinds, with volumes and a device. Not part of [`HistoryKind::ALL`].
+    Volumes,
 }
 
 impl HistoryKind {
@@ -98,6 +102,7 @@ impl HistoryKind {
             Self::Battery => "battery",
             Self::Updates => "updates",
             Self::Sync => "sync",
+            Self::Volumes => "volumes",
         }
     }
 
@@ -127,6 +132,26 @@ impl HistoryKind {
                 let kinds = Self::ALL.into_iter().chain([Self::Updates]).map(Self::cases);
                 Union::new(kinds).prop_map(|case| Case { sync: true, ..case }).boxed()
             }
+            Self::Volumes => {
+                let kinds =
+                    Self::ALL.into_iter().chain([Self::Updates, Self::Battery]).map(Self::cases);
+                let changes = prop::collection::vec(
+                    (any::<prop::sample::Index>(), 0..20_u64, fault::volumes()),
+                    0..8,
+                );
+                (Union::new(kinds), changes)
+                    .prop_map(|(mut case, changes)| {
+                        for (at, pause, fault) in changes {
+                            case.faults.insert(at.index(case.faults.len()), (pause, fault));
+                        }
+                        // Otherwise nearly every group has a member that does not fail over.
+                        if !(case.seed >> 40).is_multiple_of(4) {
+                            case.grains.iter_mut().for_each(|it| it.0 = it.0 % 3 / 2);
+                        }
+                        Case { shares: true, ..case }
+                    })
+                    .boxed()
+            }
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -136,8 +161,13 @@ impl std::str::FromStr for HistoryKind {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let all =
-            Self::ALL.into_iter().chain([Self::Dense, Self::Battery, Self::Updates, Self::Sync]);
+        let all = Self::ALL.into_iter().chain([
+            Self::Dense,
+            Self::Battery,
+            Self::Updates,
+            Self::Sync,
+            Self::Volumes,
+        ]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))
     }
@@ -248,6 +278,7 @@ fn cases(
             rate,
             swift,
             sync: false,
+            shares: false,
             seed,
         },
     )
@@ -313,16 +344,38 @@ impl Case {
                 let _ = writeln!(text, "{key} = {value}");
             }
         }
+        self.write_grains(&mut text, template);
+        text
+    }
+
+    /// With `shares`, the first and the fourth grain are volumes, and the others mostly mount them.
+    fn write_grains(&self, text: &mut String, template: &str) {
+        let volumes: Vec<usize> =
+            [0, 3].into_iter().filter(|at| self.shares && *at < self.grains.len()).collect();
         for (at, (policy, home)) in self.grains.iter().enumerate() {
+            let is_mounted =
+                |volume: &&usize| !(self.seed >> (8 + 2 * (at + **volume))).is_multiple_of(4);
+            let mounts: Vec<_> =
+                volumes.iter().filter(is_mounted).map(|it| format!("g{}", it + 1)).collect();
+            let (home, rest) = match self.grains.first() {
+                Some((_, home)) if volumes.contains(&at) => (home, "\nvolume = true".to_owned()),
+                Some((_, first)) if self.shares => {
+                    let stick = at == 1 && (self.seed >> 30).is_multiple_of(3);
+                    (
+                        if mounts.is_empty() { home } else { first },
+                        format!("{template}\nmounts = {mounts:?}\nstick = {stick}"),
+                    )
+                }
+                _ => (home, template.to_owned()),
+            };
             let (policy, home) = (POLICIES[policy % POLICIES.len()], self.node(*home));
             let _ = writeln!(
                 text,
-                "\n[grain.g{}]\nhome = \"{home}\"\npolicy = \"{policy}\"\nsize = \"4MiB\"\nquiet = {}{template}",
+                "\n[grain.g{}]\nhome = \"{home}\"\npolicy = \"{policy}\"\nsize = \"4MiB\"\nquiet = {}{rest}",
                 at + 1,
                 (self.seed >> 4).wrapping_add(at as u64).is_multiple_of(3)
             );
         }
-        text
     }
 
     /// Returns the `script` of the case.

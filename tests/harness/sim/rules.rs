@@ -253,7 +253,9 @@ impl Sim {
     /// Checks that the leader had no report of a newer copy in the same line on another suitable node.
     fn judge_freshest(&mut self, before: &Cluster, id: GrainId, to: NodeId, base: &Snapshot) {
         let Some(old) = before.grains.get(&id) else { return };
-        if has_operator_request(before, old) || self.is_delayed_entry {
+        // The newest copy can be on a node without the other members of a group, or without the device.
+        let has_choice = !old.shares() && old.spec.devices.is_empty();
+        if has_operator_request(before, old) || self.is_delayed_entry || !has_choice {
             return;
         }
         let Some(leader_state) = self.leader.and_then(|at| self.machines[at].leader_state.as_ref())

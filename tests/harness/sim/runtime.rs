@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{HostAction, RunFacts, StopReason};
+use scrap_decide::plan_node::{HostAction, RunFacts, StopReason, may_mount_volumes};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;
@@ -101,12 +101,29 @@ impl Sim {
     ) -> Effect {
         self.check_deadline(at, deadline)?;
         let now = self.machines[at].now(self.now);
+        // As the daemon does, because the spec can be newer than the plan.
+        let machine = &self.machines[at];
+        let shares = machine.cluster.grains.get(&grain).filter(|it| !it.spec.volumes.is_empty());
+        if shares.is_some_and(|it| {
+            !may_mount_volumes(
+                machine.id,
+                &machine.cluster,
+                &machine.host_facts(&self.sizes),
+                now,
+                it,
+            )
+        }) {
+            return Err("a volume is not available".to_owned());
+        }
         let machine = &mut self.machines[at];
         let known = machine.cluster.grains.get(&grain);
         let version = known.map(|it| SimVersion::of(&it.spec)).unwrap_or_default();
+        let names = known.into_iter().flat_map(|it| it.spec.volume_names());
+        let volumes: Vec<_> =
+            names.filter_map(|name| Some(machine.cluster.grain_named(name)?.id)).collect();
         machine
             .instances
-            .insert(grain, SimInstance { epoch, deadline, started: now.wall, version });
+            .insert(grain, SimInstance { epoch, deadline, started: now.wall, version, volumes });
         let previous = machine.runs.remove(&grain).unwrap_or_default();
         let run = RunFacts {
             epoch,

@@ -71,6 +71,11 @@ impl Script {
     }
 }
 
+/// Returns the spec for a clone or a fork.
+fn started(spec: &GrainSpec) -> GrainSpec {
+    GrainSpec { running: !spec.is_volume(), devices: Vec::new(), ..spec.clone() }
+}
+
 impl Sim {
     /// Runs a script to its end.
     ///
@@ -91,6 +96,7 @@ impl Sim {
         Ok(self.run_fault_command(parts)?
             || self.run_name_command(parts)?
             || self.run_zone_command(parts)?
+            || self.run_volume_command(parts)?
             || self.run_battery_command(parts)?
             || self.run_backup_command(parts)?
             || self.run_update_command(parts)?)
@@ -333,7 +339,7 @@ impl Sim {
             ["clone", from, to] => {
                 let from = self.grain(from)?;
                 let grain = GrainId(self.next_id());
-                let spec = GrainSpec { running: true, ..self.committed.grains[&from].spec.clone() };
+                let spec = started(&self.committed.grains[&from].spec);
                 let (labels, annotations) = (Labels::new(), Labels::new());
                 definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Clone { from, snapshot: None, grain, is_test: false }
@@ -372,8 +378,7 @@ impl Sim {
             ["fork", orphan, to] => {
                 let key = self.orphan(orphan)?;
                 let grain = GrainId(self.next_id());
-                let spec =
-                    GrainSpec { running: true, ..self.committed.grains[&key.grain].spec.clone() };
+                let spec = started(&self.committed.grains[&key.grain].spec);
                 let (labels, annotations) = (Labels::new(), Labels::new());
                 definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Fork { grain, of: key.grain, epoch: key.epoch, node: key.node }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 mod cases;
 mod docker;
 mod routes;
+mod shared;
 
 use cases::{REFUSALS, TRANSLATIONS};
 
@@ -270,7 +271,7 @@ fn private_values_stay_below_their_limit() {
 #[test]
 fn override_file_is_merged() {
     let base = "command: [a, b]\nenvironment: [A=1, B=2, C=3]\nports: ['1:1']\ndns: 192.0.2.1\n\
-        volumes: [/proc:/p]\ndevices: [/dev/dri]";
+        volumes: [/proc:/p]\ndevices: [/dev/sda]";
     let later = "services:\n  a:\n    command: [c]\n    environment: {A: 4, B: !reset }\n    \
         ports: ['2:2']\n    dns: !override [192.0.2.2]\n    volumes: [./p:/p]\n    devices: !reset []\n";
     let project = accepted(run(with(base), &[("docker-compose.override.yml", later)]));

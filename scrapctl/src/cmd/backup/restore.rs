@@ -157,7 +157,7 @@ async fn restore_files(
             .query("path", folder_of(path))
             .query("unpack", true);
         ctx.client.send(&slow(call).streamed(upload::response_once(archive))).await?;
-        ctx.print.note(&format!("{} is restored in grain {name}", clean(path)));
+        ctx.print.note(&format!("{} is restored in {name}", clean(path)));
     }
     Ok(())
 }

@@ -90,3 +90,13 @@ fn launch_rejects_invalid_port_and_template() {
         assert!(ScrapctlArgs::try_parse_from(line.split(' ')).is_err(), "{line}");
     }
 }
+
+#[test]
+fn volumes_directories_and_devices_have_options() {
+    check(
+        "scrapctl launch busybox web --volume photos:/photos/:ro,user=33 --directory nas:/nas --device usb:1a86:55d4:A1:/dev/zigbee --device /dev/dri,optional",
+        expect![[
+            r#"{"apiVersion":"scrap/v1","kind":"Grain","metadata":{"name":"web"},"spec":{"devices":[{"path":"/dev/zigbee","source":"usb:1a86:55d4:A1"},{"optional":true,"source":"/dev/dri"}],"resources":{"cpu":1,"memory":"512MiB"},"template":"busybox","volumes":[{"name":"photos","path":"/photos","readOnly":true,"user":33},{"directory":"nas","path":"/nas"}]}}"#
+        ]],
+    );
+}

@@ -179,6 +179,8 @@ fn quorum_report_shows_different_versions() {
             notifications
             host names and the proxy
             `keepMac` and `discovery`
+            volumes
+            devices
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

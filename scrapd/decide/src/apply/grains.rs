@@ -22,6 +22,21 @@ use crate::cluster::{
 use crate::refusal::Refusal;
 use crate::rules::{has_changed_owner, may_run};
 
+fn require_unused_name(
+    cluster: &Cluster,
+    id: GrainId,
+    definition: &GrainDefinition,
+) -> Result<(), Refusal> {
+    if let Some(other) = cluster.grain_named(&definition.name) {
+        shared::with_origin(other, &definition.spec)?;
+        return Err(Refusal::name_taken(other.noun(), &definition.name));
+    }
+    if cluster.grains.contains_key(&id) || cluster.purged.contains(&id) {
+        return Err(Refusal::out_of_date("the id of the grain is already in use"));
+    }
+    Ok(())
+}
+
 /// Adds a new grain. Refuses a name or id that is taken, and an unknown policy or secret.
 pub(super) fn insert(
     change: &mut StateChange<'_>,
@@ -29,13 +44,7 @@ pub(super) fn insert(
     definition: &GrainDefinition,
     stage: Stage,
 ) -> Result<(), Refusal> {
-    if let Some(other) = change.cluster.grain_named(&definition.name) {
-        shared::with_origin(other, &definition.spec)?;
-        return Err(Refusal::name_taken(other.noun(), &definition.name));
-    }
-    if change.cluster.grains.contains_key(&id) || change.cluster.purged.contains(&id) {
-        return Err(Refusal::out_of_date("the id of the grain is already in use"));
-    }
+    require_unused_name(change.cluster, id, definition)?;
     known_policy(change, &definition.spec)?;
     secrets::require_secrets(change, &definition.spec.secrets)?;
     hosts::require_free(change.cluster, id, &definition.spec)?;

@@ -91,6 +91,18 @@ pub(super) fn require_beside(
     })
 }
 
+/// Checks that something can be started, stopped or entered.
+///
+/// # Errors
+/// If it is a volume.
+pub fn require_program(grain: &Grain) -> Result<(), Refusal> {
+    let (why, hint) = (
+        format!("`{}` is a volume, which has no program", grain.name),
+        format!("name a grain; these mount it: scrapctl volume info {}", grain.name),
+    );
+    if grain.is_volume() { Err(Refusal::Impossible { why, hint }) } else { Ok(()) }
+}
+
 /// Checks that a volume can be removed or renamed.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! Relations between volumes and the grains that mount them. A volume is a [`Grain`] without a program.
 //!
 //! A *group* is what has to be on one node: the grains that should run, with their volumes, and with the other grains
-//! on these volumes. A stopped grain connects nothing.
+//! on these volumes. A stopped grain connects nothing, nor does one that has found no place beside its volume.
 
 use scrap_schema::id::Name;
 use scrap_schema::spec::GrainSpec;
@@ -66,8 +66,10 @@ impl Cluster {
         let mut group = vec![grain];
         let mut done = 0;
         while let Some(member) = group.get(done).copied().filter(|it| it.trashed_until.is_none()) {
-            let users =
-                self.users_of(member).filter(|it| it.is_wanted() && it.mounts(&member.name));
+            let is_placed = |it: &Grain| it.owner.is_some() || member.owner.is_none();
+            let users = self
+                .users_of(member)
+                .filter(|it| it.is_wanted() && it.mounts(&member.name) && is_placed(it));
             for other in users.chain(self.volumes_of(&member.spec)) {
                 if group.iter().all(|it| it.id != other.id) {
                     group.push(other);

@@ -223,11 +223,15 @@ fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> F
 /// Describes a grain that should run but does not, although its node is online. Work in progress is no problem unless
 /// it is stuck.
 fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
+    let name = &grain.name;
+    let waits = || input.blocked_run(grain).filter(|waiting| is_stuck(&waiting.reason));
+    if grain.is_volume() && grain.owner.is_none() {
+        let text = format!("volume {name} has no node: {}", waits()?.reason);
+        return Some(about_grain(FindingCode::GrainBlocked, grain, text));
+    }
     if !grain.should_run() {
         return None;
     }
-    let name = &grain.name;
-    let waits = input.blocked_run(grain).filter(|waiting| is_stuck(&waiting.reason));
     match state {
         GrainState::Unhealthy => {
             let node = grain.owner.map(|owner| input.node_label(owner)).unwrap_or_default();
@@ -242,7 +246,7 @@ fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Optio
                 ..about_grain(FindingCode::GrainUnhealthy, grain, text)
             })
         }
-        GrainState::Pending | GrainState::Starting => match waits {
+        GrainState::Pending | GrainState::Starting => match waits() {
             Some(held) => {
                 let text = format!("grain {name} does not run: {}", held.reason);
                 Some(about_grain(FindingCode::GrainBlocked, grain, text))
@@ -260,7 +264,7 @@ fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Optio
         }
         GrainState::Moving | GrainState::Running | GrainState::Stopping => {
             // `unprotected` describes missing copies.
-            let held = waits.filter(|_| state == GrainState::Moving)?;
+            let held = waits().filter(|_| state == GrainState::Moving)?;
             let text = format!("grain {name} cannot move: {}", held.reason);
             Some(about_grain(FindingCode::MigrationBlocked, grain, text))
         }

@@ -38,7 +38,8 @@ pub fn conditions(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Ve
         reason,
         message: input.cluster.with_nouns(&message),
     };
-    all.into_iter().map(condition).collect()
+    let applies = |it: &(_, _)| it.0 != ConditionType::Healthy || !grain.is_volume();
+    all.into_iter().filter(applies).map(condition).collect()
 }
 
 /// Returns since when a reason holds.

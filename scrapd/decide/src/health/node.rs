@@ -99,6 +99,17 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingC
             reasons.push((FindingCode::StorageFull, text));
         }
     }
+    // For example an adopted dataset that cannot get its name back.
+    let purged = report
+        .grains
+        .iter()
+        .filter(|(id, it)| it.data.is_some() && input.cluster.purged.contains(*id));
+    for problem in purged.filter_map(|(_, it)| it.problem.as_ref()) {
+        reasons.push((
+            FindingCode::StorageFault,
+            format!("node {} still has a dataset that was removed: {problem}", node.name),
+        ));
+    }
     let runtime = |why| (FindingCode::RuntimeFault, format!("node {} {why}", node.name));
     let network = |what| (FindingCode::NetworkFault, format!("node {}: {what}", node.name));
     reasons.extend(report.runtime.iter().map(runtime).chain(report.network.iter().map(network)));

@@ -50,7 +50,7 @@ pub(super) fn missing_device(input: &ViewInput<'_>, grain: &Grain) -> Option<Fin
     input.run_report(grain).filter(|_| grain.should_run() && !grain.spec.devices.is_empty())?;
     let mut required = device_views(input.cluster, grain).into_iter().filter(|it| !it.optional);
     let problem = required.find_map(|it| it.problem)?;
-    let text = format!("grain {} runs without a device: {problem}", grain.name);
+    let text = format!("grain {} runs without a device: {problem}; plug it in again", grain.name);
     Some(about_grain(FindingCode::DeviceMissing, grain, text))
 }
 

@@ -42,6 +42,12 @@ pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
 }
 
+fn rolled_back_hint(grain: &str) -> String {
+    format!(
+        "see the log: scrapctl logs {grain}; or stop it, then it moves without a start: scrapctl stop {grain}"
+    )
+}
+
 /// Returns the remedy for another member of a group. A volume holds back only the grains that mount it.
 fn member_hint(cluster: &Cluster, id: GrainId, reason: &BlockedReason) -> Option<String> {
     let hint = Blocked { subject: Subject::Grain(id), reason: reason.clone() }.hint(cluster)?;
@@ -165,9 +171,7 @@ impl Blocked {
             BlockedReason::NoCopy { owner: node } | BlockedReason::OrphanNodeOffline { node } => {
                 Some(format!("bring node {node} back with its data"))
             }
-            BlockedReason::MigrationRolledBack { grain } => Some(format!(
-                "see the log: scrapctl logs {grain}; or stop it, then it moves without a start: scrapctl stop {grain}"
-            )),
+            BlockedReason::MigrationRolledBack { grain } => Some(rolled_back_hint(grain)),
             BlockedReason::Stranded { grain, .. } => {
                 Some(format!("scrapctl failover {grain} --dry-run"))
             }

@@ -14,10 +14,7 @@ impl fmt::Display for BlockedReason {
                 f,
                 "{silent} of {all} data nodes are unresponsive: automatic failover is suspended while more than half are"
             ),
-            Self::Countdown { left, tick } => {
-                let left = Span::from_ms(tick.ms().saturating_mul(u64::from(*left)));
-                write!(f, "unresponsive; it will be fenced in {}", left.rounded_up())
-            }
+            Self::Countdown { left, tick } => countdown(f, u64::from(*left), *tick),
             Self::NoPlace { refusals } => no_place(f, "it", refusals),
             Self::NoPlaceFor { grain, refusals } => {
                 no_place(f, &format!("grain {grain}"), refusals)
@@ -197,6 +194,11 @@ fn loss_too_large(f: &mut fmt::Formatter<'_>, loss: Span, limit: Span, node: &st
 fn without_power(f: &mut fmt::Formatter<'_>, owner: &str, left: Span) -> fmt::Result {
     let left = left.rounded_up();
     write!(f, "its owner, node {owner}, has {left} more to come back from the power failure")
+}
+
+fn countdown(f: &mut fmt::Formatter<'_>, ticks: u64, tick: Span) -> fmt::Result {
+    let left = Span::from_ms(tick.ms().saturating_mul(ticks));
+    write!(f, "unresponsive; it will be fenced in {}", left.rounded_up())
 }
 
 fn no_place(f: &mut fmt::Formatter<'_>, load: &str, refusals: &str) -> fmt::Result {

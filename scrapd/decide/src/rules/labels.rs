@@ -1,5 +1,6 @@
 //! Explains why no node can take a grain, especially if it requires a label that no node has.
 
+use super::devices::{lacks_offer, offer_hint};
 use crate::cluster::{Cluster, Grain};
 
 /// Describes the first label that a grain requires and no node has, except its owner.
@@ -22,19 +23,27 @@ pub(crate) fn missing_label_hint(cluster: &Cluster, grain: &Grain) -> Option<Str
 pub(crate) fn no_place_hint(cluster: &Cluster, grain: &Grain) -> String {
     missing_label_hint(cluster, grain).or_else(|| shared_hint(cluster, grain)).unwrap_or_else(|| {
         format!(
-            "`scrapctl place {} --explain` shows why each node is unsuitable; start, undrain or add a node, give it a missing label, free resources on it, or lower `spec.resources`",
-            grain.name
+            "`scrapctl place {} --explain` shows why each node is unsuitable; start, undrain or add a node, give it a missing label, free resources on it, or lower `spec.{}`",
+            grain.name, if grain.is_volume() { "size" } else { "resources" }
         )
     })
 }
 
 /// Returns how to find a node for a grain that needs a device or a directory, or is new and bound to its volumes.
 pub(crate) fn shared_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
-    super::offer_hint(cluster, grain).or_else(|| {
+    offer_hint(cluster, grain).or_else(|| {
         let mut volumes = cluster.volumes_of(&grain.spec).filter(|_| grain.owner.is_none());
-        let name = &volumes.find(|it| it.owner.is_some())?.name;
+        let volume = volumes.find(|it| it.owner.is_some())?;
+        let others = cluster
+            .present_nodes()
+            .filter(|it| Some(it.id) != volume.owner && !it.facts.runtimes.is_empty());
+        let to = others.into_iter().find(|it| lacks_offer(cluster, grain, it.id).is_none());
+        let name = &volume.name;
+        let or =
+            to.map(|to| format!(", or move the volume: scrapctl migrate {name} --to {}", to.name));
         Some(format!(
-            "it runs beside volume {name}: change what it needs, or move the volume with `scrapctl migrate {name}`"
+            "it runs beside volume {name}: change the node or what the grain needs{}",
+            or.unwrap_or_default()
         ))
     })
 }

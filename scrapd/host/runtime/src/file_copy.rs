@@ -114,9 +114,7 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> io::Result<(
     match init {
         None => {
             let files = Files { tree: FileTree::of_running(File::open(".")?), is_system: false };
-            if arguments.next().is_some_and(|it| it == AS_OWNER)
-                && !matches!(copy, FileCopy::Read { .. })
-            {
+            if arguments.next().is_some_and(|it| it == AS_OWNER) {
                 files.become_owner(&copy)?;
             }
             files.copy(&copy)
@@ -157,11 +155,14 @@ impl Files {
         warning.map_or(Ok(()), |warning| writeln!(io::stderr(), "{warning}"))
     }
 
-    /// Continues as the owner of the target, or of its folder if it does not exist.
+    /// Continues as the owner of the target, or of its folder if it does not exist. An archive that comes without a mode
+    /// has owners of its own.
     fn become_owner(&self, copy: &FileCopy) -> io::Result<()> {
         let path = match copy {
-            FileCopy::Write(target, _) | FileCopy::Unpack(target, _) => self.target(target),
-            FileCopy::Read { path, .. } | FileCopy::UnpackMissing { path, .. } => path.into(),
+            FileCopy::Write(target, _) | FileCopy::Unpack(target, Some(_)) => self.target(target),
+            FileCopy::Unpack(_, None) | FileCopy::Read { .. } | FileCopy::UnpackMissing { .. } => {
+                return Ok(());
+            }
         };
         let found = path.ancestors().find_map(|path| self.tree.identify(path.to_str()?).ok());
         if let Some((_, about)) = found.filter(|_| rustix::process::geteuid().is_root()) {

@@ -6,7 +6,14 @@ use scrap_decide::refusal::{HOST, ORPHANS, UNCOPIED_DATA};
 pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
     if user.ends_with(", which is in the trash") {
         // Another grain can have its name by now.
-        return "delete it permanently with `scrapctl rm ID --purge`, or restore it with `scrapctl undelete ID`; `scrapctl ls --trashed` shows its id".to_owned();
+        let list = if user.starts_with("volume ") {
+            "scrapctl volume ls --trashed"
+        } else {
+            "scrapctl ls --trashed"
+        };
+        return format!(
+            "delete it permanently with `scrapctl rm ID --purge`, or restore it with `scrapctl undelete ID`; `{list}` shows its id"
+        );
     }
     if user.starts_with(ORPHANS) {
         return format!(

@@ -23,7 +23,7 @@ use super::sync::wait_for_copy;
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{Routed, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::state::Api;
 use crate::logging::chain;
@@ -50,7 +50,7 @@ pub(crate) async fn forward(
     request: Request,
 ) -> ApiResult {
     let port = port(&request)?;
-    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(response),
     };

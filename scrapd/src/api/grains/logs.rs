@@ -15,7 +15,7 @@ use scrap_schema::problem::Code;
 
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{Routed, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::state::Api;
 use crate::grains::grain_log::{self, LogSelection, MergedLog, PIECE};
@@ -47,7 +47,7 @@ pub(crate) async fn logs(
     let after = query.number("after")?.map(Epoch);
     let (follow, timestamps) = (query.flag("follow")?, query.flag("timestamps")?);
     let is_of_last_start = query.flag("lastStart")?;
-    let (grain, name) = match route_to_owner(&api, &name, request).await? {
+    let (grain, name) = match route_to_program(&api, &name, request).await? {
         Routed::Here { grain, name, request: _ } => (grain, name),
         Routed::Answered(response) => return Ok(response),
     };

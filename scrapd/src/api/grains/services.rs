@@ -11,7 +11,7 @@ use scrap_schema::spec::app::ALL_SERVICES;
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::input::{Named, QueryParams};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{Routed, route_to_program};
 use crate::api::state::Api;
 
 /// Lists the services inside a grain, as its init system reports them.
@@ -19,7 +19,7 @@ use crate::api::state::Api;
     responses((status = 200, description = "Services by name. Empty if the init system does not list them", body = ServicesView)))]
 pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
-    let (grain, name) = match route_to_owner(&api, &name, request).await? {
+    let (grain, name) = match route_to_program(&api, &name, request).await? {
         Routed::Here { grain, name, request: _ } => (grain, name),
         Routed::Answered(response) => return Ok(response),
     };
@@ -35,7 +35,7 @@ pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> 
     responses((status = 204, description = "The init system has restarted it")))]
 pub(crate) async fn restart(api: Api, Named(name): Named, request: Request) -> ApiResult {
     let query = QueryParams::of(request.uri(), &["service"])?;
-    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(response),
     };

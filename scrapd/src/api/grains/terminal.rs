@@ -20,7 +20,7 @@ use super::exec_stream::{
 use crate::api::access::authorization;
 use crate::api::error::{ApiError, ApiResult, NO_PROGRAM, NO_USER, from_runtime};
 use crate::api::input::{Named, QueryParams};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{Routed, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::state::Api;
 use crate::logging::chain;
@@ -37,7 +37,7 @@ pub(crate) async fn console(
     request: Request,
 ) -> ApiResult {
     QueryParams::of(request.uri(), &[])?;
-    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
         Routed::Here { grain, name, request } => (grain, name, request),
         Routed::Answered(response) => return Ok(response),
     };

@@ -23,6 +23,14 @@ pub(crate) enum Routed {
     Answered(axum::response::Response),
 }
 
+/// Like [`route_to_owner`], for a request that a volume cannot answer.
+pub(crate) async fn route_to_program(api: &Api, name: &str, request: Request) -> ApiResult<Routed> {
+    api.read(|cluster| {
+        find_grain(cluster, name).map_or(Ok(()), scrap_decide::apply::require_program)
+    })?;
+    route_to_owner(api, name, request).await
+}
+
 /// Finds the owner of a grain in the local state, and forwards the request if that is another node.
 pub(crate) async fn route_to_owner(api: &Api, name: &str, request: Request) -> ApiResult<Routed> {
     api.catch_up().await;

@@ -40,8 +40,7 @@ pub(crate) fn grain(input: &ViewInput<'_>, grain: &Grain) -> GrainView {
 
 /// Returns the view of a volume.
 pub(crate) fn volume(input: &ViewInput<'_>, volume: &Grain) -> VolumeView {
-    let GrainView { api_version, metadata, spec, status, .. } = grain(input, volume);
-    VolumeView { api_version, kind: "Volume".to_owned(), metadata, spec: (&spec).into(), status }
+    grain(input, volume).into()
 }
 
 /// Returns the grains outside the trash that mount a volume.

@@ -119,6 +119,10 @@ pub enum SimFault {
     Update(usize, bool),
     /// The owner of a grain loses its power.
     KillOwner(usize),
+    /// `mount` or `unmount` of one of the two volumes.
+    Mount(usize, bool, bool),
+    /// `plug` or `unplug`.
+    Plug(Option<usize>),
 }
 
 /// Returns the faults of one way to lose a node, and the faults that end it.
@@ -182,6 +186,18 @@ fn operator_request() -> impl Strategy<Value = SimFault> {
         1 => n().prop_map(SimFault::Undelete),
         1 => n().prop_map(SimFault::Purge),
         1 => Just(SimFault::CancelAll),
+    ]
+}
+
+/// Changes of mounts and of the place of the device, and requests that make them matter.
+pub(super) fn volumes() -> impl Strategy<Value = SimFault> {
+    prop_oneof![
+    3 => (n(), any::<bool>(), any::<bool>()).prop_map(|(g, first, on)| SimFault::Mount(g, first, on)),
+    2 => prop::option::weighted(0.8, n()).prop_map(SimFault::Plug),
+    2 => (n(), n()).prop_map(|(g, a)| SimFault::Migrate(g, a)),
+    1 => n().prop_map(SimFault::Stop),
+    1 => n().prop_map(SimFault::Run),
+    2 => operator_request(),
     ]
 }
 
@@ -333,8 +349,7 @@ impl Case {
             SimFault::Start(a) => format!("start {}", n(a)),
             SimFault::Shutdown(a) => format!("shutdown {}", n(a)),
             SimFault::LosePower(a) => format!("lose-power {}", n(a)),
-            SimFault::Blackout(true) => "kill-all".to_owned(),
-            SimFault::Blackout(false) => "start-all".to_owned(),
+            SimFault::Blackout(off) => if *off { "kill-all" } else { "start-all" }.to_owned(),
             SimFault::Pause(a, part, seconds) => self.pause_command(*a, *part, *seconds),
             SimFault::Network(a, state) => format!("network {} {}", n(a), on(state)),
             SimFault::Partition(bits) => self.partition(*bits),
@@ -347,8 +362,7 @@ impl Case {
             SimFault::Flap(flaps) => format!("flap {}", if *flaps { "15s" } else { "off" }),
             SimFault::Wall(a, seconds) => format!("wall {} {seconds}", n(a)),
             SimFault::Drift(a, percent) => format!("clock {} drift {percent}%", n(a)),
-            SimFault::Disk(a, true) => format!("disk {} 100GiB", n(a)),
-            SimFault::Disk(a, false) => format!("disk {} 0B", n(a)),
+            SimFault::Disk(a, full) => format!("disk {} {}GiB", n(a), 100 * u8::from(*full)),
             SimFault::SlowDisk(a, ms) => format!("slow-disk {} {ms}ms", n(a)),
             SimFault::Rate(kib) => format!("rate {kib}KiB"),
             SimFault::Holds(fail) => format!("holds {}", if *fail { "fail" } else { "work" }),
@@ -377,6 +391,8 @@ impl Case {
             SimFault::StopOrder(..)
             | SimFault::Update(..)
             | SimFault::KillOwner(_)
+            | SimFault::Mount(..)
+            | SimFault::Plug(_)
             | SimFault::Stop(_)
             | SimFault::Run(_)
             | SimFault::Restart(_)
@@ -417,6 +433,15 @@ impl Case {
                 format!("update {} {}", g(a), if *is_broken { "broken" } else { "good" })
             }
             SimFault::KillOwner(a) => format!("kill-owner {}", g(a)),
+            SimFault::Mount(a, first, on) => format!(
+                "{} {} g{}",
+                if *on { "mount" } else { "unmount" },
+                g(a),
+                if *first { 1 } else { 4 }
+            ),
+            SimFault::Plug(a) => {
+                a.as_ref().map_or_else(|| "unplug".to_owned(), |a| format!("plug {}", n(a)))
+            }
             SimFault::Run(a) => format!("run {}", g(a)),
             SimFault::Restart(a) => format!("restart {}", g(a)),
             SimFault::Failover(a) => format!("failover {} accept-loss=1h", g(a)),

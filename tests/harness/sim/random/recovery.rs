@@ -5,6 +5,7 @@ use scrap_decide::cluster::{EpochRejection, Grain};
 use scrap_decide::plan_cluster::Subject;
 use scrap_schema::api::SyncStatus;
 use scrap_schema::command::Command;
+use scrap_schema::id::GrainId;
 use scrap_schema::spec::FailoverMode;
 
 use crate::sim::Sim;
@@ -105,6 +106,9 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             );
             continue;
         };
+        if waits_for_shared(sim, grain, |id| has_reason(Subject::Grain(id))) {
+            continue;
+        }
         let runs = sim.machines[at].instances.get(&grain.id);
         let auto = sim.committed.policy_of(grain).failover.mode == FailoverMode::Auto;
         ensure!(
@@ -128,6 +132,21 @@ fn check_recovered(sim: &Sim) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Returns whether a grain lacks a volume or the device, and the leader says so.
+fn waits_for_shared(sim: &Sim, grain: &Grain, has_reason: impl Fn(GrainId) -> bool) -> bool {
+    let cluster = &sim.committed;
+    let is_away = |it: &Grain| {
+        it.owner != grain.owner
+            || it.epoch_rejection != EpochRejection::No
+            || !it.stage.allows_running()
+    };
+    let mut volumes = grain.spec.volume_names().filter_map(|name| cluster.grain_named(name));
+    let lacks_device =
+        grain.owner.is_some_and(|owner| cluster.nodes[&owner].offer.devices.is_empty());
+    volumes.any(|it| is_away(it) && (has_reason(it.id) || has_reason(grain.id)))
+        || !grain.spec.devices.is_empty() && lacks_device && has_reason(grain.id)
 }
 
 /// Checks that a grain with a copy in step has a synchronous one, and that the snapshots of its rounds are pruned.

@@ -5,6 +5,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Purpose;
 
 use crate::apply::orphans;
+use crate::apply::shared::require_program;
 use crate::apply::snapshots::not_removed;
 use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Node, Stage};
 use crate::refusal::Refusal;
@@ -19,10 +20,7 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
     }
     match work {
         Work::Start { .. } | Work::Stop { .. } | Work::Restart { .. } if grain.is_volume() => {
-            Err(Refusal::Impossible {
-                why: format!("`{}` is a volume, which has no program", grain.name),
-                hint: format!("name a grain; these mount it: scrapctl volume info {}", grain.name),
-            })
+            require_program(grain)
         }
         Work::Failover { to, .. } => {
             let Some(owner) = owner else { return wrong("not placed yet") };

@@ -150,6 +150,17 @@ fn checked_path(path: &Path) -> Result<&str, InvalidValue> {
     Err(invalid_value(format!("the path {}", path.display()), why))
 }
 
+/// Like [`checked_path`], for the root. There, LXC reads a colon as the start of another path.
+fn checked_root(path: &Path) -> Result<&str, InvalidValue> {
+    let invalid = || {
+        invalid_value(
+            format!("the path {}", path.display()),
+            "must not contain a colon; choose another directory",
+        )
+    };
+    Some(checked_path(path)?).filter(|it| !it.contains(':')).ok_or_else(invalid)
+}
+
 /// Returns an environment variable in quotes, which preserve blanks at its ends.
 fn environment_entry(name: &str, value: &str) -> Result<String, InvalidValue> {
     let head =
@@ -220,7 +231,7 @@ impl Description<'_> {
             ));
         }
         lines.add("lxc.uts.name", checked_hostname(&self.system.hostname)?);
-        lines.add("lxc.rootfs.path", format_args!("dir:{}", checked_path(self.rootfs)?));
+        lines.add("lxc.rootfs.path", format_args!("dir:{}", checked_root(self.rootfs)?));
         for kind in ["u", "g"] {
             lines.add("lxc.idmap", format_args!("{kind} 0 {} {}", ids.base, ids.count));
         }

@@ -84,7 +84,19 @@ impl ZfsBackend {
             }
         }
         self.set_options(id, options).await?;
-        self.open_owner_head(id).await
+        self.open_owner_head(id).await?;
+        // The rename has also unmounted the children that have a mountpoint elsewhere.
+        let found = self.get_existing(id).await?;
+        for (rest, _) in Adopted::of(&found)
+            .iter()
+            .flat_map(|it| &it.mounted)
+            .filter(|(rest, _)| !rest.is_empty())
+        {
+            if let Err(cause) = self.mount(&format!("{}{rest}", found.name)).await {
+                tracing::warn!(dataset = %id, child = rest, %cause, "cannot mount a child of an adopted dataset");
+            }
+        }
+        Ok(())
     }
 
     /// Reads a dataset that is about to be adopted.
@@ -184,6 +196,12 @@ impl ZfsBackend {
                 "another dataset has the name {name} now; rename it, then {own} gets this name"
             )));
         }
+        let parent = name.rsplit_once('/').map_or("", |it| it.0);
+        if self.find_named(found.id, parent.to_owned()).await?.is_none() {
+            return Err(Cause::Adoption(format!(
+                "{name} needs its parent {parent}; release or create it"
+            )));
+        }
         let needed = self.dependents(&found.name).await?;
         let own = found
             .snaps
@@ -200,7 +218,7 @@ impl ZfsBackend {
         }
         self.restore_properties(found.id, &Adopted { name: found.name.clone(), ..record.clone() })
             .await?;
-        self.tools.zfs(&["rename", "-p", &found.name, name]).await?;
+        self.tools.zfs(&["rename", &found.name, name]).await?;
         remove_mountpoint(self.names.mountpoint(found.id)).await?;
         self.finish_return(found.id, record).await
     }
@@ -214,14 +232,19 @@ impl ZfsBackend {
         for name in MANAGED.into_iter().chain(KEPT).filter(|name| is_new(name)) {
             self.unset(&found.name, name).await?;
         }
-        let defaults = NOT_INHERITED.into_iter().filter(|(name, _)| is_new(name));
+        let mut defaults = Vec::new();
+        for (name, default) in NOT_INHERITED.into_iter().filter(|(name, _)| is_new(name)) {
+            // Only this option resets them, and old versions of ZFS refuse it.
+            let reset = self.tools.zfs(&["inherit", "-S", name, &found.name]).await;
+            defaults.extend(reset.is_err().then_some((name, default)));
+        }
         let is_managed =
             |name: &str| MANAGED.contains(&name) || NOT_INHERITED.iter().any(|(it, _)| *it == name);
         let former = record.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let former = former.filter(|(name, value)| {
             found.value(name).is_none_or(|it| it != *value && is_managed(name))
         });
-        let changed = defaults.chain(former).map(|(name, value)| {
+        let changed = defaults.into_iter().chain(former).map(|(name, value)| {
             let is_unlimited =
                 value == "0" && (name.ends_with("quota") || name.ends_with("reservation"));
             (name.to_owned(), if is_unlimited { "none" } else { value }.to_owned())

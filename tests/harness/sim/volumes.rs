@@ -1,0 +1,132 @@
+//! Simulates shared volumes and a USB device, and checks that no volume has writers on two nodes. Does not use the code
+//! that forms groups.
+
+use anyhow::Result;
+use scrap_decide::cluster::{Cluster, Stage};
+use scrap_decide::plan_node::{DatasetRole, HostAction};
+use scrap_schema::command::{AssignCause, Command};
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
+use scrap_schema::spec::{DeviceSource, GrainDevice, Template, UsbId, VolumeMount};
+
+use super::Sim;
+use super::machine::SimMachine;
+
+const STICK: UsbId = UsbId { vendor: 0x1a86, product: 0x55d4, serial: None };
+
+pub(super) fn mount(volume: &Name, template: &Template) -> VolumeMount {
+    VolumeMount {
+        name: Some(volume.clone()),
+        path: template.is_isolated().then(|| format!("/{volume}")),
+        ..VolumeMount::default()
+    }
+}
+
+pub(super) fn stick() -> GrainDevice {
+    GrainDevice { source: DeviceSource::Usb(STICK), path: None, optional: false }
+}
+
+/// Returns the assignments that an entry makes: its own, and those of the grains that migrate with its grain.
+pub(super) fn assignments(before: &Cluster, after: &Cluster, command: &Command) -> Vec<Command> {
+    let Command::AssignGrain { grain: lead, cause, .. } = command else { return Vec::new() };
+    let others = before.grains.values().filter(|it| it.id != *lead).filter_map(|old| {
+        let new = after.grains.get(&old.id).filter(|new| new.epoch != old.epoch)?;
+        let mut other = command.clone();
+        if let Command::AssignGrain { grain, to, base, .. } = &mut other {
+            let last = if let Stage::Released { last, .. } = &old.stage {
+                Some(last.clone())
+            } else {
+                None
+            };
+            (*grain, *to, *base) =
+                (old.id, new.owner?, last.filter(|_| matches!(cause, AssignCause::Migrate { .. })));
+        }
+        Some(other)
+    });
+    others.chain([command.clone()]).collect()
+}
+
+impl SimMachine {
+    /// Returns whether a process on this machine can write to the data of a grain or a volume.
+    pub(super) fn writes_to(&self, id: GrainId) -> bool {
+        self.up && self.instances.iter().any(|(grain, it)| *grain == id || it.volumes.contains(&id))
+    }
+}
+
+impl Sim {
+    /// Runs a command if it is about volumes or the device. Returns `false` for all other commands.
+    pub(super) fn run_volume_command(&mut self, parts: &[&str]) -> Result<bool> {
+        match parts {
+            [verb @ ("mount" | "unmount"), grain, volume] => {
+                let volume: Name = volume.parse()?;
+                self.change_spec(grain, |spec| {
+                    spec.volumes.retain(|it| it.source() != volume.as_str());
+                    let is_added = *verb == "mount" && !spec.is_volume();
+                    spec.volumes.extend(is_added.then(|| mount(&volume, &spec.template)));
+                })?;
+            }
+            ["plug", node] => self.plug(Some(&node.parse()?)),
+            ["unplug"] => self.plug(None),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Moves the only USB device to a node. Nodes that are not online cannot report that they have lost it.
+    pub(super) fn plug(&mut self, into: Option<&Name>) {
+        let (kind, files) = (DeviceKind::Serial, vec!["/dev/ttyUSB0".to_owned()]);
+        let stick = NodeDevice {
+            kind,
+            files,
+            usb: Some(STICK),
+            name: None,
+            description: String::new(),
+            refused: None,
+        };
+        for node in self.committed.nodes.clone().values().filter(|it| it.liveness.is_online()) {
+            let devices = Vec::from_iter((Some(&node.name) == into).then(|| stick.clone()));
+            let offer = NodeOffer { devices, ..NodeOffer::default() };
+            if offer != node.offer {
+                self.request(Command::OfferChanged { node: node.id, offer });
+            }
+        }
+    }
+
+    /// Checks that the writers of each volume are on one node, which has its writable dataset.
+    pub(super) fn judge_volumes(&mut self) {
+        let mut violations = Vec::new();
+        for machine in self.machines.iter().filter(|it| it.up) {
+            for volume in machine.instances.values().flat_map(|it| &it.volumes) {
+                let (name, node) = (self.name(*volume), &machine.name);
+                if let Some(other) =
+                    self.machines.iter().find(|it| it.name != *node && it.writes_to(*volume))
+                {
+                    violations.push(format!(
+                        "volume {name} has writers on nodes {node} and {}",
+                        other.name
+                    ));
+                }
+                if machine.datasets.get(volume).is_none_or(|it| it.role != DatasetRole::Owner) {
+                    violations.push(format!("volume {name} is mounted on node {node}, which has no writable dataset of it"));
+                }
+            }
+        }
+        violations.into_iter().for_each(|violation| self.report_violation(violation));
+    }
+
+    /// Checks that an action does not replace the files of a mounted volume.
+    pub(super) fn judge_volume_action(&mut self, at: usize, action: &HostAction) {
+        let (HostAction::Restore { grain, .. }
+        | HostAction::LoadBackup { grain, .. }
+        | HostAction::RestoreOrphan { grain, .. }) = action
+        else {
+            return;
+        };
+        if self.machines[at].instances.values().any(|it| it.volumes.contains(grain)) {
+            self.report_violation(format!(
+                "the files of volume {} are replaced while it is mounted",
+                self.name(*grain)
+            ));
+        }
+    }
+}
