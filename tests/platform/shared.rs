@@ -53,7 +53,7 @@ x-scrap:
 #[ignore = "needs lab"]
 async fn group_shares_a_volume_through_a_move_and_a_power_cut() -> anyhow::Result<()> {
     let (lab, folder) = (start_lab().await?, tempfile::tempdir()?);
-    let _registry = start_registry(folder.path()).await?;
+    let mut registry = start_registry(folder.path()).await?;
     ctl(&lab, "volume create photos --policy test").await?;
     ctl(&lab, "launch busybox camera --policy test --volume photos:/photos:user=33").await?;
     let write = "echo cam:x:33:33::/:/bin/sh >>/etc/passwd; su cam -c 'umask 77; mkdir /photos/2026; echo sea >/photos/2026/a'";
@@ -103,9 +103,10 @@ async fn group_shares_a_volume_through_a_move_and_a_power_cut() -> anyhow::Resul
 
     ctl(&lab, "snapshot photos whole").await?;
     sh(&lab, "camera", "echo broken >/photos/2026/a").await?;
-    let restore = "scrapctl pull photos@whole:/2026/a - | scrapctl push --unpack - photos:/2026";
+    let restore = "scrapctl pull photos@whole:/2026/a - | scrapctl push - photos:/2026/a";
     lab.run_command(&["exec", &third, "--", "sh", "-c", restore]).await?;
     assert_eq!(read().await?, "500\nsea\nkept\n");
+    registry.kill().await?;
     lab.end().await
 }
 
@@ -133,7 +134,7 @@ async fn wait_for_echo(lab: &Lab, grain: &str) -> anyhow::Result<()> {
 #[ignore = "needs lab"]
 async fn grain_waits_for_its_device_and_follows_it() -> anyhow::Result<()> {
     let (lab, folder) = (start_lab().await?, tempfile::tempdir()?);
-    let _registry = start_registry(folder.path()).await?;
+    let mut registry = start_registry(folder.path()).await?;
     std::fs::write(folder.path().join("film"), "a film")?;
     for node in NAMES {
         let (config, dir, nas) = (
@@ -160,7 +161,9 @@ async fn grain_waits_for_its_device_and_follows_it() -> anyhow::Result<()> {
     assert_eq!(sh(&lab, "hub", "exec 3<>/dev/net/tun; cat /nas/film").await?, "a film");
     lab.wait_for_output(&["status"], "no failover, because no other node can run it").await?;
     lab.wait_for_output(&["forecast"], "lacks device zigbee").await?;
-    assert!(refusal(&lab, "launch busybox thief --device zigbee").await?.contains("grain hub"));
+    assert!(
+        refusal(&lab, "launch busybox thief --device zigbee").await?.contains("to another grain")
+    );
     ctl(&lab, "rm thief --purge --yes").await?;
 
     sh(&lab, "hub", "touch /dev/shm/same-run").await?;
@@ -173,6 +176,7 @@ async fn grain_waits_for_its_device_and_follows_it() -> anyhow::Result<()> {
     plug(&lab, "cleo").await?;
     assert_eq!(wait_until_it_has_left(&lab, "hub", "ben").await?, "cleo");
     wait_for_echo(&lab, "hub").await?;
+    registry.kill().await?;
     lab.end().await
 }
 

@@ -12,6 +12,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Snapshot};
 
 use super::Sim;
+use super::volumes::work_on;
 
 /// Summary of the committed entries.
 #[derive(Debug, Default)]
@@ -140,20 +141,14 @@ impl LogSummary {
     }
 }
 
-fn failover_of<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a Work> {
-    let operation = cluster.operations.get(&grain.operation?)?;
-    matches!(operation.work, Work::Failover { .. }).then_some(&operation.work)
-}
-
 /// Returns whether an operator has requested the failover.
 fn has_failover_request(cluster: &Cluster, grain: &Grain) -> bool {
-    failover_of(cluster, grain).is_some()
+    work_on(cluster, grain).any(|work| matches!(work, Work::Failover { .. }))
 }
 
 /// Returns whether an operator has declared the owner off when requesting the failover.
 fn owner_declared_off(cluster: &Cluster, grain: &Grain) -> bool {
-    failover_of(cluster, grain)
-        .is_some_and(|work| matches!(work, Work::Failover { owner_is_off: true, .. }))
+    work_on(cluster, grain).any(|work| matches!(work, Work::Failover { owner_is_off: true, .. }))
 }
 
 /// Returns whether more than half of the data nodes are unresponsive.

@@ -18,6 +18,7 @@ use scrap_schema::unit::Span;
 
 use super::Sim;
 use super::invariants::most_nodes_unresponsive;
+use super::volumes::work_on;
 
 /// Longest time until diverged data is listed as an orphan, once its node is healthy.
 const LISTED_WITHIN_MS: u64 = 60_000;
@@ -26,8 +27,7 @@ const AWAITED: Span = Span::from_secs(180);
 
 /// Returns whether an operator has requested a failover of the grain or the promotion of an orphan.
 fn has_operator_request(cluster: &Cluster, grain: &Grain) -> bool {
-    let operation = grain.operation.and_then(|id| cluster.operations.get(&id));
-    operation.is_some_and(|it| matches!(it.work, Work::Failover { .. } | Work::Promote { .. }))
+    work_on(cluster, grain).any(|it| matches!(it, Work::Failover { .. } | Work::Promote { .. }))
 }
 
 /// Returns the grain and the epoch to which an entry refers.
@@ -240,7 +240,10 @@ impl Sim {
                     && !grain.pinned_copy_bases.contains_key(standby)
                     && head.is_some_and(|head| head.name.epoch == grain.epoch)
             });
-            if is_covered && is_on_schedule && grain.armed && !has_operator_request(cluster, grain)
+            if is_covered
+                && is_on_schedule
+                && cluster.is_armed(grain)
+                && !has_operator_request(cluster, grain)
             {
                 let name = self.name(*id);
                 self.report_violation(format!(

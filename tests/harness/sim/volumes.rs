@@ -2,11 +2,12 @@
 //! that forms groups.
 
 use anyhow::Result;
-use scrap_decide::cluster::{Cluster, Stage};
+use scrap_decide::cluster::{Cluster, Grain, Stage};
 use scrap_decide::plan_node::{DatasetRole, HostAction};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
+use scrap_schema::operation::Work;
 use scrap_schema::spec::{DeviceSource, GrainDevice, Template, UsbId, VolumeMount};
 
 use super::Sim;
@@ -44,6 +45,20 @@ pub(super) fn assignments(before: &Cluster, after: &Cluster, command: &Command) 
         Some(other)
     });
     others.chain([command.clone()]).collect()
+}
+
+/// Returns the work of the operations on a grain, and on those that can be in its group.
+pub(super) fn work_on<'a>(
+    cluster: &'a Cluster,
+    grain: &'a Grain,
+) -> impl Iterator<Item = &'a Work> {
+    let is_member =
+        |it: &&Grain| it.id == grain.id || it.owner == grain.owner && it.shares() && grain.shares();
+    cluster
+        .grains
+        .values()
+        .filter(is_member)
+        .filter_map(|it| Some(&cluster.operations.get(&it.operation?)?.work))
 }
 
 impl SimMachine {

@@ -134,7 +134,7 @@ fn check_recovered(sim: &Sim) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a grain lacks a volume or the device, and the leader says so.
+/// Returns whether a grain lacks a volume or the device, and the leader reports this.
 fn waits_for_shared(sim: &Sim, grain: &Grain, has_reason: impl Fn(GrainId) -> bool) -> bool {
     let cluster = &sim.committed;
     let is_away = |it: &Grain| {
