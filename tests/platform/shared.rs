@@ -2,7 +2,7 @@
 
 use scrap_schema::api::GrainState;
 use scrap_tests::cluster::wait_for;
-use scrap_tests::platform::web_site::WebServer;
+use scrap_tests::platform::web_site::{WebServer, policy};
 use scrap_tests::platform::{Lab, LabSpec, NAMES, SOON};
 
 use crate::apps::start_registry;
@@ -106,8 +106,39 @@ async fn group_shares_a_volume_through_a_move_and_a_power_cut() -> anyhow::Resul
     let restore = "scrapctl pull photos@whole:/2026/a - | scrapctl push - photos:/2026/a";
     lab.run_command(&["exec", &third, "--", "sh", "-c", restore]).await?;
     assert_eq!(read().await?, "500\nsea\nkept\n");
+    restore_backup(&lab, &third).await?;
+    assert_eq!(read().await?, "500\nsea\nkept\n");
     registry.kill().await?;
     lab.end().await
+}
+
+/// Restores a backup of the volume in place, and as a new volume.
+async fn restore_backup(lab: &Lab, node: &str) -> anyhow::Result<()> {
+    let restic =
+        format!("{{node: {node}, restic: {{repository: {}/repository}}}}", lab.dir.display());
+    let target = format!(
+        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {restic}"
+    );
+    let volume =
+        "apiVersion: scrap/v1\nkind: Volume\nmetadata: {name: photos}\nspec: {policy: saved}";
+    let saved = policy(1).replace("name: test", "name: saved");
+    sh(lab, "camera", "chmod 2750 /photos").await?;
+    lab.apply(&format!(
+        "{target}\n---\n{saved}  backup: {{targets: [box], every: 365d}}\n---\n{volume}"
+    ))
+    .await?;
+    ctl(lab, "backup now photos").await?;
+    ctl(lab, "backup restore photos --yes").await?;
+    ctl(lab, "backup restore photos --as old").await?;
+    ctl(lab, "launch busybox archive --volume old:/photos:user=33").await?;
+    for grain in ["camera", "archive"] {
+        lab.wait_for_output(
+            &["exec", grain, "--", "stat", "-c", "%u %g %a", "/photos"],
+            "33 33 2750",
+        )
+        .await?;
+    }
+    lab.wait_for_copies("gallery", 0).await.map(drop)
 }
 
 /// Plugs a terminal that echoes its input into a node.

@@ -100,7 +100,8 @@ fn check_volumes(args: &LaunchArgs) -> Result<(), CommandFailure> {
         );
         return Err(CommandFailure::usage_with_hint("`--volume PATH` needs `--image`", hint));
     }
-    for volume in args.volume.iter().filter(|_| args.image.is_some()) {
+    for volume in args.volume.iter().filter(|_| args.image.is_some() || args.template.is_isolated())
+    {
         // Without a path, it would be mounted nowhere.
         if let LaunchVolume::Shared(mount @ VolumeMount { path: None, .. }) = volume {
             let name = mount.source();

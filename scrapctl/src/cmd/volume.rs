@@ -98,7 +98,9 @@ async fn adopt(
         Some(node) => node,
         None => only_node(ctx).await?,
     };
-    create(ctx, &name, Some(Adoption { node, dataset }), new).await
+    create(ctx, &name, Some(Adoption { node, dataset }), new).await?;
+    ctx.print.note("if it has child datasets, they are neither copied nor backed up (docs/volumes.md#adopt-a-zfs-dataset)");
+    Ok(())
 }
 
 async fn only_node(ctx: &Ctx) -> Result<Name, CommandFailure> {

@@ -153,7 +153,7 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
             "copy its files with `scrapctl pull {name}:/ FOLDER`, or remove it with `scrapctl volume rm {name}`"
         );
         return refuse(
-            format!("volume `{name}` has no dataset that a member could get back"),
+            format!("volume `{name}` was not adopted, or its first node was removed"),
             hint,
         );
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use scrap_decide::backup::{awaited_backup, find_backup};
 use scrap_decide::cluster::{BackupSource, Cluster};
-use scrap_host::backup::Progress;
+use scrap_host::backup::{Progress, TargetError};
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets as _};
 use scrap_schema::backup::BackupError;
@@ -190,11 +190,26 @@ impl Load<'_> {
         host.datasets.create(grain, self.epoch, options).await.map_err(local_error)?;
         let open = OpenTarget::open(self.local, &self.source.target, false).await?;
         let (data, location) = (host.datasets.path(grain), self.location());
-        let restore = open.target.restore(&location, &data, Some(&lock), &self.progress);
+        let restore = async {
+            open.target.restore(&location, &data, Some(&lock), &self.progress).await?;
+            self.restore_top(&open).await
+        };
         let restored = self.obsolete.run_until_cancelled(restore).await.transpose();
         let restored = restored.map_err(|error| open.explain(error));
         self.is_damaged.store(open.is_damaged(), Ordering::Relaxed);
         open.close(restored).await
+    }
+
+    /// Restores the top folder of a volume, whose owner determines the owners of all files in grains with a `user`.
+    async fn restore_top(&self, open: &OpenTarget) -> Result<(), TargetError> {
+        let is_volume = self
+            .local
+            .consensus
+            .read(|it| it.grains.get(&self.grain).is_some_and(|it| it.is_volume()));
+        if !is_volume {
+            return Ok(());
+        }
+        open.target.restore_top(&self.location(), &self.local.host.datasets.path(self.grain)).await
     }
 
     /// Replaces the files of an existing grain, but only after the whole backup has arrived.
@@ -209,7 +224,8 @@ impl Load<'_> {
             };
             datasets.ensure_head_mounted(self.grain).await?;
             let data = datasets.path(self.grain);
-            open.target.copy_out(&self.source.backup.location, files, &data).await.map(Some)
+            open.target.copy_out(&self.source.backup.location, files, &data).await?;
+            self.restore_top(&open).await.map(Some)
         };
         let replaced = replaced.await.map_err(|error| open.explain(error));
         open.close(replaced).await

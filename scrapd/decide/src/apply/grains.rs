@@ -199,6 +199,7 @@ pub(super) fn trash(
     not_trashed(grain)?;
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
     shared::require_unused(change.cluster, grain)?;
+    shared::require_at_home(change.cluster, grain)?;
     let making = running_create_operation(change, grain);
     if matches!(grain.stage, Stage::Cloning { .. }) {
         if making.is_none() {

@@ -4,11 +4,12 @@ use scrap_schema::codes::EventCode;
 use scrap_schema::id::{NodeId, TemplateId};
 use scrap_schema::node::{NodeDevice, NodeOffer};
 use scrap_schema::spec::{DeviceSource, GrainSpec};
+use scrap_schema::strict::nearest;
 
 use super::change::{EventSubject, StateChange};
 use crate::cluster::{Cluster, Grain, Outcome};
 use crate::refusal::Refusal;
-use crate::rules::may_run;
+use crate::rules::{adopting_node, may_run};
 
 /// Refuses a spec with a volume that does not exist, or with options that its runtime lacks.
 pub(super) fn require_available(
@@ -17,10 +18,15 @@ pub(super) fn require_available(
     spec: &GrainSpec,
 ) -> Result<(), Refusal> {
     if let Some(name) = spec.volume_names().find(|name| cluster.volume_named(name).is_none()) {
-        let is_trashed = cluster.grains.values().any(|it| it.is_volume() && it.name == *name);
-        let hint = match is_trashed {
-            true => format!("it is in the trash: scrapctl undelete {name}"),
-            false => format!("create it: `scrapctl volume create {name}`, or restore its backup"),
+        let volumes = || cluster.grains.values().filter(|it| it.is_volume());
+        let hint = if cluster.grain_named(name).is_some() {
+            format!("{name} is a grain; `scrapctl volume ls` lists the volumes")
+        } else if volumes().any(|it| it.name == *name) {
+            format!("it is in the trash: scrapctl undelete {name}")
+        } else if let Some(near) = nearest(name.as_str(), volumes().map(|it| it.name.as_str())) {
+            format!("did you mean `{near}`? Otherwise create it: scrapctl volume create {name}")
+        } else {
+            format!("create it: `scrapctl volume create {name}`, or restore its backup")
         };
         return Err(Refusal::Impossible { why: format!("there is no volume `{name}`"), hint });
     }
@@ -117,6 +123,22 @@ pub fn require_unused(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> 
     Err(Refusal::Impossible {
         why: format!("volume `{}` is still used by {}", volume.name, users.join(", ")),
         hint: "remove these grains, or the volume from their `volumes`, and wait until they have stopped".to_owned(),
+    })
+}
+
+/// Refuses the removal of an adopted volume whose dataset would come back without the newest files.
+pub(super) fn require_at_home(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> {
+    let is_away = |home: &NodeId| volume.owner.is_some_and(|owner| owner != *home);
+    let Some(home) = adopting_node(cluster, volume).filter(is_away) else { return Ok(()) };
+    let (name, home) = (&volume.name, cluster.node_name(home));
+    Err(Refusal::Impossible {
+        why: format!(
+            "volume `{name}` is on node {}, so its dataset on node {home} may lack files",
+            cluster.owner_name(volume)
+        ),
+        hint: format!(
+            "move it back first: `scrapctl migrate {name} --to {home}`; or remove that node if it is gone"
+        ),
     })
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn shared_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
         let or =
             to.map(|to| format!(", or move the volume: scrapctl migrate {name} --to {}", to.name));
         Some(format!(
-            "it runs beside volume {name}: change the node or what the grain needs{}",
+            "it runs beside volume {name}: change the node or what the grain needs, for example with a read-only mount{}",
             or.unwrap_or_default()
         ))
     })

@@ -232,6 +232,18 @@ impl Target {
         scratch::sync(folder).await
     }
 
+    /// Gives a restored folder the owner and the mode that it had. Without this, it may be closed to all other users.
+    ///
+    /// # Errors
+    /// Returns an error if the target cannot be read, or the folder cannot be changed.
+    pub async fn restore_top(&self, location: &str, folder: &Path) -> Result<()> {
+        match &self.0 {
+            Kind::Restic(restic) => restic.restore_top(location, folder).await,
+            // It was copied like all other folders.
+            Kind::Pool(_) => Ok(()),
+        }
+    }
+
     /// Makes a folder equal to the files that [`Self::check_out`] has provided, and removes those.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ mod program;
 mod tree;
 
 use std::fs::File;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use scrap_host_os::ids::IDS_FILE;
@@ -153,7 +154,11 @@ impl Restic {
         label: &Label,
         previous: Option<&str>,
     ) -> Result<Saved> {
-        let (tags, time) = (output::tags(label), output::time(label.time));
+        let top = folder.metadata().map_err(TargetError::local("cannot read the snapshot"))?;
+        let (tags, time) = (
+            format!("{},{}", output::tags(label), output::top_tag(&top)),
+            output::time(label.time),
+        );
         let mut arguments = vec!["backup", "--json", "--cleanup-cache", "--host", output::TAG];
         arguments.extend(["--tag", &tags, "--time", &time]);
         match previous {
@@ -239,6 +244,15 @@ impl Restic {
             Some(incomplete) => Err(TargetErrorKind::Other.error(incomplete)),
             None => Ok(()),
         }
+    }
+
+    pub(super) async fn restore_top(&self, location: &str, folder: &Path) -> Result<()> {
+        let json = self.program.output(&["snapshots", "--json", "--no-lock", location]).await?;
+        let Some([user, group, mode]) = output::top(&json)? else { return Ok(()) };
+        std::os::unix::fs::chown(folder, Some(user), Some(group))
+            .and_then(|()| std::fs::set_permissions(folder, PermissionsExt::from_mode(mode)))
+            .and_then(|()| File::open(folder)?.sync_all())
+            .map_err(TargetError::local("cannot restore the owner of the top folder"))
     }
 
     pub(super) async fn list_folder(

@@ -1,5 +1,8 @@
 //! The tags that SCRAP gives to snapshots of restic, and the JSON that restic prints.
 
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+
 use scrap_host_storage::file_tree::FolderEntry;
 use scrap_schema::api::FileKind;
 use scrap_schema::time::Timestamp;
@@ -18,6 +21,22 @@ pub(super) fn tags(label: &Label) -> String {
     let (Label { name, cluster, id, .. }, (kind, subject)) = (label, label.subject.words());
     let trial = if label.is_trial { "trial-" } else { "" };
     format!("{TAG},{trial}{kind}={name},id={kind}.{subject}.{cluster}.{id}")
+}
+
+/// Returns the tag with the owner, the group and the mode of the top folder, which restic does not store.
+pub(super) fn top_tag(about: &Metadata) -> String {
+    format!("top={}:{}:{:o}", about.uid(), about.gid(), about.mode() & 0o7777)
+}
+
+/// Returns these three from the JSON of one snapshot.
+pub(super) fn top(json: &str) -> Result<Option<[u32; 3]>> {
+    let all: serde_json::Value = parse(json)?;
+    let numbers = |tag: &serde_json::Value| {
+        let (user, rest) = tag.as_str()?.strip_prefix("top=")?.split_once(':')?;
+        let (group, mode) = rest.split_once(':')?;
+        Some([user.parse().ok()?, group.parse().ok()?, u32::from_str_radix(mode, 8).ok()?])
+    };
+    Ok(all.pointer("/0/tags").and_then(|tags| tags.as_array()?.iter().find_map(numbers)))
 }
 
 /// Formats a time in UTC for `restic backup --time`.
