@@ -69,15 +69,14 @@ impl DirBackend {
     /// Copies a snapshot with all attributes of its files, for a backup. Only this user can reach the copy.
     fn exact_view(&self, id: DatasetId, guid: Guid) -> Result<PathBuf> {
         let folder = self.folder(id);
-        let mut manifest = folder.manifest(folder.existing_meta()?.snapshot_record(guid)?)?;
-        let path = self.views().join(id.to_string()).join(format!("{guid}.exact"));
+        let manifest = folder.manifest(folder.existing_meta()?.snapshot_record(guid)?)?;
+        let views = self.views().join(id.to_string());
+        let path = views.join("exact").join(guid.to_string());
         if path.exists() {
             return Ok(path);
         }
-        if let Some(root) = manifest.entries.get_mut(&RelPath::ROOT) {
-            root.mode = 0o700;
-            root.extended.clear();
-        }
+        files::make_dir(&views, 0o711)?;
+        files::make_dir(files::parent(&path), 0o700)?;
         self.create_view(id, manifest, path)
     }
 
