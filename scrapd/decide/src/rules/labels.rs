@@ -38,11 +38,16 @@ pub(crate) fn shared_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
             .present_nodes()
             .filter(|it| Some(it.id) != volume.owner && !it.facts.runtimes.is_empty());
         let to = others.into_iter().find(|it| lacks_offer(cluster, grain, it.id).is_none());
+        let cannot_write =
+            cluster.owner_of(volume).is_some_and(|it| it.offer.lacks_idmap.is_some())
+                && grain.spec.volumes.iter().any(|it| it.needs_idmap());
+        let read_only =
+            if cannot_write { ", for example with a read-only mount without `user`" } else { "" };
         let name = &volume.name;
         let or =
             to.map(|to| format!(", or move the volume: scrapctl migrate {name} --to {}", to.name));
         Some(format!(
-            "it runs beside volume {name}: change the node or what the grain needs, for example with a read-only mount{}",
+            "it runs beside volume {name}: change the node or what the grain needs{read_only}{}",
             or.unwrap_or_default()
         ))
     })
