@@ -125,8 +125,8 @@ pub(crate) fn failover_obstacle(cluster: &Cluster, grain: &Grain) -> Option<Stri
             .map(|node| Some(format!("{} {}", node.name, lacks_offer(cluster, member, node.id)?)))
             .collect();
         let first = lacks?.into_iter().next()?;
-        let whom = if member.id == grain.id { "it".to_owned() } else { member.title() };
-        Some(format!("no other node can run {whom}: {first}"))
+        let blocked = if member.id == grain.id { "it".to_owned() } else { member.title() };
+        Some(format!("no other node can run {blocked}: {first}"))
     })
 }
 

@@ -33,7 +33,7 @@ impl Mount {
 /// The owners of shared files in a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SharedOwners {
-    /// Whether the start fails if the file system cannot map owners. Otherwise the files belong to `nobody` then.
+    /// Whether the start fails if the file system cannot map owners. If false, the files appear with id 65534.
     pub is_required: bool,
     /// The id that the owner of the top folder has in the container. All other users keep their numbers.
     pub user: Option<u32>,
