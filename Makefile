@@ -20,6 +20,8 @@ RELEASE_PROGRAMS = --release -p scrapd -p scrapctl -p scrap-demo --bins
 ARCHES ?= amd64 arm64 armhf
 # Architectures of `make packages-freebsd`.
 FREEBSD_ARCHES ?= amd64 arm64
+# The key of gpg that signs `make downloads`.
+KEY ?=
 # Directories of `make install` and `make uninstall`. With DESTDIR, they only copy or remove files below it.
 PREFIX ?= /usr/local
 DESTDIR ?=
@@ -85,6 +87,11 @@ packages-freebsd: build ## On Debian: build a .pkg and an archive for FreeBSD in
 		BIN_DIR="$(BIN_DIR)" scrapd/package/pack freebsd-$$arch \
 			"$$(scrapd/package/cross freebsd-$$arch --programs)" target/packages || exit 1; \
 	done
+
+downloads: ## Sign target/packages, and write the files of a download address into target/downloads: `KEY=FINGERPRINT`
+	@./.ci/tools downloads
+	@rm -rf target/downloads
+	@scrapd/package/release "$(KEY)" target/packages target/downloads
 
 demo: tools ## Start three nodes on this machine, show a migration and a failover, and serve the dashboard
 	@$(CARGO) build $(CARGO_FLAGS) $(DEMO_PROGRAMS)
@@ -218,6 +225,11 @@ bless: tools ## Replace the expected output of all tests with the current output
 	@UPDATE_EXPECT=1 $(CARGO) test --workspace --no-fail-fast
 	@git --no-pager diff --stat
 
+docs: build ## Build the manual as a site with search into target/docs/site
+	@./.ci/tools docs
+	@python3 -B scrapd/package/manual/build.py $(BIN_DIR) target/docs
+	@echo "open file://$$PWD/target/docs/site/index.html"
+
 man: build ## Write the manual pages of scrapctl and scrapd into target/man
 	@mkdir -p target/man
 	@$(BIN_DIR)/scrapctl man target/man
@@ -226,4 +238,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
