@@ -29,11 +29,12 @@ SHOWN = (".json", ".png", ".svg")
 
 @dataclass
 class Entry:
-    """An entry of the sidebar. A group has no path."""
+    """An entry of the sidebar. A part has no path, and a group gets it last."""
 
     title: str
     path: str = ""
     children: list["Entry"] = field(default_factory=list)
+    description: str = ""
 
     def walk(self, depth: int = 0) -> Iterator[tuple[int, "Entry"]]:
         """Return all entries below this one, each with its depth."""
@@ -66,8 +67,8 @@ def read_contents() -> list[Entry]:
             parts.append(group := Entry(line[3:]))
         elif line.startswith("### "):
             parts[-1].children.append(group := Entry(line[4:]))
-        elif row := re.match(r"\| \[(.+?)\]\((.+?)\)", line):
-            group.children.append(Entry(row[1], resolve(CONTENTS, row[2])))
+        elif row := re.match(r"\| \[(.+?)\]\((.+?)\) \| (.*) \|", line):
+            group.children.append(Entry(row[1], resolve(CONTENTS, row[2]), description=row[3]))
     return parts
 
 
@@ -150,11 +151,23 @@ def add_reference(book: Entry, pages: Path, programs: Path) -> None:
         write(pages / parent, f"{title}\n\n**Reference:** {' · '.join(links)}\n{text}".encode())
 
 
+def add_groups(book: Entry, pages: Path) -> None:
+    """Give each group a page that lists its pages, so that its title in the sidebar is a link."""
+    for depth, group in book.walk():
+        if depth > 0 and not group.path:
+            group.path = f"groups/{'-'.join(group.title.lower().split())}.md"
+            rows = [
+                [f"[{it.title}](../{page_of(it.path)})", it.description] for it in group.children
+            ]
+            text = f"# {group.title}\n\n{reference.table(['page', 'contents'], rows)}"
+            write(pages / group.path, text.encode())
+
+
 def summary(book: Entry) -> str:
     """Return the table of contents in the format of mdBook."""
     lines = []
     for depth, entry in book.walk():
-        link = f"[{entry.title}]({entry.path and page_of(entry.path)})"
+        link = f"[{entry.title}]({page_of(entry.path)})"
         if depth > 0:
             lines.append(f"{'  ' * (depth - 1)}- {link}")
         else:
@@ -170,6 +183,7 @@ def build(programs: Path, folder: Path) -> None:
     book = Entry("", children=first + read_contents())
     collect(book, work / "src")
     add_reference(book, work / "src", programs)
+    add_groups(book, work / "src")
     write(work / "src/SUMMARY.md", summary(book).encode())
     for name in ("book.toml", "manual.css"):
         shutil.copy(HERE / name, work)

@@ -141,12 +141,12 @@ def manifests(schema: Json) -> Iterator[Generated]:
     """Return a page for each kind of manifest, with a section for each block of its `spec`."""
     types = Types(schema["$defs"], inline=True)
     for manifest in map(types.resolve, schema["oneOf"]):
-        kind, spec = manifest["properties"]["kind"]["const"], manifest["properties"]["spec"]
+        kind = manifest["properties"]["kind"]["const"]
         groups: dict[str, list[list[str]]] = {}
         for row in types.rows(manifest):
             block = re.match(r"`(spec\.\w+)(\[\])?\.", row[0])
             groups.setdefault(block[1] if block else "", []).append(row)
-        blocks = [prose(manifest["description"]), prose(types.resolve(spec)["description"])]
+        blocks = [prose(manifest["description"])]
         for name, rows in groups.items():
             blocks += [name and f"## {name}", table(["key", "type", "default", "meaning"], rows)]
         yield Generated(kind.lower(), f"{kind} manifest", blocks)
