@@ -117,7 +117,7 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
-	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule story host ui \
+	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
 		playbooks histories recipes freebsd-package freebsd-check
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
