@@ -118,7 +118,7 @@ lab-stop: ## Stop the lab and remove its files
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
 	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
-		playbooks histories recipes freebsd-package freebsd-check
+		playbooks docs histories recipes freebsd-package freebsd-check
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
 	@CARGO="$(CARGO)" tests/lint $(LINT_PARTS)
@@ -128,7 +128,7 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
 	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host ui cluster \
-		sim freebsd-package freebsd-check freebsd-vm recipes packages roles
+		docs sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
 	@ARCHES="$(ARCHES)" tests/packages/run
