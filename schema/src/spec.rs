@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::availability::Availability;
 use crate::fence::FenceSpec;
 use crate::id::Name;
 use crate::node::StreamRates;
@@ -25,6 +24,7 @@ mod firewall;
 mod health;
 pub mod needs;
 mod network;
+mod policy;
 mod route;
 mod sync;
 mod target;
@@ -39,6 +39,7 @@ pub use device::{DeviceSource, GPUS, GrainDevice, InvalidDevice, UsbId, is_plain
 pub use firewall::{Egress, Ingress, Peers, Ports, Protocol};
 pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, ServiceCheck, TcpCheck};
 pub use network::{Cidr, Discovery, GrainNetwork, InvalidAddress, NetworkSpec, Range, number};
+pub use policy::{Failover, FailoverMode, Policy, Replicate, SnapshotRetention};
 pub use route::{
     Acme, DnsChallenge, GRAIN_DOMAIN, HostName, PROXY_SERVICE, ProxySpec, RETRY_AFTER, Scheme,
 };
@@ -317,182 +318,6 @@ impl Stop {
 impl Default for Stop {
     fn default() -> Self {
         Self { timeout: Span::from_secs(10), order: 0 }
-    }
-}
-
-/// Rules for the copies, the failover, the snapshots and the backups of a class of grains.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
-pub struct Policy {
-    /// How copies are made.
-    pub replicate: Replicate,
-    /// Conditions for a failover when the owner of a grain fails.
-    pub failover: Failover,
-    /// Which replication snapshots are kept.
-    pub snapshots: SnapshotRetention,
-    /// Backups to storage outside of the cluster. By default none are made.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backup: Option<BackupPolicy>,
-    /// When applications get the present images of their tags. By default they never do by themselves.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub updates: Option<UpdateWindow>,
-    /// The downtime budget of each grain. By default there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub availability: Option<Availability>,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self::standard()
-    }
-}
-
-/// How copies are made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
-pub struct Replicate {
-    /// With `sync`, the grain answers only when another node has what it has written.
-    #[serde(skip_serializing_if = "ReplicationMode::is_async")]
-    pub mode: ReplicationMode,
-    /// With `mode: sync`: what the grain does while no copy can be reached. The default is `continue`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub without_copy: Option<WithoutCopy>,
-    /// With `mode: sync`: how long a copy may make no progress before `withoutCopy` applies. The default is 5s.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<Span>,
-    /// Longest time between a write and the snapshot that carries it to the copies.
-    pub every: Span,
-    /// Number of copies on other nodes.
-    pub copies: u32,
-    /// Node label over whose values the copies are spread, such as `zone`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spread: Option<String>,
-    /// Age from which on a copy is reported as too old.
-    pub alert_after: Span,
-}
-
-impl Default for Replicate {
-    fn default() -> Self {
-        Policy::standard().replicate
-    }
-}
-
-/// Conditions for a failover when the owner of a grain fails.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
-pub struct Failover {
-    /// Whether the cluster fails the grain over automatically.
-    pub mode: FailoverMode,
-    /// Shortest time that the owner must be unresponsive before the grain is started on another node.
-    pub after: Span,
-    /// Maximum data loss of an automatic failover. A failover that would lose more waits for an operator.
-    pub max_data_loss: Span,
-}
-
-impl Default for Failover {
-    fn default() -> Self {
-        Policy::standard().failover
-    }
-}
-
-/// Whether a failover is automatic.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum FailoverMode {
-    /// The grain runs under the lease of its node. When this lease has expired, the cluster starts the grain on another
-    /// node.
-    #[default]
-    Auto,
-    /// The grain runs without a lease, and continues without quorum. Only an operator starts it on another node.
-    Manual,
-}
-
-/// Which replication snapshots the owner keeps, in addition to those that copies need.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(rename = "Keep", deny_unknown_fields, rename_all = "kebab-case", default)]
-#[schema(as = Keep)]
-pub struct SnapshotRetention {
-    /// Number of newest snapshots that are kept.
-    pub keep_last: u32,
-    /// Number of most recent hours whose last snapshot is kept.
-    pub keep_hourly: u32,
-    /// Number of most recent days whose last snapshot is kept.
-    pub keep_daily: u32,
-}
-
-impl Default for SnapshotRetention {
-    fn default() -> Self {
-        Self { keep_last: 12, keep_hourly: 48, keep_daily: 14 }
-    }
-}
-
-impl Policy {
-    /// Returns the name of the policy that a grain has if its manifest names none.
-    #[must_use]
-    pub fn standard_name() -> Name {
-        "standard".parse().unwrap_or_else(|_| unreachable!("a valid name"))
-    }
-
-    /// Returns the policy for services such as mail and calendars, which must not lose data but can be down for some
-    /// minutes.
-    #[must_use]
-    pub fn standard() -> Self {
-        Self {
-            replicate: Replicate {
-                mode: ReplicationMode::Async,
-                without_copy: None,
-                timeout: None,
-                every: Span::from_secs(15),
-                copies: 2,
-                spread: Some("zone".to_owned()),
-                alert_after: Span::from_secs(120),
-            },
-            failover: Failover {
-                mode: FailoverMode::Auto,
-                after: Span::from_secs(180),
-                max_data_loss: Span::from_secs(60),
-            },
-            snapshots: SnapshotRetention::default(),
-            backup: None,
-            updates: None,
-            availability: None,
-        }
-    }
-
-    /// Returns the policies of every new cluster: `relaxed`, `standard`, `prompt`.
-    #[must_use]
-    pub fn built_in() -> Vec<(Name, Self)> {
-        let relaxed = Self {
-            replicate: Replicate {
-                every: Span::from_secs(300),
-                copies: 1,
-                alert_after: Span::from_secs(1800),
-                ..Self::standard().replicate
-            },
-            failover: Failover {
-                mode: FailoverMode::Auto,
-                after: Span::from_secs(600),
-                max_data_loss: Span::from_secs(3600),
-            },
-            snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
-            backup: None,
-            updates: None,
-            availability: None,
-        };
-        let prompt = Self {
-            replicate: Self::standard().replicate,
-            failover: Failover {
-                mode: FailoverMode::Auto,
-                after: Span::from_secs(0),
-                max_data_loss: Span::from_secs(300),
-            },
-            snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
-            backup: None,
-            updates: None,
-            availability: None,
-        };
-        let named = [("relaxed", relaxed), ("standard", Self::standard()), ("prompt", prompt)];
-        named.into_iter().filter_map(|(name, policy)| Some((name.parse().ok()?, policy))).collect()
     }
 }
 
