@@ -31,6 +31,7 @@ mod addresses;
 mod app;
 mod app_versions;
 mod backups;
+mod epochs;
 mod grain;
 mod groups;
 mod key;
@@ -50,11 +51,9 @@ pub(crate) use app::{Mark, mark_of};
 pub use backups::{
     AttachedDisk, BackupSource, GrainBackups, Job, Series, SeriesKey, TargetState, Task,
 };
-pub(crate) use grain::{EPOCH_HISTORY_MAX, EpochLineage};
-pub use grain::{
-    EpochRejection, FailoverRecord, Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance,
-    OwnerEpoch, RejectedEpoch,
-};
+pub(crate) use epochs::{EPOCH_HISTORY_MAX, EpochLineage};
+pub use epochs::{EpochRejection, FailoverRecord, OwnerEpoch, RejectedEpoch};
+pub use grain::{Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance};
 pub use key::Key;
 pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
 pub use objects::{
