@@ -193,7 +193,13 @@ fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {
 async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> ActionResult {
     let (datasets, options) = (&local.host.datasets, grain_dataset_options(local, grain));
     match local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.adopt.clone()) {
-        Some(adopt) => datasets.adopt(grain, epoch, &adopt.dataset, options).await?,
+        Some(adopt) => {
+            datasets.adopt(grain, epoch, &adopt.dataset, options).await?;
+            // A migration must not begin before the cluster knows what it would leave behind.
+            if let Err(error) = super::child_datasets::refresh_child_datasets(local).await {
+                tracing::warn!(%error, "cannot list the children of an adopted dataset");
+            }
+        }
         None => {
             datasets.create(grain, epoch, options).await?;
             if options.is_shared {
