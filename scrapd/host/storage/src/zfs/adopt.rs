@@ -263,13 +263,23 @@ impl ZfsBackend {
             let present = self.find_named(id, name.clone()).await?;
             let Some(present) = present else { continue };
             if !present.has_property("canmount", canmount) {
-                self.set(&name, &[("canmount".to_owned(), canmount.clone())]).await?;
+                self.restore_canmount(id, &name, canmount).await?;
             }
             if let Err(cause) = self.mount(&name).await {
                 tracing::warn!(dataset = name, %cause, "cannot mount a dataset that was given back");
             }
         }
         Ok(())
+    }
+
+    /// Gives a child its former `canmount`, without a local value if the default or a received one is the same.
+    async fn restore_canmount(&self, id: DatasetId, name: &str, canmount: &str) -> Result<()> {
+        let is_reset = self.tools.zfs(&["inherit", "-S", "canmount", name]).await.is_ok();
+        let found = self.find_named(id, name.to_owned()).await?;
+        if is_reset && found.is_some_and(|it| it.has_property("canmount", canmount)) {
+            return Ok(());
+        }
+        self.set(name, &[("canmount".to_owned(), canmount.to_owned())]).await
     }
 
     /// Moves the child datasets of an adopted dataset that has become an orphan to its clone, which replaces it.
