@@ -119,7 +119,7 @@ pub(crate) fn copy_summary(files: &MissingFiles, grain: &str, dry_run: bool) -> 
     };
     let folders = files.copied.iter().filter(|path| path.ends_with('/')).count();
     let mut text = format!(
-        "{} {} and {} into grain {grain}",
+        "{} {} and {} into {grain}",
         if dry_run { "would copy" } else { "copied" },
         count(files.copied.len() - folders, "file"),
         count(folders, "folder")

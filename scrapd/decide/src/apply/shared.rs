@@ -170,3 +170,29 @@ pub(super) fn record_offer(
     }
     Ok(Outcome::Done)
 }
+
+#[cfg(test)]
+mod tests {
+    use scrap_schema::command::Command;
+    use scrap_schema::spec::{Adoption, Template};
+    use scrap_schema::time::Timestamp;
+
+    use crate::fixture::{TestCluster, WEB};
+
+    #[test]
+    fn adopted_volume_is_removed_only_on_the_node_of_its_dataset() {
+        let mut state = TestCluster::web(&[2]);
+        let trash = || Command::TrashGrain { grain: WEB, if_index: None, keep_until: Timestamp(1) };
+        let adopt_on = |state: &mut TestCluster, node: &str| {
+            let spec = &mut state.cluster.grains.get_mut(&WEB).unwrap().spec;
+            let adoption = Adoption { node: node.parse().unwrap(), dataset: "tank/a".to_owned() };
+            (spec.template, spec.adopt) = (Template::Volume, Some(adoption));
+        };
+        adopt_on(&mut state, "n2");
+        let refusal = state.apply_refused(trash()).to_string();
+        assert!(refusal.contains("is on node n1, so its dataset on node n2 may lack"), "{refusal}");
+        adopt_on(&mut state, "n1");
+        let cluster = &state.cluster;
+        assert_eq!(super::require_at_home(cluster, &cluster.grains[&WEB]), Ok(()));
+    }
+}

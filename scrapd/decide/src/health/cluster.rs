@@ -325,6 +325,7 @@ fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.
 fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<Finding> {
     let mut unprotected = Vec::new();
+    let mut nouns = std::collections::BTreeSet::new();
     let mut first = None;
     for (grain, state) in grains {
         // `unavailable_owner` describes lost grains, and a grain without data has nothing to lose.
@@ -340,6 +341,7 @@ fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) ->
         });
         if let Some(condition) = failed {
             unprotected.push(grain.name.to_string());
+            nouns.insert(grain.noun());
             first.get_or_insert(condition.message);
         }
     }
@@ -348,7 +350,10 @@ fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) ->
     let text = match unprotected.as_slice() {
         [only] => format!("grain {only} does not meet its policy: {why}"),
         all => {
-            let grains = count(all.len(), "grain");
+            let grains = match nouns.first().filter(|_| nouns.len() == 1) {
+                Some(noun) => count(all.len(), noun),
+                None => format!("{} grains and volumes", all.len()),
+            };
             format!("{grains} do not meet their policies: {}", names(all))
         }
     };

@@ -398,6 +398,17 @@ fn only_stored(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     (Some(false), reason, message)
 }
 
+/// Describes a grain whose best copy lacks more writes than its policy allows.
+fn too_old(input: &ViewInput<'_>, grain: &Grain, lag: Span, limit: Span) -> ConditionResult {
+    // A migration that was rolled back leaves a copy that the policy does not require.
+    if copies::wanted(input, grain) == 0 {
+        return no_copy(input, grain);
+    }
+    let lag = lag.rounded_up();
+    let message = format!("the last {lag} of writes would be lost, the policy allows {limit}");
+    (Some(false), Reason::CopyTooOld, message)
+}
+
 fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     if !grain.has_dataset {
         return (Some(false), Reason::NoData, "it has no data yet".to_owned());
@@ -410,12 +421,7 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
     let Some(lag) = input.best_lag(grain) else { return no_copy(input, grain) };
     let is_sync = input.has_sync_copy(grain);
     if lag > failover.max_data_loss && !is_sync {
-        let message = format!(
-            "the last {} of writes would be lost, the policy allows {}",
-            lag.rounded_up(),
-            failover.max_data_loss
-        );
-        return (Some(false), Reason::CopyTooOld, message);
+        return too_old(input, grain, lag, failover.max_data_loss);
     }
     if input.failover_lag(grain).is_none() {
         return only_stored(input, grain);

@@ -8,6 +8,7 @@ use scrap_schema::spec::GrainSpec;
 use super::network::lacks_network;
 use super::unfit::Unfit;
 use crate::cluster::{Cluster, Grain, Node, TemplateState};
+use crate::rules::lacks_offer;
 
 /// Returns why a node cannot run a grain and can only store its data. `None`: it can run the grain.
 #[must_use]
@@ -138,6 +139,12 @@ pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> 
 
 /// Returns a remedy if an operator has chosen a node that can only store the grain, although another node can run it.
 pub(crate) fn wrong_node_hint(cluster: &Cluster, grain: &Grain, node: NodeId) -> Option<String> {
+    if let Some(lacks) = lacks_offer(cluster, grain, node) {
+        let node = cluster.node_name(node);
+        return Some(format!(
+            "node {node} {lacks}; `scrapctl node devices` lists what each node has"
+        ));
+    }
     let is_wrong = grain.spec.running && !can_run(cluster, grain, node);
     (is_wrong && runs_elsewhere(cluster, grain)).then(|| {
         format!("omit `--to`, or name another node: `scrapctl place {}` lists them", grain.name)

@@ -23,6 +23,6 @@ pub fn data_left_behind(cluster: &Cluster, grain: &Grain) -> Option<String> {
 #[must_use]
 pub fn uncopied_data_hint(command: &str) -> String {
     format!(
-        "move its files into the grain itself, so that they are copied (docs/storage.md#datasets-of-your-own); or leave them there: {command}"
+        "move its files into the parent dataset, so that they are copied (docs/storage.md#datasets-of-your-own); or leave them there: {command}"
     )
 }

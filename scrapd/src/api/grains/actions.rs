@@ -140,13 +140,13 @@ pub(crate) async fn migrate(
             let (cluster, left_out) = (input.cluster, left_out.as_deref());
             let preview =
                 preview::migrate(cluster, input.observed, input.now, &grain, to, left_out);
-            child_datasets::add_to_move(input.cluster, grain.id, leaves, preview)
+            child_datasets::add_to_move(input.cluster, grain.id, to, leaves, preview)
         };
         return dry_run(&api, work, dry).await;
     }
     // A repeated request receives the first response, wherever the data is now.
     if !leaves && !is_repeated(&api, &request)? {
-        api.read(|cluster| child_datasets::check_move(cluster, grain.id))?;
+        api.read(|cluster| child_datasets::check_move(cluster, grain.id, to))?;
     }
     api.with_view_input(|input| check_migration_target(input, &grain, to))?;
     start_operation(&api, &closing, &request, work, None).await

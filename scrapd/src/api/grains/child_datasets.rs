@@ -68,10 +68,11 @@ fn left_by_group<'a>(
 }
 
 /// Returns why a grain should not move: its owner has data that would stay there.
-pub(crate) fn check_move(cluster: &Cluster, grain: GrainId) -> ApiResult<()> {
+pub(crate) fn check_move(cluster: &Cluster, grain: GrainId, to: Option<NodeId>) -> ApiResult<()> {
     let Some(grain) = cluster.grains.get(&grain) else { return Ok(()) };
     let Some((member, data)) = left_by_group(cluster, grain).next() else { return Ok(()) };
-    let command = format!("scrapctl migrate {} --leave-child-datasets", grain.name);
+    let to = to.map(|to| format!(" --to {}", cluster.node_name(to))).unwrap_or_default();
+    let command = format!("scrapctl migrate {}{to} --leave-child-datasets", grain.name);
     Err(left_data_error(member, &data, uncopied_data_hint(&command)))
 }
 
@@ -79,6 +80,7 @@ pub(crate) fn check_move(cluster: &Cluster, grain: GrainId) -> ApiResult<()> {
 pub(crate) fn add_to_move(
     cluster: &Cluster,
     grain: GrainId,
+    to: Option<NodeId>,
     accepted: bool,
     mut preview: Preview,
 ) -> Preview {
@@ -87,7 +89,7 @@ pub(crate) fn add_to_move(
             cluster.grains.get(&grain).into_iter().flat_map(|grain| left_by_group(cluster, grain));
         preview.steps.extend(data.map(|(_, data)| format!("leave {data}: it is not copied")));
     } else if preview.refused.is_none()
-        && let Err(failure) = check_move(cluster, grain)
+        && let Err(failure) = check_move(cluster, grain, to)
     {
         preview.refused = Some(failure.problem.detail);
         preview.hint = failure.problem.hint;

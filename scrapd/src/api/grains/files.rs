@@ -366,7 +366,7 @@ impl CopyProgram {
             (None, Err(error)) => format!("the end of the program is unknown: {error}"),
         };
         let path = printable_path(path.chars().take(200).collect::<String>().as_bytes());
-        let detail = format!("cannot copy `{path}` of grain `{name}`: {why}");
+        let detail = format!("cannot copy `{path}` of `{name}`: {why}");
         if why.contains("cannot write") && why.contains("Is a directory") {
             let hint = "the grain has a folder with the name of this file: rename it, and repeat the command";
             return ApiError::new(Code::BadRequest, detail).hint(hint);

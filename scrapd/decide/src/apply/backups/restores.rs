@@ -115,7 +115,8 @@ fn require_restorable(
             let node = change.cluster.node_name(node);
             Err(Refusal::Impossible {
                 why: format!(
-                    "only node {node} can read target {target}, and grain {name} is not there"
+                    "only node {node} can read target {target}, and {} is not there",
+                    grain.title()
                 ),
                 hint: format!(
                     "move it first: `scrapctl migrate {name} --to {node}`, choose another `--target`, or {as_new}"
@@ -138,7 +139,10 @@ fn create(
     match (*name == record.definition.name, grain_of_series(change.cluster, record.id)) {
         (true, None) => create_successor(change, operation, id, definition, record),
         (true, Some(grain)) if grain.trashed_until.is_some() => Err(Refusal::Impossible {
-            why: format!("grain {name} is in the trash, with its newest data and its addresses"),
+            why: format!(
+                "{} is in the trash, with its newest data and its addresses",
+                grain.title()
+            ),
             hint: format!("bring it back with `scrapctl undelete {name}`, or add `--as NEW`"),
         }),
         (true, Some(_)) | (false, _) => grains::create(change, id, operation, definition).map(drop),
