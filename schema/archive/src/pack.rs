@@ -19,6 +19,13 @@ use crate::pax::{self, Records};
 /// Keyword with a number that the names of one file have in common.
 pub(crate) const SAME_FILE: &[u8] = b"SCRAP.file";
 const ENTRY: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
+/// Opens an entry of any type, also a link, without reading it.
+#[cfg(not(target_os = "macos"))]
+const ENTRY_ITSELF: OFlags = ENTRY.union(OFlags::PATH);
+/// macOS has no `O_PATH`. These flags need the permission to read, and fail for a socket.
+#[cfg(target_os = "macos")]
+const ENTRY_ITSELF: OFlags =
+    OFlags::SYMLINK.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 const BUFFER: usize = 64 << 10;
 
 /// How files are packed.
@@ -165,7 +172,7 @@ impl<W: Write> Write for Output<W> {
 
 /// Opens an entry, and returns the target of a link. Only files and folders can be read from the result.
 fn open_entry(parent: &File, name: &OsStr) -> io::Result<(File, Metadata, Option<PathBuf>)> {
-    let mut file = File::from(openat(parent, name, ENTRY | OFlags::PATH, Mode::empty())?);
+    let mut file = File::from(openat(parent, name, ENTRY_ITSELF, Mode::empty())?);
     let mut about = file.metadata()?;
     if about.is_file() || about.is_dir() {
         // These flags are for an entry that was replaced meanwhile.
@@ -226,7 +233,7 @@ pub fn names(folder: impl AsFd) -> io::Result<Vec<OsString>> {
 /// # Errors
 /// Returns the error of the file system.
 pub fn look(folder: impl AsFd, name: &OsStr) -> io::Result<Metadata> {
-    File::from(openat(folder, name, ENTRY | OFlags::PATH, Mode::empty())?).metadata()
+    File::from(openat(folder, name, ENTRY_ITSELF, Mode::empty())?).metadata()
 }
 
 /// Opens a folder in another one.

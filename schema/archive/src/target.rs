@@ -9,8 +9,8 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, chownat, fchmod, linkat, mkdirat, mknodat, openat, renameat,
-    symlinkat, unlinkat, utimensat,
+    AtFlags, Mode, OFlags, chownat, fchmod, linkat, mkdirat, openat, renameat, symlinkat, unlinkat,
+    utimensat,
 };
 use rustix::io::Errno;
 
@@ -253,8 +253,19 @@ fn create_file(parent: &File, name: &OsStr) -> io::Result<File> {
     Ok(openat(parent, name, NEW | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL, PRIVATE)?.into())
 }
 
+#[cfg(not(target_os = "macos"))]
+fn make_fifo(parent: &File, name: &OsStr) -> rustix::io::Result<()> {
+    rustix::fs::mknodat(parent, name, rustix::fs::FileType::Fifo, PRIVATE, 0)
+}
+
+/// rustix has no `mknodat` for macOS.
+#[cfg(target_os = "macos")]
+fn make_fifo(_parent: &File, _name: &OsStr) -> rustix::io::Result<()> {
+    Err(Errno::OPNOTSUPP)
+}
+
 fn create_pipe(parent: &File, name: &OsStr) -> io::Result<File> {
-    mknodat(parent, name, FileType::Fifo, PRIVATE, 0)?;
+    make_fifo(parent, name)?;
     let flags = NEW | OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY;
     let pipe = File::from(openat(parent, name, flags, Mode::empty())?);
     // The owner of the folder could have put another file there, to get it with the attributes of the pipe.

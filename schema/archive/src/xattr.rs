@@ -5,11 +5,15 @@
 mod freebsd;
 #[cfg(target_os = "linux")]
 mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
 
 #[cfg(target_os = "freebsd")]
 pub use freebsd::{MISSING, get, list, remove, set};
 #[cfg(target_os = "linux")]
 pub use linux::{MISSING, get, list, read_all, remove, set, split_names};
+#[cfg(target_os = "macos")]
+pub use macos::{MISSING, get, list, remove, set};
 
 /// Splits a result of extattr_list_fd(2) of FreeBSD, in which each name follows its length.
 #[cfg(any(test, target_os = "freebsd"))]
