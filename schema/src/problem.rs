@@ -18,7 +18,7 @@ use crate::text::serde_as_text;
 /// An error response, as `application/problem+json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Problem {
-    /// URL of a page that explains the code.
+    /// URI that identifies the code. `docs/reference/problems.md` explains all codes.
     #[serde(rename = "type")]
     pub type_uri: String,
     /// Title of the code. It is the same for every problem with this code.
@@ -340,10 +340,10 @@ impl Code {
         }
     }
 
-    /// Returns the URL of the page that explains the code.
+    /// Returns the URI that identifies the code.
     #[must_use]
     pub fn type_uri(self) -> String {
-        format!("https://docs.scrap.example/problems/{}", self.slug())
+        format!("urn:scrap:problems/{}", self.slug())
     }
 }
 

@@ -73,7 +73,7 @@ fn problem_body_omits_absent_fields() {
     let problem = Problem::new(Code::NoLeader, 503, "no leader since 4 s").with_hint("wait");
     expect![[r#"
         {
-          "type": "https://docs.scrap.example/problems/no-leader",
+          "type": "urn:scrap:problems/no-leader",
           "title": "The cluster has no leader",
           "status": 503,
           "code": "no-leader",
