@@ -21,6 +21,7 @@ use crate::unit::Bytes;
 
 mod backups;
 mod bodies;
+mod checks;
 mod file_mode;
 mod forecast;
 mod grains;
@@ -55,6 +56,7 @@ pub use bodies::{
     ServicesView, SnapshotBody,
 };
 
+pub use checks::{CheckResult, CheckView, NodeChecks};
 pub use file_mode::{PACKED_FILE, file_mode, file_type};
 pub use forecast::{
     FailureView, ForecastOutcome, ForecastStart, ForecastView, GrainForecastView, MoveView,

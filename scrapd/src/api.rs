@@ -169,6 +169,7 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(orphans::files::copy))
         .add(OPERATOR, routes!(orphans::view, orphans::unmount))
         .add(ADMIN, routes!(nodes::logs::node_logs))
+        .add(ADMIN, routes!(nodes::checks::node_checks))
         .add(HANDLE, routes!(grains::services::restart))
         .add(OPERATOR, routes!(manifests::prepare::prepare))
         .add(OPERATOR, routes!(images::pull))

@@ -15,6 +15,7 @@ mod login;
 mod types;
 mod values;
 
+use scrap_host::os::checks::HostNeeds;
 use std::path::{Path, PathBuf};
 
 use scrap_schema::node::NodeRole;
@@ -84,6 +85,19 @@ impl Config {
     #[must_use]
     pub fn socket_path(&self) -> PathBuf {
         self.run_dir.join("scrapd.sock")
+    }
+
+    /// Returns what these settings require of the machine.
+    #[must_use]
+    pub fn host_needs(&self) -> HostNeeds {
+        let runs_grains = self.role == NodeRole::Data;
+        HostNeeds {
+            has_data: self.role != NodeRole::Witness,
+            runs_grains,
+            has_lxc: runs_grains && self.host.runtime == RuntimeBackend::Lxc,
+            dataset: self.host.zfs.as_ref().map(|zfs| zfs.dataset.clone()),
+            watchdog: self.host.watchdog.clone(),
+        }
     }
 
     /// Returns the folder with the log of the daemon.

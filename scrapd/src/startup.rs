@@ -231,8 +231,7 @@ async fn assemble(
     let mut facts = facts::measure(config)?;
     let last_run = LastRun::read_and_remove(&config.data_dir, identity.generation)?;
     let files = Files::of(&config.data_dir);
-    let trust = files.open()?;
-    let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
+    let settings = RaftSettings::of(config, identity.node, identity.cluster_id, files.open()?);
     let settings = settings.of_generation(identity.generation);
     let consensus = core.spawn(Consensus::open(settings)).await??;
     // This begins before the storage is open, because opening it can take any time.
@@ -283,6 +282,7 @@ async fn assemble(
         login: config.login.clone().map(api::access::oidc::Login::new),
         dashboard_name: config.dashboard.as_ref().map(|it| it.name.clone()),
         log_dir: config.log_dir(),
+        host_needs: config.host_needs(),
         started: clock::boot_time(),
         addresses: config.advertise.clone(),
         shutdown,

@@ -56,6 +56,8 @@ pub struct Daemon {
     pub dashboard_name: Option<String>,
     /// The folder with the log of the daemon.
     pub log_dir: PathBuf,
+    /// What its configuration requires of the machine.
+    pub host_needs: scrap_host::os::checks::HostNeeds,
     /// When the daemon started.
     pub started: BootTime,
     /// The addresses under which other nodes reach this one.

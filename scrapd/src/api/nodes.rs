@@ -1,6 +1,7 @@
 //! `/v1/nodes`: lists, adds, configures, drains and removes nodes.
 
 pub(super) mod battery;
+pub(super) mod checks;
 pub(super) mod logs;
 pub(super) mod power;
 

@@ -83,7 +83,12 @@ fn least_role(method: &str, path: &str) -> usize {
         _ if of_a_grain && OWNER_ACTIONS.contains(&last) => 3,
         "GET" if INTEGRATION_PATHS.contains(&path) => 1,
         "GET" if path.starts_with("/v1/orphans/{id}/") || path == "/v1/secrets" => 4,
-        "GET" if ["/v1/tokens", "/v1/audit", "/v1/nodes/{name}/logs"].contains(&path) => ADMIN,
+        "GET"
+            if ["/v1/tokens", "/v1/audit", "/v1/nodes/{name}/logs", "/v1/nodes/{name}/checks"]
+                .contains(&path) =>
+        {
+            ADMIN
+        }
         "GET" if path == "/v1/invitation" => ADMIN,
         _ if path.starts_with("/v1/recover") => ADMIN,
         _ if ["/v1/backups/discard", "/v1/backups/keep"].contains(&path) => ADMIN,

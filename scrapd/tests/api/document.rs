@@ -38,6 +38,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/templates"), ("POST", "/v1/templates"), ("GET", "/v1/templates/{name}"), ("DELETE", "/v1/templates/{name}"),
     ("GET", "/v1/nodes"), ("POST", "/v1/nodes"),
     ("GET", "/v1/nodes/{name}"), ("PUT", "/v1/nodes/{name}"), ("DELETE", "/v1/nodes/{name}"), ("GET", "/v1/nodes/{name}/logs"),
+    ("GET", "/v1/nodes/{name}/checks"),
     ("POST", "/v1/nodes/{name}/drain"), ("POST", "/v1/nodes/{name}/undrain"),
     ("POST", "/v1/nodes/{name}/rename"),
     ("POST", "/v1/nodes/{name}/cordon"), ("POST", "/v1/nodes/{name}/uncordon"),

@@ -324,6 +324,7 @@ impl Node {
             login: None,
             dashboard_name: None,
             log_dir: root.join(format!("{number}/log")),
+            host_needs: Default::default(),
             started: clock::boot_time(),
             addresses,
             shutdown: stop.clone(),

@@ -6,18 +6,22 @@
 pub mod allocator;
 #[cfg_attr(target_os = "freebsd", allow(dead_code, reason = "only containers use most of it"))]
 pub mod cgroups;
+pub mod checks;
 pub mod clock;
 pub mod devices;
+pub mod disks;
 pub mod fence;
 mod forward;
 pub mod ids;
 pub mod jail_kernel;
+pub mod lan;
 pub mod machine;
 pub mod priority;
 pub mod processes;
 pub mod run;
 pub mod shutdown;
 pub mod sys;
+pub mod terminal;
 pub mod tmpfs;
 pub mod users;
 pub mod wake;

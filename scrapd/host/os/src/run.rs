@@ -10,6 +10,9 @@ use std::process::Stdio;
 
 use rustix::fs::{Access, access};
 
+/// Time limit of [`output`].
+const OUTPUT_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// Returns a command that inherits only `PATH` and stderr, and whose process is killed when its handle is dropped.
 #[expect(clippy::disallowed_methods, reason = "the only place where the daemon creates a command")]
 pub fn command(program: &OsStr, arguments: &[String]) -> tokio::process::Command {
@@ -33,6 +36,29 @@ pub fn find_program(name: &OsStr, path: &OsStr) -> Option<PathBuf> {
     let folders = std::env::split_paths(path).take_while(|folder| folder.is_absolute());
     let mut files = folders.map(|folder| folder.join(name));
     files.find(|file| access(file, Access::EXEC_OK).is_ok() && file.is_file())
+}
+
+/// Runs a program that does little work, and returns its output.
+///
+/// # Errors
+/// If it is not installed, fails or hangs. The error contains its messages.
+pub async fn output(program: &str, arguments: &[&str]) -> std::io::Result<String> {
+    let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
+    let mut command = command(OsStr::new(program), &arguments);
+    let ended = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
+    let ended = tokio::time::timeout(OUTPUT_WITHIN, ended).await;
+    let ended = ended.map_err(|_| std::io::Error::other(format!("`{program}` hangs")))?;
+    let ended = ended.map_err(|it| std::io::Error::new(it.kind(), format!("`{program}`: {it}")))?;
+    match ended.status.success() {
+        true => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
+        false => {
+            let messages = String::from_utf8_lossy(&ended.stderr);
+            Err(std::io::Error::other(format!(
+                "`{program}`: {}",
+                messages.trim().replace('\n', " ")
+            )))
+        }
+    }
 }
 
 /// Splits a command line into program and arguments. Returns an error if it is empty.

@@ -1,0 +1,262 @@
+//! Checks whether a machine has what its node needs, for `scrapctl doctor` and `scrapd doctor`.
+//!
+//! **Invariant:** each check that does not pass has a remedy.
+//!
+//! **Never:** change the machine, or open the watchdog, which starts it.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use scrap_schema::api::CheckResult::{Failed, Note, Warning};
+use scrap_schema::api::CheckView;
+
+use crate::run::{find_program, output};
+use crate::sys::advice::ENABLE_ZFS;
+
+/// A firewall that drops packets lets a connection hang.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// Programs for containers with their Debian packages, and what lacks without them. `None`: nothing starts.
+const FOR_CONTAINERS: [(&str, &str, Option<&str>); 7] = [
+    ("lxc-start", "lxc", None),
+    ("lxcfs", "lxcfs", Some("containers see the memory of the whole machine")),
+    ("newuidmap", "uidmap", None),
+    ("nft", "nftables", None),
+    ("ip", "iproute2", None),
+    ("crun", "crun", Some("applications from images cannot run here")),
+    ("iptables", "iptables", Some("synchronous replication does not work here")),
+];
+
+/// What the configuration of a node requires of its machine.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostNeeds {
+    /// Whether the node keeps data of grains. A witness does not.
+    pub has_data: bool,
+    /// Whether it runs grains.
+    pub runs_grains: bool,
+    /// Whether they are Linux containers.
+    pub has_lxc: bool,
+    /// Its ZFS dataset.
+    pub dataset: Option<String>,
+    /// Its watchdog device.
+    pub watchdog: Option<PathBuf>,
+}
+
+/// Returns the release of the running kernel.
+#[must_use]
+pub fn kernel() -> String {
+    rustix::system::uname().release().to_string_lossy().into_owned()
+}
+
+/// Runs all checks that apply.
+pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
+    let mut checks = Vec::new();
+    if needs.has_data {
+        checks.push(pool(needs.dataset.as_deref()).await);
+        checks.extend(needs.dataset.as_ref().and_then(|_| module(Path::new("/"), &kernel())));
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        checks.extend(programs(needs, |name| find_program(OsStr::new(name), &path).is_some()));
+    }
+    if needs.has_lxc {
+        let found = crate::cgroups::hierarchies().unwrap_or_default();
+        checks.push(cgroups(&found.into_iter().flat_map(|it| it.controllers).collect()));
+    }
+    checks.push(clock().await);
+    if needs.runs_grains {
+        checks.push(watchdog(needs.watchdog.as_deref()));
+    }
+    checks
+}
+
+async fn pool(dataset: Option<&str>) -> CheckView {
+    let Some(pool) = dataset.and_then(|dataset| dataset.split('/').next()) else {
+        let risk = "grains are in ordinary directories, whose snapshots are not atomic: a copied database can be damaged";
+        return Warning.check("zfs", risk, "for real services, set the node up again on ZFS: docs/containers.md#change-a-node-that-is-in-use");
+    };
+    match output("zpool", &["list", "-H", "-o", "health,capacity", pool]).await {
+        Ok(line) => pool_state(pool, &line),
+        Err(error) => Failed.check(
+            "zfs",
+            format!("pool {pool} is not available: {error}"),
+            format!("if `zpool list` works, run `zpool import {pool}`. Otherwise install ZFS. {ENABLE_ZFS}"),
+        ),
+    }
+}
+
+fn pool_state(pool: &str, line: &str) -> CheckView {
+    let (health, used) = line.trim().split_once('\t').unwrap_or((line.trim(), "?"));
+    let message = format!("pool {pool} is {health}, and {used} of it are used");
+    let repair = format!("`zpool status {pool}` names the disk: docs/reference/replace-a-disk.md");
+    match (health, used.trim_end_matches('%').parse::<u8>()) {
+        ("ONLINE", Ok(90..)) => Warning.check(
+            "zfs",
+            message,
+            "`scrapctl top` shows which grain uses the space; or add a disk to the pool",
+        ),
+        ("ONLINE", _) => CheckView::ok("zfs", message),
+        ("DEGRADED", _) => Warning.check("zfs", message, repair),
+        _ => Failed.check("zfs", message, repair),
+    }
+}
+
+/// Finds a newer kernel for which DKMS has not built ZFS. After the next reboot, the node would have no storage.
+fn module(root: &Path, running: &str) -> Option<CheckView> {
+    let numbers = |release: &str| -> Vec<u64> {
+        release.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
+    };
+    let has_module = |release: &str| {
+        let list = std::fs::read_to_string(root.join(format!("lib/modules/{release}/modules.dep")));
+        list.is_ok_and(|list| list.contains("/zfs.ko"))
+    };
+    let files = std::fs::read_dir(root.join("boot")).ok()?.flatten();
+    let kernels =
+        files.filter_map(|it| Some(it.file_name().to_str()?.strip_prefix("vmlinuz-")?.to_owned()));
+    let newest = kernels.max_by_key(|release| numbers(release))?;
+    (has_module(running) && numbers(&newest) > numbers(running) && !has_module(&newest)).then(|| {
+        Warning.check(
+            "zfs",
+            format!("kernel {newest} is installed and has no ZFS module: after a reboot, this node has no storage"),
+            format!("apt install linux-headers-{newest} && dkms autoinstall -k {newest}"),
+        )
+    })
+}
+
+fn programs(needs: &HostNeeds, is_installed: impl Fn(&str) -> bool) -> Vec<CheckView> {
+    let backups = ("restic", "restic", Some("this node cannot write backups to restic targets"));
+    let wanted = FOR_CONTAINERS.into_iter().filter(|_| needs.has_lxc).chain([backups]);
+    let (present, missing): (Vec<_>, Vec<_>) = wanted.partition(|(name, ..)| is_installed(name));
+    if missing.is_empty() {
+        let names: Vec<&str> = present.into_iter().map(|(name, ..)| name).collect();
+        return vec![CheckView::ok("programs", format!("installed: {}", names.join(", ")))];
+    }
+    let install = if cfg!(target_os = "freebsd") { "pkg install" } else { "apt install" };
+    let finding = |(name, package, limit): (&str, &str, Option<&str>)| {
+        let (result, effect) =
+            limit.map_or((Failed, "containers cannot run here"), |it| (Warning, it));
+        let hint = format!("{install} {package} && service scrapd restart");
+        result.check("programs", format!("`{name}` is not installed: {effect}"), hint)
+    };
+    missing.into_iter().map(finding).collect()
+}
+
+fn cgroups(controllers: &BTreeSet<String>) -> CheckView {
+    let wanted = ["memory", "cpu", "pids"];
+    let Some(missing) = wanted.into_iter().find(|name| !controllers.contains(*name)) else {
+        return CheckView::ok(
+            "cgroups",
+            "the kernel can limit memory, processor time and processes",
+        );
+    };
+    Failed.check(
+        "cgroups",
+        format!("the kernel has no cgroup controller `{missing}`"),
+        format!("add `cgroup_enable={missing}` to the command line of the kernel, and reboot. On a Raspberry Pi, it is in /boot/firmware/cmdline.txt"),
+    )
+}
+
+async fn clock() -> CheckView {
+    match output("timedatectl", &["show", "--property=NTPSynchronized", "--value"]).await {
+        Ok(answer) if answer.trim() == "yes" => CheckView::ok("clock", "it is synchronised"),
+        Ok(_) => Warning.check(
+            "clock",
+            "it is not synchronised",
+            "apt install systemd-timesyncd && timedatectl set-ntp true; allow UDP port 123 to the internet",
+        ),
+        Err(_) => Note.check(
+            "clock",
+            "without `timedatectl`, it is unknown whether it is synchronised",
+            "check that chrony or ntpd runs",
+        ),
+    }
+}
+
+fn watchdog(device: Option<&Path>) -> CheckView {
+    let manual = "docs/lease.md#hardware-watchdog";
+    match device {
+        Some(device) if device.exists() => {
+            CheckView::ok("watchdog", format!("{} is configured, and exists", device.display()))
+        }
+        Some(device) => Failed.check(
+            "watchdog",
+            format!(
+                "{} is configured, but does not exist, so this node runs no grains",
+                device.display()
+            ),
+            format!("load its driver, or remove `watchdog` from scrapd.toml: {manual}"),
+        ),
+        None => Note.check(
+            "watchdog",
+            "none is configured: nothing resets this machine if a grain is stuck in its kernel",
+            format!("set `watchdog = \"/dev/watchdog\"` under `[host]`, after reading {manual}"),
+        ),
+    }
+}
+
+/// Connects to `host:port` over TCP.
+///
+/// # Errors
+/// If the connection is refused or gets no answer.
+pub async fn connect(address: &str) -> std::io::Result<()> {
+    let connected = tokio::time::timeout(CONNECT_WITHIN, tokio::net::TcpStream::connect(address));
+    connected.await.map_err(|_| std::io::Error::other("no answer"))?.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use scrap_schema::api::CheckResult;
+
+    use super::*;
+
+    #[test]
+    fn pool_is_judged_by_its_health_and_its_free_space() {
+        for (line, expected) in [
+            ("ONLINE\t3%\n", CheckResult::Ok),
+            ("ONLINE\t93%\n", Warning),
+            ("DEGRADED\t3%\n", Warning),
+            ("SUSPENDED\t-\n", Failed),
+            ("", Failed),
+        ] {
+            assert_eq!(pool_state("tank", line).result, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn newer_kernel_without_the_module_is_found() {
+        let root = tempfile::tempdir().unwrap();
+        let install = |release: &str, modules: &str| {
+            let folder = root.path().join("lib/modules").join(release);
+            std::fs::create_dir_all(&folder).unwrap();
+            std::fs::create_dir_all(root.path().join("boot")).unwrap();
+            std::fs::write(folder.join("modules.dep"), modules).unwrap();
+            std::fs::write(root.path().join(format!("boot/vmlinuz-{release}")), "").unwrap();
+        };
+        let built = "updates/dkms/zfs.ko.xz: updates/dkms/spl.ko.xz";
+        install("6.12.8+deb13-amd64", "");
+        install("6.12.9+deb13-amd64", built);
+        assert_eq!(module(root.path(), "6.12.9+deb13-amd64"), None);
+        install("6.12.10+deb13-amd64", "kernel/fs/ext4/ext4.ko.xz:");
+        let found = module(root.path(), "6.12.9+deb13-amd64").unwrap();
+        assert!(found.hint.unwrap().ends_with("-k 6.12.10+deb13-amd64"));
+        install("6.12.10+deb13-amd64", built);
+        assert_eq!(module(root.path(), "6.12.9+deb13-amd64"), None);
+    }
+
+    #[test]
+    fn missing_program_fails_only_if_no_container_runs_without_it() {
+        let needs = HostNeeds { has_lxc: true, ..HostNeeds::default() };
+        for (missing, expected) in [("nft", Failed), ("crun", Warning), ("vi", CheckResult::Ok)] {
+            let results: Vec<_> =
+                programs(&needs, |it| it != missing).iter().map(|it| it.result).collect();
+            assert_eq!(results, [expected], "{missing}");
+        }
+        assert_eq!(programs(&HostNeeds::default(), |it| it == "restic")[0].result, CheckResult::Ok);
+    }
+
+    #[test]
+    fn missing_memory_controller_and_watchdog_fail() {
+        let found = cgroups(&["cpu".to_owned(), "pids".to_owned()].into());
+        assert!(found.result == Failed && found.hint.unwrap().contains("cgroup_enable=memory"));
+        assert_eq!(watchdog(Some(Path::new("/no/watchdog"))).result, Failed);
+    }
+}
