@@ -6,11 +6,16 @@
 mod addresses;
 pub mod args;
 pub(crate) mod demo;
+mod doctor;
 mod first_config;
+mod first_network;
 mod lost_cluster;
 mod manual;
+mod questions;
+mod service;
 pub mod setup;
 pub(crate) mod stdout;
+mod storage;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -46,6 +51,9 @@ pub fn main(cli: Cli) -> ExitCode {
     logging::abort_on_panic();
     let result = match cli.command {
         DaemonCommand::CheckConfig(args) => check_config(args),
+        DaemonCommand::Doctor(path) => {
+            block_on(async { doctor::run(&Config::load(&path.config)?).await })
+        }
         DaemonCommand::Init(args) => block_on(init(args)),
         DaemonCommand::Join(args) => block_on(join(args)),
         DaemonCommand::Recover(args) => block_on(recover(args)),
@@ -149,8 +157,14 @@ fn check_config(args: CheckConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn init(args: Init) -> anyhow::Result<()> {
-    let created = match first_config::is_needed(&args.config.config, &args.machine)? {
+async fn init(mut args: Init) -> anyhow::Result<()> {
+    service::check_start(&args.steps, &args.config)?;
+    let needs_config = first_config::is_needed(&args.config.config, &args.machine)?;
+    if needs_config {
+        questions::for_init(&mut args).await?;
+    }
+    let addresses = first_network::choose(&args, needs_config).await?;
+    let created = match needs_config {
         true => Some(first_config::create(&args.machine, None).await?),
         false => None,
     };
@@ -158,7 +172,7 @@ async fn init(args: Init) -> anyhow::Result<()> {
     if let Some(preset) = args.timing_preset {
         config.timing = preset.timing();
     }
-    setup::init(&config, args.cluster.clone()).await?;
+    setup::init(&config, args.cluster.clone(), addresses).await?;
     if let Some(created) = created {
         print_line(created.keep());
     }
@@ -166,6 +180,12 @@ async fn init(args: Init) -> anyhow::Result<()> {
         "cluster `{}` created; node `{}` is its first node",
         args.cluster, config.name
     ));
+    if let Some(addresses) = addresses {
+        print_line(format!(
+            "network `{}` created; grains get addresses of {addresses}",
+            setup::FIRST_NETWORK
+        ));
+    }
     let numbers = config.timing.preset().map_or("custom", Preset::word);
     let fenced = config.timing.fenced_after();
     print_line(format!(
@@ -177,17 +197,24 @@ async fn init(args: Init) -> anyhow::Result<()> {
             "keep it outside of the cluster: without it, no backup can be restored after all nodes are lost",
         );
     }
-    print_line(format!("start the node with {START_COMMAND}"));
+    if args.steps.start {
+        service::start().await?;
+        service::print_dashboard_link().await;
+    } else {
+        print_line(format!("start the node with {START_COMMAND}"));
+    }
     Ok(())
 }
 
-async fn join(args: Join) -> anyhow::Result<()> {
+async fn join(mut args: Join) -> anyhow::Result<()> {
+    service::check_start(&args.steps, &args.config)?;
     let limit = Duration::from_millis(args.timeout.ms());
     let needs_config = first_config::is_needed(&args.config.config, &args.machine)?;
     let invitation = invitation(&args.invitation)?;
     let created = match needs_config {
         true => {
             let invited = setup::read_invitation(&invitation, limit).await?;
+            questions::for_join(&mut args, &invited).await?;
             Some(first_config::create(&args.machine, Some(&invited)).await?)
         }
         false => None,
@@ -196,6 +223,10 @@ async fn join(args: Join) -> anyhow::Result<()> {
     setup::join(&config, &invitation, limit, args.again).await?;
     if let Some(created) = created {
         print_line(created.keep());
+    }
+    if args.steps.start {
+        print_line(format!("node `{}` joined the cluster", config.name));
+        return service::start().await;
     }
     print_line(format!("node `{}` joined the cluster; start it with {START_COMMAND}", config.name));
     Ok(())

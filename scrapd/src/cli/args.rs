@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use scrap_schema::id::Name;
+use scrap_schema::spec::Range;
 use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Preset;
 use scrap_schema::unit::Span;
@@ -36,7 +37,11 @@ pub struct Cli {
 pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     ///
-    /// Creates the configuration file if it does not exist.
+    /// Creates the configuration file if it does not exist. If you type it in a terminal without --dataset, --containers
+    /// and --erase, it asks for the storage and the addresses of grains, and starts the node. Scripts get no question.
+    #[command(
+        after_help = "Examples:\n  scrapd init\n  scrapd init --erase /dev/sdb --addresses auto --start"
+    )]
     Init(Init),
     /// Join a running cluster as a new node
     ///
@@ -50,6 +55,8 @@ pub enum DaemonCommand {
     Recover(Recover),
     /// Run the daemon until SIGTERM or SIGINT; a second signal ends it immediately
     Run(Run),
+    /// Check this machine while the daemon does not run; otherwise `scrapctl doctor` checks all nodes
+    Doctor(ConfigPath),
     /// Check a configuration: print the resulting settings, or all errors
     CheckConfig(CheckConfig),
     /// Print the completion script for a shell
@@ -99,6 +106,55 @@ pub struct MachineOptions {
     /// evaluation
     #[arg(long)]
     pub containers: bool,
+    /// Create a ZFS pool on this empty disk, such as /dev/sdb; repeat it for a mirror. The pool is that of --dataset, or
+    /// `tank`
+    #[arg(long, value_name = "DISK")]
+    pub erase: Vec<PathBuf>,
+}
+
+impl MachineOptions {
+    /// Returns whether the options choose the storage for containers.
+    #[must_use]
+    pub fn has_storage(&self) -> bool {
+        self.dataset.is_some() || self.containers || !self.erase.is_empty()
+    }
+}
+
+/// The steps around `init` and `join`.
+#[derive(Debug, Default, Args)]
+pub struct StepOptions {
+    /// Ask on the terminal for what the options leave open, also in a script or behind a pipe
+    #[arg(long)]
+    pub ask: bool,
+    /// Ask nothing
+    #[arg(long, conflicts_with = "ask")]
+    pub no_ask: bool,
+    /// Start the service afterwards
+    #[arg(long)]
+    pub start: bool,
+}
+
+/// The addresses of the first network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FirstAddresses {
+    /// A range for which no machine answers.
+    Auto,
+    /// No network is created.
+    None,
+    /// This range.
+    Range(Range),
+}
+
+impl std::str::FromStr for FirstAddresses {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "none" => Ok(Self::None),
+            range => range.parse().map(Self::Range).map_err(|error| format!("{error}")),
+        }
+    }
 }
 
 /// Arguments of `scrapd init`.
@@ -114,6 +170,13 @@ pub struct Init {
     /// changed later
     #[arg(long, value_name = "PRESET")]
     pub timing_preset: Option<Preset>,
+    /// Addresses for grains in the network of this machine, which your router does not assign: a range such as
+    /// 192.168.1.220-192.168.1.249, `auto` for one in which no machine answers, or `none`
+    #[arg(long, value_name = "RANGE")]
+    pub addresses: Option<FirstAddresses>,
+    /// The steps around it
+    #[command(flatten)]
+    pub steps: StepOptions,
     /// Settings for a new configuration file
     #[command(flatten)]
     pub machine: MachineOptions,
@@ -135,6 +198,9 @@ pub struct Join {
     /// its grains
     #[arg(long)]
     pub again: bool,
+    /// The steps around it
+    #[command(flatten)]
+    pub steps: StepOptions,
     /// Settings for a new configuration file
     #[command(flatten)]
     pub machine: MachineOptions,

@@ -6,19 +6,17 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use scrap_host::os::machine;
-use scrap_host::os::sys::advice::{ENABLE_ZFS, LIST_INTERFACES};
-use scrap_host::os::sys::paths::{DATA_DIR, DISKS, RUN_DIR};
-use scrap_host::storage::zfs;
+use scrap_host::os::sys::advice::LIST_INTERFACES;
+use scrap_host::os::sys::paths::{DATA_DIR, RUN_DIR};
 use scrap_schema::api::InvitationView;
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;
-use scrap_schema::problem::Exit;
 
 use super::args::MachineOptions;
-use super::setup::CommandRefusal;
+use super::setup::usage;
+use super::storage;
 use crate::config::DEFAULT_PATH;
 use crate::data_dir::write_whole;
-use crate::logging::chain;
 
 /// The settings of a new file.
 #[derive(Debug)]
@@ -58,12 +56,13 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
     if is_missing && path == Path::new(DEFAULT_PATH) {
         return Ok(true);
     }
-    let MachineOptions { name, interface, dataset, containers } = options;
+    let MachineOptions { name, interface, dataset, containers, erase } = options;
     let given = [
         name.as_ref().map(|_| "--name"),
         interface.as_ref().map(|_| "--interface"),
         dataset.as_ref().map(|_| "--dataset"),
         containers.then_some("--containers"),
+        erase.first().map(|_| "--erase"),
     ];
     let Some(option) = given.into_iter().flatten().next() else { return Ok(false) };
     let path = path.display();
@@ -87,14 +86,20 @@ pub(super) async fn create(
     invitation: Option<&InvitationView>,
 ) -> anyhow::Result<CreatedConfig> {
     let role = invitation.map(|invitation| invitation.role).unwrap_or_default();
-    let name = options.name.as_ref().or(invitation.and_then(|it| it.name.as_ref()));
-    let host_name = || name_of_host(&rustix::system::uname().nodename().to_string_lossy());
-    let name = name.cloned().map_or_else(host_name, Ok)?;
+    require_root()?;
+    let name = name(options, invitation)?;
     let interface = interface(options.interface.as_deref())?;
-    let needs_zfs = options.dataset.is_some() || invitation.is_some_and(|it| it.zfs);
-    let dataset = match needs_zfs && role != NodeRole::Witness {
-        true => Some(dataset(options.dataset.as_deref(), &pools().await?)?),
-        false => None,
+    let dataset = match (role, options.erase.is_empty()) {
+        (NodeRole::Witness, _) => None,
+        (_, false) if invitation.is_some_and(|it| !it.zfs) => {
+            let what = "the other nodes do not use ZFS, and could not copy data to a pool";
+            return Err(usage(what.to_owned(), "omit `--erase`"));
+        }
+        (_, false) => Some(storage::create_pool(options.dataset.as_deref(), &options.erase).await?),
+        (_, true) if options.dataset.is_some() || invitation.is_some_and(|it| it.zfs) => {
+            Some(storage::dataset(options.dataset.as_deref(), &storage::pools().await?)?)
+        }
+        (_, true) => None,
     };
     let containers = invitation.map_or(dataset.is_some(), |invitation| invitation.containers);
     let containers = (containers || options.containers) && role == NodeRole::Data;
@@ -103,13 +108,27 @@ pub(super) async fn create(
     Ok(CreatedConfig(Some(settings)))
 }
 
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+/// Returns the name of the node.
+pub(super) fn name(
+    options: &MachineOptions,
+    invitation: Option<&InvitationView>,
+) -> anyhow::Result<Name> {
+    let name = options.name.as_ref().or(invitation.and_then(|it| it.name.as_ref()));
+    let host_name = || name_of_host(&rustix::system::uname().nodename().to_string_lossy());
+    name.cloned().map_or_else(host_name, Ok)
+}
+
+pub(super) fn require_root() -> anyhow::Result<()> {
     if !rustix::process::geteuid().is_root() {
         return Err(usage(
             format!("`{DEFAULT_PATH}` does not exist, and only root can create it"),
             "run this command as root, or name your own file with `--config`",
         ));
     }
+    Ok(())
+}
+
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     let message = || format!("cannot create `{}`", path.display());
     let name = path.file_name().and_then(|name| name.to_str());
     let (folder, name) = path.parent().zip(name).with_context(message)?;
@@ -132,7 +151,7 @@ fn name_of_host(host: &str) -> anyhow::Result<Name> {
 }
 
 /// Returns the interface on which the node listens.
-fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
+pub(super) fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
     let hint = &format!(
         "add `--interface NAME` with an interface that has an IPv4 address in `{LIST_INTERFACES}`. With the loopback interface, other machines cannot reach this node"
     );
@@ -148,48 +167,6 @@ fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
         Some(_) => Err(usage(format!("interface `{interface}` has no IPv4 address"), hint)),
         None => Err(usage(format!("this machine has no interface `{interface}`"), hint)),
     }
-}
-
-async fn pools() -> anyhow::Result<Vec<String>> {
-    zfs::imported_pools().await.map_err(|error| {
-        usage(
-            format!("this node needs ZFS, but its pools cannot be listed: {}", chain(&error)),
-            format!("install ZFS, so that `zpool list` works. {ENABLE_ZFS}"),
-        )
-    })
-}
-
-/// Returns the dataset of the node: the chosen one, or one in the only pool.
-fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<String> {
-    let Some(first) = pools.first() else {
-        return Err(usage(
-            "this node needs ZFS, but this machine has no pool".to_owned(),
-            format!(
-                "create one on an empty disk, then repeat this command: `zpool create tank {DISKS}/DISK`"
-            ),
-        ));
-    };
-    let hint = format!("choose one of the pools {}: `--dataset {first}/scrap`", pools.join(", "));
-    let Some(chosen) = chosen else {
-        let what = "the cluster uses ZFS, and this machine has several pools".to_owned();
-        return if pools.len() == 1 {
-            Ok(format!("{first}/scrap"))
-        } else {
-            Err(usage(what, hint))
-        };
-    };
-    if let Some(why) = zfs::bad_root(chosen) {
-        return Err(usage(format!("`{chosen}` is not a valid dataset: {why}"), hint));
-    }
-    let pool = chosen.split('/').next().unwrap_or(chosen);
-    match pools.iter().any(|imported| imported == pool) {
-        true => Ok(chosen.to_owned()),
-        false => Err(usage(format!("this machine has no pool `{pool}`"), hint)),
-    }
-}
-
-fn usage(what: String, hint: impl Into<String>) -> anyhow::Error {
-    CommandRefusal { what, hint: hint.into(), exit: Exit::Usage }.into()
 }
 
 impl Settings {
@@ -278,25 +255,6 @@ mod tests {
         ] {
             let name = name_of_host(host).ok();
             assert_eq!(name.as_ref().map(Name::as_str), expected, "{host}");
-        }
-    }
-
-    #[test]
-    fn dataset_is_in_an_imported_pool() {
-        for (chosen, pools, expected) in [
-            (None, &["tank"][..], Ok("tank/scrap")),
-            (Some("fast/a"), &["tank", "fast"], Ok("fast/a")),
-            (None, &["bpool", "rpool"], Err("several pools")),
-            (None, &[], Err("has no pool")),
-            (Some("tan/scrap"), &["tank"], Err("no pool `tan`")),
-            (Some("tank/a b"), &["tank"], Err("not a valid dataset")),
-        ] {
-            let pools: Vec<String> = pools.iter().map(|pool| (*pool).to_owned()).collect();
-            match (dataset(chosen, &pools), expected) {
-                (Ok(dataset), Ok(expected)) => assert_eq!(dataset, expected),
-                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
-                (result, _) => panic!("{chosen:?} in {pools:?}: {result:?}"),
-            }
         }
     }
 

@@ -16,6 +16,7 @@ use scrap_decide::cluster::Outcome;
 use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{ClusterId, Name, NodeId};
+use scrap_schema::spec::{NetworkSpec, Range};
 use uuid::Uuid;
 
 use anyhow::{Context as _, bail};
@@ -30,17 +31,24 @@ use new_node::{fresh_data_dir, new_node, remove_setup_mark};
 pub use join::{join, read_invitation};
 pub use recover::recover;
 pub use refusal::CommandRefusal;
-pub(crate) use refusal::refusal;
+pub(crate) use refusal::{refusal, usage};
 
 /// The lowest user id for the grains of a new cluster. `useradd` needs the ids up to 600,100,000. The package assigns
 /// those from 601,000,000 to root, and Incus takes the first ones of them.
 const FIRST_ID: u32 = 610_000_000;
+/// The name of the network that `scrapd init` creates.
+pub(crate) const FIRST_NETWORK: &str = "grains";
 
-/// Creates a new cluster with this machine as its first node. The daemon must not run.
+/// Creates a new cluster with this machine as its first node, and with a network if there are addresses. The daemon must
+/// not run.
 ///
 /// # Errors
 /// Returns an error if the data folder is in use or not empty, or if the first entry of the log cannot be written.
-pub async fn init(config: &Config, cluster_name: Name) -> anyhow::Result<()> {
+pub async fn init(
+    config: &Config,
+    cluster_name: Name,
+    addresses: Option<Range>,
+) -> anyhow::Result<()> {
     let data_dir = fresh_data_dir(config)?;
     data_dir.write(
         UNFINISHED,
@@ -60,12 +68,15 @@ pub async fn init(config: &Config, cluster_name: Name) -> anyhow::Result<()> {
     let trust = files.create(&key, &certificate, &files.roots()?)?;
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
     let consensus = Consensus::open(settings).await?;
-    let formed = form(&consensus, config, &identity).await;
+    let mut formed = form(&consensus, config, &identity).await;
+    if let Some(addresses) = addresses.filter(|_| formed.is_ok()) {
+        formed = add_network(&consensus, addresses).await;
+    }
     consensus.close().await;
     formed?;
     identity.write(&data_dir)?;
     remove_setup_mark(&data_dir)?;
-    tracing::info!(cluster = %cluster_name, id = %identity.cluster_id, node = %identity.name, "cluster created");
+    tracing::debug!(cluster = %cluster_name, id = %identity.cluster_id, node = %identity.name, "cluster created");
     Ok(())
 }
 
@@ -89,6 +100,14 @@ async fn form(
         Outcome::Node { node } if node == identity.node => Ok(()),
         other => bail!("cannot create the cluster: unexpected result {other:?}"),
     }
+}
+
+async fn add_network(consensus: &Consensus, addresses: Range) -> anyhow::Result<()> {
+    let network = NetworkSpec { v4: Some(addresses), ..NetworkSpec::default() };
+    let command = Command::PutNetwork { name: FIRST_NETWORK.parse()?, if_index: None, network };
+    let committed = consensus.propose(Proposal::own(clock::wall(), command)).await;
+    let message = "cannot create the network";
+    committed.context(message)?.outcome.context(message).map(drop)
 }
 
 #[cfg(test)]

@@ -96,7 +96,7 @@ pub async fn join(
     if !again {
         remove_setup_mark(&data_dir)?;
     }
-    tracing::info!(cluster = %identity.cluster, node = %identity.name, id = %identity.node, "joined the cluster");
+    tracing::debug!(cluster = %identity.cluster, node = %identity.name, id = %identity.node, "joined the cluster");
     if let Some(warning) = storage_warning(config, joined.storage.as_deref()) {
         tracing::warn!("{warning}");
     }

@@ -18,3 +18,8 @@ pub struct CommandRefusal {
 pub(crate) fn refusal(what: String, hint: impl Into<String>) -> anyhow::Error {
     CommandRefusal { what, hint: hint.into(), exit: Exit::Failed }.into()
 }
+
+/// Returns an error about the command line.
+pub(crate) fn usage(what: String, hint: impl Into<String>) -> anyhow::Error {
+    CommandRefusal { what, hint: hint.into(), exit: Exit::Usage }.into()
+}

@@ -120,7 +120,7 @@ async fn join_retries_until_a_leader_answers() {
     assert!(again.ends_with("already belongs to node `bob` of cluster `home`"), "{again}");
     let hint = refused.downcast::<CommandRefusal>().unwrap().hint;
     assert!(hint.contains("`scrapd join --again INVITATION`"), "{hint}");
-    let init = init(&config, "home".parse().unwrap()).await.unwrap_err().to_string();
+    let init = init(&config, "home".parse().unwrap(), None).await.unwrap_err().to_string();
     assert_eq!(init, again);
 }
 

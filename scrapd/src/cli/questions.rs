@@ -1,0 +1,282 @@
+//! Asks a person for the options of `init` and `join`.
+//!
+//! **Invariant:** each answer only sets an option, so a script can do the same. Nothing changes before the last answer.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+
+use scrap_host::os::disks::{self, Disk};
+use scrap_host::os::lan::Lan;
+use scrap_host::os::sys::advice::ENABLE_ZFS;
+use scrap_host::os::terminal;
+use scrap_schema::api::InvitationView;
+use scrap_schema::node::NodeRole;
+
+use super::args::{FirstAddresses, Init, Join, MachineOptions, StepOptions};
+use super::setup::refusal;
+use super::{first_config, first_network, storage};
+
+/// Asks for the settings of the first node, if a person is there.
+pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
+    let Some(mut dialog) = Dialog::open(&args.steps, &args.machine)? else { return Ok(()) };
+    let interface = first_config::interface(args.machine.interface.as_deref())?;
+    dialog.ask_name(&mut args.machine, None)?;
+    if !args.machine.has_storage() {
+        dialog.ask_storage(&Storage::find(true).await, &mut args.machine)?;
+    }
+    if let Some(lan) = Lan::of(&interface).filter(|_| args.addresses.is_none() && interface != "lo")
+    {
+        dialog.say(&format!(
+            "Each grain gets an address of its own in {}. Looking for free ones ...",
+            lan.network
+        ));
+        let proposal = first_network::propose(lan).await;
+        args.addresses = Some(dialog.ask_addresses(lan, proposal.map(|it| it.to_string()))?);
+    }
+    args.steps.start = true;
+    Ok(())
+}
+
+/// Asks for the settings of an invited node, if a person is there.
+pub(super) async fn for_join(args: &mut Join, invited: &InvitationView) -> anyhow::Result<()> {
+    let Some(mut dialog) = Dialog::open(&args.steps, &args.machine)? else { return Ok(()) };
+    dialog.ask_name(&mut args.machine, Some(invited))?;
+    if invited.zfs && invited.role != NodeRole::Witness && !args.machine.has_storage() {
+        dialog.ask_storage(&Storage::find(false).await, &mut args.machine)?;
+    }
+    args.steps.start = true;
+    Ok(())
+}
+
+/// Where a machine can store grains.
+struct Storage {
+    /// `None`: ZFS is not available.
+    pools: Option<Vec<String>>,
+    disks: Vec<Disk>,
+    allows_directories: bool,
+}
+
+enum Choice<'a> {
+    Pool(&'a str),
+    Disk(&'a Disk),
+    Directories,
+}
+
+impl Storage {
+    async fn find(allows_directories: bool) -> Self {
+        let disks = disks::list().await.unwrap_or_default();
+        Self { pools: storage::pools().await.ok(), disks, allows_directories }
+    }
+
+    fn choices(&self) -> Vec<Choice<'_>> {
+        let pools = self.pools.iter().flatten().map(|pool| Choice::Pool(pool));
+        let disks = self.disks.iter().filter(|it| self.pools.is_some() && it.obstacle().is_none());
+        let directories = self.allows_directories.then_some(Choice::Directories);
+        pools.chain(disks.map(Choice::Disk)).chain(directories).collect()
+    }
+}
+
+struct Dialog {
+    input: Box<dyn BufRead>,
+    output: Box<dyn Write>,
+}
+
+impl Dialog {
+    /// Opens the terminal, because stdin can be a pipe with the invitation. `None`: nothing is to be asked.
+    fn open(steps: &StepOptions, options: &MachineOptions) -> anyhow::Result<Option<Self>> {
+        let is_wanted =
+            steps.ask || !steps.no_ask && !options.has_storage() && terminal::is_typed();
+        let terminal = is_wanted.then(|| File::options().read(true).write(true).open("/dev/tty"));
+        let Some(Ok(terminal)) = terminal else { return Ok(None) };
+        first_config::require_root()?;
+        let input = Box::new(BufReader::new(terminal.try_clone()?));
+        Ok(Some(Self { input, output: Box::new(terminal) }))
+    }
+
+    fn say(&mut self, line: &str) {
+        // A terminal that is gone fails the next question.
+        let _ = writeln!(self.output, "{line}");
+    }
+
+    /// Repeats a question until `parse` accepts the answer.
+    fn ask<T>(
+        &mut self,
+        question: &str,
+        default: Option<&str>,
+        parse: impl Fn(&str) -> Result<T, String>,
+    ) -> anyhow::Result<T> {
+        loop {
+            let proposal = default.map(|text| format!(" [{text}]")).unwrap_or_default();
+            write!(self.output, "{question}{proposal}: ")?;
+            let mut line = Vec::new();
+            if self.input.read_until(b'\n', &mut line)? == 0 {
+                self.say("");
+                let what = "the question has no answer; nothing was changed".to_owned();
+                return Err(refusal(
+                    what,
+                    "repeat the command. `--help` lists an option for each question",
+                ));
+            }
+            let line = String::from_utf8_lossy(&line);
+            match parse(
+                Some(line.trim()).filter(|it| !it.is_empty()).or(default).unwrap_or_default(),
+            ) {
+                Ok(answer) => {
+                    self.say("");
+                    return Ok(answer);
+                }
+                Err(why) => self.say(&format!("  {why}")),
+            }
+        }
+    }
+
+    fn ask_name(
+        &mut self,
+        options: &mut MachineOptions,
+        invited: Option<&InvitationView>,
+    ) -> anyhow::Result<()> {
+        if first_config::name(options, invited).is_err() {
+            let parse = |text: &str| text.parse().map_err(|error| format!("{error}"));
+            options.name = Some(self.ask("Name of this node, such as `ada`", None, parse)?);
+        }
+        Ok(())
+    }
+
+    fn ask_storage(
+        &mut self,
+        storage: &Storage,
+        options: &mut MachineOptions,
+    ) -> anyhow::Result<()> {
+        let choices = storage.choices();
+        self.list(storage, &choices);
+        if choices.is_empty() {
+            let what =
+                "the cluster uses ZFS, and this machine has no pool and no empty disk for one";
+            return Err(refusal(
+                what.to_owned(),
+                "add a disk or create a pool, then repeat this command",
+            ));
+        }
+        // Only a single pool is a safe default.
+        let default = storage.pools.as_ref().is_some_and(|all| all.len() == 1).then_some("1");
+        let choice = self.ask("Number", default, |text| {
+            let at = text.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+            at.and_then(|at| choices.get(at))
+                .ok_or_else(|| "type one of the numbers, or end with Ctrl-C".to_owned())
+        })?;
+        match choice {
+            Choice::Pool(pool) => options.dataset = Some(format!("{pool}/scrap")),
+            Choice::Directories => options.containers = true,
+            Choice::Disk(disk) => {
+                let question =
+                    format!("This erases {}. Type `erase` to continue", disk.description());
+                if !self.ask(&question, None, |text| Ok(text == "erase"))? {
+                    return self.ask_storage(storage, options);
+                }
+                let pools = storage.pools.as_deref().unwrap_or_default();
+                options.dataset = Some(storage::dataset_in_new_pool(pools));
+                options.erase = vec![disk.path.clone()];
+            }
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, storage: &Storage, choices: &[Choice<'_>]) {
+        self.say("Where should this node store its grains? This cannot be changed later.");
+        for (at, choice) in choices.iter().enumerate() {
+            let text = match choice {
+                Choice::Pool(pool) => format!("in the ZFS pool `{pool}`, beside its other data"),
+                Choice::Disk(disk) => format!("in a new ZFS pool on the disk {}", disk.description()),
+                Choice::Directories => "in ordinary directories: only for trying SCRAP, because a copied database can be damaged".to_owned(),
+            };
+            self.say(&format!("  {}) {text}", at + 1));
+        }
+        if storage.pools.is_none() {
+            return self.say(&format!("ZFS is not available, so no disk is offered. {ENABLE_ZFS}"));
+        }
+        for disk in &storage.disks {
+            if let Some(obstacle) = disk.obstacle() {
+                self.say(&format!("     not offered: {} {obstacle}", disk.description()));
+            }
+        }
+    }
+
+    fn ask_addresses(
+        &mut self,
+        lan: Lan,
+        proposal: Option<String>,
+    ) -> anyhow::Result<FirstAddresses> {
+        if let Some(range) = &proposal {
+            self.say(&format!("No machine answers in {range} at present."));
+        }
+        self.say("Your router must not assign them to other devices: see its settings for DHCP.");
+        self.ask("Addresses as FIRST-LAST, or `none`", proposal.as_deref(), |text| {
+            let addresses = text.parse()?;
+            match &addresses {
+                FirstAddresses::Range(range) => {
+                    lan.obstacle(range).map(|why| format!("{range} {why}"))
+                }
+                FirstAddresses::Auto | FirstAddresses::None => None,
+            }
+            .map_or(Ok(addresses), Err)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use scrap_schema::spec::Cidr;
+    use serde_json::json;
+
+    use super::*;
+
+    fn dialog(answers: &'static str) -> Dialog {
+        Dialog { input: Box::new(answers.as_bytes()), output: Box::new(std::io::sink()) }
+    }
+
+    #[test]
+    fn disk_is_erased_only_if_it_is_empty_chosen_and_confirmed() {
+        let disk = |path: &str, fstype: Option<&str>| {
+            let disk = json!({"path": path, "size": 1 << 30, "type": "disk", "ro": false, "fstype": fstype});
+            serde_json::from_value(disk).unwrap()
+        };
+        for (pools, answers, expected) in [
+            (Some(&[][..]), "1\nerase\n", "tank/scrap /dev/sdb"),
+            (Some(&[]), "\n0\n3\n1\nyes\n2\n", "directories"),
+            (Some(&[]), "\n\n", "no answer"),
+            (Some(&[]), "1\n", "no answer"),
+            (Some(&["tank"]), "\n", "tank/scrap"),
+            (Some(&["tank"]), "2\nerase\n", "tank2/scrap /dev/sdb"),
+            (Some(&["bpool", "rpool"]), "\n2\n", "rpool/scrap"),
+            (None, "\n1\n", "directories"),
+        ] {
+            let storage = Storage {
+                pools: pools.map(|all| all.iter().map(|pool| (*pool).to_owned()).collect()),
+                disks: vec![disk("/dev/sda", Some("ext4")), disk("/dev/sdb", None)],
+                allows_directories: true,
+            };
+            let mut options = MachineOptions::default();
+            let asked = dialog(answers).ask_storage(&storage, &mut options);
+            let mut found: Vec<String> = options.dataset.into_iter().collect();
+            found.extend(options.erase.iter().map(|path| path.display().to_string()));
+            found.extend(options.containers.then(|| "directories".to_owned()));
+            found.extend(asked.err().map(|_| "no answer".to_owned()));
+            assert_eq!(found.join(" "), expected, "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn wrong_addresses_are_asked_again() {
+        let address = std::net::Ipv4Addr::new(10, 0, 0, 5);
+        let lan = Lan { address, network: Cidr::around(address.into(), 24).unwrap() };
+        for (answers, expected) in [
+            ("\n", "10.0.0.220-10.0.0.249"),
+            ("x\n10.0.0.0/24\n10.0.1.1-10.0.1.9\n10.0.0.50-10.0.0.60\n", "10.0.0.50-10.0.0.60"),
+            ("none\n", "none"),
+        ] {
+            let chosen =
+                dialog(answers).ask_addresses(lan, Some("10.0.0.220-10.0.0.249".to_owned()));
+            assert_eq!(chosen.unwrap(), expected.parse().unwrap(), "{answers:?}");
+        }
+    }
+}

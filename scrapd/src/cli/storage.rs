@@ -1,0 +1,128 @@
+//! Finds or creates the ZFS pool of a machine that becomes a node.
+
+use std::path::PathBuf;
+
+use scrap_host::os::disks::{self, Disk};
+use scrap_host::os::sys::advice::ENABLE_ZFS;
+use scrap_host::os::sys::paths::DISKS;
+use scrap_host::storage::zfs;
+
+use super::setup::{refusal, usage};
+use super::stdout::print_line;
+use crate::logging::chain;
+
+/// Returns the imported pools.
+pub(super) async fn pools() -> anyhow::Result<Vec<String>> {
+    zfs::imported_pools().await.map_err(|error| {
+        usage(
+            format!("this node needs ZFS, but its pools cannot be listed: {}", chain(&error)),
+            format!("install ZFS, so that `zpool list` works. {ENABLE_ZFS}"),
+        )
+    })
+}
+
+/// Returns the dataset of the node: the chosen one, or one in the only pool.
+pub(super) fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<String> {
+    let Some(first) = pools.first() else {
+        return Err(usage(
+            "this node needs ZFS, but this machine has no pool".to_owned(),
+            format!(
+                "create one on an empty disk, then repeat this command: `zpool create tank {DISKS}/DISK`"
+            ),
+        ));
+    };
+    let hint = format!("choose one of the pools {}: `--dataset {first}/scrap`", pools.join(", "));
+    let Some(chosen) = chosen else {
+        let what = "the cluster uses ZFS, and this machine has several pools".to_owned();
+        return if pools.len() == 1 {
+            Ok(format!("{first}/scrap"))
+        } else {
+            Err(usage(what, hint))
+        };
+    };
+    if let Some(why) = zfs::bad_root(chosen) {
+        return Err(usage(format!("`{chosen}` is not a valid dataset: {why}"), hint));
+    }
+    let pool = chosen.split('/').next().unwrap_or(chosen);
+    match pools.iter().any(|imported| imported == pool) {
+        true => Ok(chosen.to_owned()),
+        false => Err(usage(format!("this machine has no pool `{pool}`"), hint)),
+    }
+}
+
+/// Returns the dataset in a new pool whose name differs from those of these pools.
+pub(super) fn dataset_in_new_pool(pools: &[String]) -> String {
+    let mut names = ["tank".to_owned()].into_iter().chain((2..).map(|n: u32| format!("tank{n}")));
+    format!("{}/scrap", names.find(|name| !pools.contains(name)).unwrap_or_default())
+}
+
+/// Creates the pool of a dataset on empty disks, and returns the dataset.
+pub(super) async fn create_pool(chosen: Option<&str>, paths: &[PathBuf]) -> anyhow::Result<String> {
+    let dataset = chosen.unwrap_or("tank/scrap");
+    let pool = dataset.split('/').next().unwrap_or(dataset);
+    if let Some(why) = zfs::bad_root(dataset) {
+        let what = format!("`{dataset}` is not a valid dataset: {why}");
+        return Err(usage(what, "write for example `--dataset tank/scrap`"));
+    }
+    let pools = pools().await?;
+    if pools.iter().any(|imported| imported == pool) {
+        let other = dataset_in_new_pool(&pools);
+        return Err(usage(
+            format!("this machine has a pool `{pool}` already"),
+            format!(
+                "to use it, replace `--erase` with `--dataset {dataset}`. For another pool, add `--dataset {other}`"
+            ),
+        ));
+    }
+    let mut empty = Vec::new();
+    for path in paths {
+        empty.push(empty_disk(path).await?);
+    }
+    disks::create_pool(pool, &empty).await.map_err(|error| {
+        refusal(
+            format!("cannot create pool `{pool}`: {error}"),
+            "choose another disk, or create the pool yourself and use `--dataset`",
+        )
+    })?;
+    let names: Vec<String> = empty.iter().map(Disk::description).collect();
+    print_line(format!("pool `{pool}` created on {}", names.join(" and ")));
+    Ok(dataset.to_owned())
+}
+
+async fn empty_disk(path: &std::path::Path) -> anyhow::Result<Disk> {
+    let disk = disks::find(path).await.map_err(|error| {
+        usage(format!("cannot use `{}`: {error}", path.display()), "`lsblk -p` lists the disks")
+    })?;
+    let Some(obstacle) = disk.obstacle() else { return Ok(disk) };
+    Err(usage(
+        format!("disk {} {obstacle}, so it was not changed", disk.description()),
+        format!(
+            "choose an empty disk. If you need nothing of what `lsblk -f {0}` shows, `wipefs --all {0}` empties this one",
+            disk.path.display()
+        ),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dataset_is_in_an_imported_pool() {
+        for (chosen, pools, expected) in [
+            (None, &["tank"][..], Ok("tank/scrap")),
+            (Some("fast/a"), &["tank", "fast"], Ok("fast/a")),
+            (None, &["bpool", "rpool"], Err("several pools")),
+            (None, &[], Err("has no pool")),
+            (Some("tan/scrap"), &["tank"], Err("no pool `tan`")),
+            (Some("tank/a b"), &["tank"], Err("not a valid dataset")),
+        ] {
+            let pools: Vec<String> = pools.iter().map(|pool| (*pool).to_owned()).collect();
+            match (dataset(chosen, &pools), expected) {
+                (Ok(dataset), Ok(expected)) => assert_eq!(dataset, expected),
+                (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (result, _) => panic!("{chosen:?} in {pools:?}: {result:?}"),
+            }
+        }
+    }
+}
