@@ -108,7 +108,7 @@ is_available() { apt-cache madison "$1" | grep -q 'Packages$'; }
 is_installed() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' installed$'; }
 
 apt_install() {
-  DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600 \
+  SCRAP_INSTALL_SCRIPT=1 DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600 \
     -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@"
 }
 
@@ -219,8 +219,8 @@ install_node() {
   if [ -e /etc/scrap/scrapd.toml ] || [ -e /usr/local/etc/scrap/scrapd.toml ]; then
     printf '\nSCRAP is up to date. To check the cluster: %sscrapctl status\n' "$sudo"
   else
-    printf '\nSCRAP is installed. To join a cluster, run "scrapctl node add NAME" on one of its nodes.\n'
-    echo "To start a new cluster, run next: ${sudo}scrapd init"
+    printf '\nSCRAP is installed.\n'
+    echo "Unless this machine joins a cluster, run next: ${sudo}scrapd init"
   fi
 }
 

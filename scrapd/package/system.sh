@@ -189,8 +189,11 @@ finish_installation() {
 print_first_steps() {
   pools=$(timeout 20 zpool list -H -o name 2>/dev/null | tr '\n' ' ')
   pools=${pools% }
+  # install.sh prints the next step itself.
+  if [ -n "${SCRAP_INSTALL_SCRIPT:-}" ]; then print_earlier_data || true; return 0; fi
   if print_earlier_data; then echo 'Then run as root:'; else
-    printf '\nTo start a cluster with this machine as its first node, run as root:\n'
+    printf '\nTo start a cluster with this machine as its first node, type "scrapd init" as root. It asks for the storage\n'
+    printf 'and for addresses, and starts the node. Without questions:\n'
   fi
   if [ -e "$CONFIG" ]; then
     printf '\n  scrapd init\n  service scrapd start\n\nThe node uses the settings in %s.\n' "$CONFIG"
@@ -294,9 +297,10 @@ purge_data_dir() {
   [ -d "$data" ] || return 0
   delete "$data"/node.json* "$data"/node.key* "$data"/node.pem* "$data"/ca.key* "$data"/ca.pem* "$data"/raft.db* \
     "$data"/state.db* "$data"/snapshot-*.db "$data"/snapshot-*.tmp "$data"/last-run.json* "$data/left.behind" \
-    "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data"/outages.json* "$data/lock"
+    "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data"/outages.json* \
+    "$data"/usage.json* "$data/lock"
   # An uploaded image can be the last copy, so only empty folders are removed.
-  find "$data/images" -depth -type d -empty -delete 2>/dev/null || true
+  find "$data/images" -depth -type d -empty -delete -print 2>/dev/null | sed 's/^/Deleted /'
   for path in "$data"/* "$data"/.[!.]*; do
     case $path in
       "$data/lost+found" | "$run") ;;

@@ -130,7 +130,7 @@ downloads_install_and_upgrade() {
   local version='dpkg-query -W -f "\${Version}" scrap'
   step 'the script installs the package, also if another source is broken'
   on ada "echo 'deb $SERVER/missing stable main' >/etc/apt/sources.list; umask 077; $(installer current/ --minimal)"
-  equal "${output##*$'\n'}" 'To start a new cluster, run next: scrapd init'
+  equal "${output##*$'\n'}" 'Unless this machine joins a cluster, run next: scrapd init'
   on ada ": >/etc/apt/sources.list; $version"
   equal "$output" "$VERSION"
   on ada "su nobody -s /bin/sh -c 'grep URIs: /etc/apt/sources.list.d/scrap.sources'"
@@ -188,7 +188,7 @@ downloads_install_archive() {
 
   step 'without apt, the script installs the archive, and replaces the daemon at its second run'
   on ada "$(installer current)"
-  equal "${output##*$'\n'}" 'To start a new cluster, run next: scrapd init'
+  equal "${output##*$'\n'}" 'Unless this machine joins a cluster, run next: scrapd init'
   on ada "scrapd init && service scrapd start && $(installer current)"
   printed 'scrapd was restarted'
 }

@@ -307,8 +307,7 @@ systemd_runs_container() {
   step 'these commands start a node that runs a container from an installed recipe'
   output=$first_steps
   run_printed_commands ada
-  # The command for the network is that of the README.
-  on ada "$(grep -A 1 'kind: Network' README.md | sed 's/192\.168\.1\./10.99.0./g')"
+  on ada 'scrapctl network create grains 10.99.0.200-10.99.0.239'
   on ada 'mkdir -p files/etc/service/notes && printf "#!/bin/sh\nexec sleep 7777\n" >files/etc/service/notes/run &&
     chmod +x files/etc/service/notes/run &&
     scrapctl template import busybox "$(/usr/share/scrap/recipes/busybox --overlay files)" &&
