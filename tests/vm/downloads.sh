@@ -1,0 +1,70 @@
+# shellcheck shell=bash
+# Replaces the internet for `first-steps`: one HTTPS server in the network of the machines has a release and an image.
+# The test defines `run`, `in_background`, ROOT and STAGE.
+
+SERVER=10.77.0.254
+# The host that nodes ask for the images of the default registry.
+REGISTRY=$(sed -n 's|.*DEFAULT_REGISTRY => "https://\([^"]*\)".*|\1|p' "$ROOT/scrapd/host/image/src/registry.rs")
+
+# make_release PROGRAMS: signs it with a new key.
+make_release() {
+  # `pack` runs the programs on the host, which does not have the OpenZFS library.
+  LD_LIBRARY_PATH=$CACHE/libzfs DPKG_DEB_COMPRESSOR_TYPE=none \
+    "$ROOT/scrapd/package/pack" amd64 "$1" "$STAGE/packages" >/dev/null
+  (
+    # The path of the socket of gpg-agent must be short.
+    GNUPGHOME=$(mktemp -d) && export GNUPGHOME
+    trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
+    gpg --quiet --batch --passphrase '' --quick-generate-key test@example.org ed25519 sign never
+    "$ROOT/scrapd/package/release" test@example.org "$STAGE/packages" "$STAGE/www/scrap" >/dev/null
+  )
+  rm -r "$STAGE/packages"
+}
+
+digest() { echo "sha256:$(sha256sum <"$1" | cut -d ' ' -f 1)"; }
+
+# add_blob FILE DIRECTORY TYPE: copies a file to the blobs of a repository, and prints its descriptor.
+add_blob() {
+  install -D -m 644 "$1" "$2/blobs/$(digest "$1")"
+  printf '{"mediaType": "application/vnd.oci.image.%s", "digest": "%s", "size": %s}' \
+    "$3" "$(digest "$1")" "$(stat -c %s "$1")"
+}
+
+# make_image REPOSITORY TAG PORT DIRECTORY: writes an image of BusyBox that serves a directory. Like the image of nginx,
+# it contains a page, starts as root, changes the owner of a directory, and continues as another user.
+make_image() {
+  local work=$STAGE/image repository=$STAGE/www/v2/$1 tool
+  install -D /bin/busybox "$work/root/bin/busybox"
+  for tool in sh cat chown httpd sync; do ln -s busybox "$work/root/bin/$tool"; done
+  mkdir -p "$work/root"/{var/cache,"$4"} "$repository/manifests"
+  echo 'page of the image' >"$work/root/$4/index.html"
+  tar -cf "$work/layer" -C "$work/root" .
+  cat >"$work/config" <<JSON
+{"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": ["$(digest "$work/layer")"]},
+ "config": {"Env": ["PATH=/bin"], "Cmd": ["sh", "-c", "chown 101 /var/cache && exec httpd -f -u 101 -p $3 -h $4"]}}
+JSON
+  gzip "$work/layer"
+  cat >"$repository/manifests/$2" <<JSON
+{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json",
+ "config": $(add_blob "$work/config" "$repository" config.v1+json),
+ "layers": [$(add_blob "$work/layer.gz" "$repository" layer.v1.tar+gzip)]}
+JSON
+  cp "$repository/manifests/$2" "$repository/manifests/$(digest "$repository/manifests/$2")"
+  rm -r "$work"
+}
+
+start_server() {
+  local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 2)
+  "${new[@]}" -subj /CN=first-steps -keyout "$STAGE/ca.key" -out "$STAGE/ca.crt" 2>/dev/null
+  "${new[@]}" -subj /CN=server -keyout "$STAGE/server.key" -out "$STAGE/server.crt" \
+    -CA "$STAGE/ca.crt" -CAkey "$STAGE/ca.key" -addext basicConstraints=CA:FALSE \
+    -addext "subjectAltName=IP:$SERVER,DNS:$REGISTRY" 2>/dev/null
+  in_background env -C "$STAGE" python3 "$VM_HOME/server.py" "$SERVER" 2>"$STAGE/server.log"
+}
+
+# use_server NODE: the machine trusts the server, and takes it for the registry. It has no DNS and no other source.
+use_server() {
+  run exec -i "$1" "cat >>/etc/ssl/certs/ca-certificates.crt &&
+    echo '$SERVER $REGISTRY' >>/etc/hosts && : >/etc/resolv.conf &&
+    rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*" <"$STAGE/ca.crt"
+}
