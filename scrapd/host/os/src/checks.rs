@@ -86,7 +86,7 @@ async fn pool(dataset: Option<&str>) -> CheckView {
 
 fn pool_state(pool: &str, line: &str) -> CheckView {
     let (health, used) = line.trim().split_once('\t').unwrap_or((line.trim(), "?"));
-    let message = format!("pool {pool} is {health}, and {used} of it are used");
+    let message = format!("pool {pool} is {health}, and {used} full");
     let repair = format!("`zpool status {pool}` names the disk: docs/reference/replace-a-disk.md");
     match (health, used.trim_end_matches('%').parse::<u8>()) {
         ("ONLINE", Ok(90..)) => Warning.check(
