@@ -6,8 +6,10 @@ mod availability;
 mod backup;
 mod cluster;
 mod context;
+mod familiar;
 mod forecast;
 mod grain;
+mod help;
 mod notify;
 mod object;
 mod operation;
@@ -20,7 +22,7 @@ mod volume;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use scrap_schema::kind;
 use scrap_schema::unit::Span;
 
@@ -32,6 +34,7 @@ pub(crate) use cluster::*;
 pub(crate) use context::*;
 pub(crate) use forecast::*;
 pub(crate) use grain::*;
+pub(crate) use help::command;
 pub(crate) use notify::*;
 pub(crate) use object::*;
 pub(crate) use operation::*;
@@ -62,8 +65,16 @@ pub(crate) struct ScrapctlArgs {
     pub(crate) command: ScrapctlCommand,
 }
 
+/// Parses a command line.
+pub(crate) fn parse(
+    words: impl IntoIterator<Item = impl Into<OsString>>,
+) -> Result<ScrapctlArgs, clap::Error> {
+    let words = familiar::translate(words.into_iter().map(Into::into).collect())?;
+    ScrapctlArgs::from_arg_matches(&command().try_get_matches_from(help_as_option(words))?)
+}
+
 /// Converts `scrapctl help node drain` and `scrapctl node help drain` to `scrapctl node drain --help`.
-pub(crate) fn help_as_option(mut words: Vec<OsString>) -> Vec<OsString> {
+fn help_as_option(mut words: Vec<OsString>) -> Vec<OsString> {
     let root = ScrapctlArgs::command();
     let mut command = &root;
     for (at, word) in words.iter().enumerate().skip(1) {
@@ -199,7 +210,7 @@ pub(crate) enum ScrapctlCommand {
     #[command(visible_aliases = ["list", "ps"])]
     Ls(LsArgs),
     /// Show the details of a grain: state, copies, snapshots, what it waits for
-    #[command(visible_alias = "show")]
+    #[command(visible_aliases = ["show", "inspect"])]
     Info(GrainArgs),
     /// Create a grain and start it
     Launch(Box<LaunchArgs>),
@@ -297,7 +308,7 @@ pub(crate) enum ScrapctlCommand {
     Volume(VolumeCommand),
     /// Manage networks, the address ranges of grains
     #[command(subcommand)]
-    Network(ObjectCommand<kind::Networks>),
+    Network(NetworkCommand),
     /// Create the proxy, which gives grains host names and HTTPS
     #[command(subcommand)]
     Proxy(ProxyCommand),
@@ -320,6 +331,9 @@ pub(crate) enum ScrapctlCommand {
     Orphan(OrphanCommand),
     /// Open the dashboard in the browser, or print a link for a phone
     Ui(UiArgs),
+    /// Check the machine of each node, and name the remedy for each finding
+    #[command(after_help = "Exit status: 1 if a check has failed.")]
+    Doctor(DoctorArgs),
     /// Show the resource usage of nodes and grains, highest first
     Top(ListArgs),
     /// Show the downtime of grains in a month, and the rest of their budgets
@@ -341,6 +355,13 @@ pub(crate) enum ScrapctlCommand {
     Context(ContextCommand),
     /// Send a request to the API and print the response
     Api(ApiArgs),
+    #[command(flatten)]
+    Describe(DescribeCommand),
+}
+
+/// The commands that describe the command line itself.
+#[derive(Debug, Subcommand)]
+pub(crate) enum DescribeCommand {
     /// Print the completion script for a shell
     Completion(CompletionArgs),
     /// Write manual pages to a directory
@@ -369,7 +390,9 @@ pub(crate) fn shows_state(command: &ScrapctlCommand) -> bool {
             | ScrapctlCommand::Volume(VolumeCommand::Ls(_) | VolumeCommand::Info(_))
             | ScrapctlCommand::Policy(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
             | ScrapctlCommand::Template(TemplateCommand::Ls(_) | TemplateCommand::Info(_))
-            | ScrapctlCommand::Network(ObjectCommand::Ls(_) | ObjectCommand::Info(_))
+            | ScrapctlCommand::Network(NetworkCommand::Object(
+                ObjectCommand::Ls(_) | ObjectCommand::Info(_)
+            ))
             | ScrapctlCommand::Notify(NotifyCommand::Object(
                 ObjectCommand::Ls(_) | ObjectCommand::Info(_)
             ))

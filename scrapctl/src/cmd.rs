@@ -10,6 +10,7 @@ mod changed_grain;
 pub(crate) mod cluster;
 mod compose;
 mod context;
+mod doctor;
 pub(crate) mod event;
 pub(crate) mod exec;
 pub(crate) mod files;
@@ -26,6 +27,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod names;
+mod network;
 pub(crate) mod node;
 mod notify;
 pub(crate) mod object;
@@ -33,6 +35,7 @@ pub(crate) mod operation;
 pub(crate) mod orphan;
 mod power;
 mod proxy;
+mod recipe;
 pub(crate) mod removal;
 pub(crate) mod rename;
 pub(crate) mod secret;
@@ -219,7 +222,8 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Compose(ComposeCommand::Check(args)) => compose::check(ctx, &args.files),
         ScrapctlCommand::Image(command) => image::run(ctx, command).await,
         ScrapctlCommand::Volume(command) => volume::run(ctx, command).await,
-        ScrapctlCommand::Network(command) => kinds::run(ctx, command).await,
+        ScrapctlCommand::Network(command) => network::run(ctx, command).await,
+        ScrapctlCommand::Doctor(args) => doctor::doctor(ctx, &args).await,
         ScrapctlCommand::Proxy(command) => proxy::run(ctx, command).await,
         ScrapctlCommand::Routes(list) => proxy::routes(ctx, &list).await,
         ScrapctlCommand::Secret(command) => secret::run(ctx, command).await,
@@ -238,7 +242,6 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Logout => login::logout(ctx).await,
         ScrapctlCommand::Context(command) => context::run(ctx, command).await,
         ScrapctlCommand::Api(args) => api::api(ctx, args).await,
-        ScrapctlCommand::Completion(args) => shell::completion(&ctx.print, args.shell),
-        ScrapctlCommand::Man(args) => shell::man(&args.dir),
+        ScrapctlCommand::Describe(command) => shell::run(&ctx.print, command),
     }
 }

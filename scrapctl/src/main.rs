@@ -29,7 +29,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use scrap_schema::problem::Exit;
 use scrap_schema::time::Timestamp;
 use tokio::time::Instant;
@@ -48,7 +47,7 @@ const NODES_OLD_AFTER_S: i64 = 600;
 const NODES_WITHIN: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
-    clap_complete::CompleteEnv::with_factory(ScrapctlArgs::command).complete();
+    clap_complete::CompleteEnv::with_factory(cli::command).complete();
     let cli = match parse() {
         Ok(cli) => cli,
         Err(error) => return ExitCode::from(print_clap_error(&error)),
@@ -62,7 +61,7 @@ fn main() -> ExitCode {
 
 /// Parses the command line.
 fn parse() -> Result<ScrapctlArgs, clap::Error> {
-    ScrapctlArgs::try_parse_from(cli::help_as_option(std::env::args_os().collect()))
+    cli::parse(std::env::args_os())
 }
 
 /// Prints help to stdout, and errors of clap in the format of our own errors.
@@ -175,8 +174,7 @@ mod tests {
     #[test]
     fn usage_error_escapes_control_characters() {
         // clap itself removes complete escape sequences.
-        let error =
-            ScrapctlArgs::try_parse_from(["scrapctl", "in\u{1b}[31mfo\u{202e}ls"]).unwrap_err();
+        let error = cli::parse(["scrapctl", "in\u{1b}[31mfo\u{202e}ls"]).unwrap_err();
         let message = usage_error(&error);
         assert!(message.contains("info\\u{202e}ls") && message.lines().count() > 1, "{message}");
     }

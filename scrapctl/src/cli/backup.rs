@@ -16,7 +16,9 @@ use crate::complete;
 /// The `target` commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TargetCommand {
-    /// List backup targets; `scrapctl apply` creates them
+    /// Create a restic target, and back up grains to it now and every night
+    Create(TargetCreateArgs),
+    /// List backup targets
     #[command(alias = "list")]
     Ls(ListArgs),
     #[command(visible_alias = "show", about = Targets::INFO_HELP)]
@@ -203,4 +205,32 @@ pub(crate) struct BackupKeyArgs {
     /// Read the key of an earlier cluster from stdin, and use it from now on; prints the key that it replaces
     #[arg(long, conflicts_with = "password")]
     pub(crate) set: bool,
+}
+
+/// Arguments of `target create`.
+#[derive(Debug, Args)]
+#[command(after_help = "Removable disks and ZFS machines need a manifest: docs/backup.md#targets")]
+pub(crate) struct TargetCreateArgs {
+    /// Name of the target
+    pub(crate) name: Name,
+    /// `/DIRECTORY`, `sftp:USER@HOST:/PATH`, `s3:https://HOST/BUCKET` or `rest:https://HOST/PATH`
+    pub(crate) repository: String,
+    /// The node that has the directory, or that alone reaches the server; the default for a directory is the only node
+    #[arg(long, add = complete::name(names::NODE))]
+    pub(crate) node: Option<Name>,
+    /// Back up only the grains with this policy; may be repeated. The default is every policy that exists now
+    #[arg(long, add = complete::name(names::POLICY))]
+    pub(crate) policy: Vec<Name>,
+    /// For sftp: secret with the private key
+    #[arg(long, value_name = "SECRET", add = complete::name(names::SECRET))]
+    pub(crate) ssh_key: Option<Name>,
+    /// For sftp: the public key of the server, as `ssh-keyscan` prints it
+    #[arg(long, value_name = "KEY")]
+    pub(crate) host_key: Option<String>,
+    /// For S3 and rest: the id of the access key, or the user
+    #[arg(long, requires = "secret")]
+    pub(crate) user: Option<String>,
+    /// For S3 and rest: secret with the access key or the password
+    #[arg(long, requires = "user", add = complete::name(names::SECRET))]
+    pub(crate) secret: Option<Name>,
 }

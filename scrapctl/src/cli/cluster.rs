@@ -225,3 +225,11 @@ fn node_role(text: &str) -> Result<NodeRole, String> {
     serde_json::from_value(serde_json::Value::from(text))
         .map_err(|_| "the roles are data, storage and witness".to_owned())
 }
+
+/// Arguments of `doctor`.
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// Also write what a bug report needs into a new file, without secrets; `-` is stdout
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "scrap-report.json")]
+    pub(crate) bundle: Option<std::path::PathBuf>,
+}

@@ -81,11 +81,6 @@ pub(crate) struct MaintenanceArgs {
 
 /// Arguments of `launch`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples: scrapctl launch debian-13 mail --network grains --expose 25/tcp\n          \
-                  scrapctl launch --image docker.io/vaultwarden/server:1.32.0 vault --publish 80\n          \
-                  scrapctl launch process web --health-port 8080 --env PORT=8080 -- python3 -m http.server 8080"
-)]
 pub(crate) struct LaunchArgs {
     /// Template to start from (`template ls`), or `process` for a program without isolation; left out with `--image`
     #[arg(value_parser = template, add = ArgValueCandidates::new(complete::kinds))]
@@ -97,7 +92,7 @@ pub(crate) struct LaunchArgs {
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Port of the image that accepts connections, such as `80`, `8080:80`, `53/udp`; may be repeated
-    #[arg(long, value_name = "[PORT:]TARGET", value_parser = parse_published, requires = "image")]
+    #[arg(short, long, value_name = "[PORT:]TARGET", value_parser = parse_published, requires = "image")]
     pub(crate) publish: Vec<app::PublishedPort>,
     /// Shared volume: `photos:/photos`, `photos:/photos:ro,user=33,group=33`; or only a path of an image whose data the grain keeps; may be repeated
     #[arg(long, value_name = "[NAME:]PATH[:OPTIONS]", value_parser = parse_volume)]
@@ -148,8 +143,11 @@ pub(crate) struct LaunchArgs {
     #[arg(long, value_name = "PATH", requires = "health_port")]
     pub(crate) health_path: Option<String>,
     /// Environment variable of the program; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+    #[arg(short, long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) env: Vec<(String, String)>,
+    /// Secret (`secret set`) that the grain gets as a file; may be repeated
+    #[arg(long, value_name = "SECRET", add = complete::name(names::SECRET))]
+    pub(crate) secret: Vec<Name>,
     /// Label; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) label: Vec<(String, String)>,

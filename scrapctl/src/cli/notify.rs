@@ -24,10 +24,6 @@ pub(crate) enum NotifyCommand {
 
 /// Arguments of `notify add`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
-                        scrapctl notify add phone ntfy https://ntfy.sh/TOPIC\n  \
-                        scrapctl notify add ana mail smtps://USER:PASSWORD@mail.example.org --to ana@example.org\n  \
-                        scrapctl notify add alive ping https://hc-ping.com/ID")]
 pub(crate) struct NotifyAddArgs {
     /// Name of the notifier
     pub(crate) name: Name,

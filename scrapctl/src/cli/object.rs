@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use clap_complete::ArgValueCandidates;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{KINDS, KindInfo, Noun};
+use scrap_schema::spec::Range;
 
 use super::{ListArgs, WaitArgs};
 use crate::cli::grain::parse_pair;
@@ -48,6 +49,28 @@ pub(crate) struct ObjectArgs<K: Managed> {
     pub(crate) name: Name,
     #[arg(skip)]
     kind: PhantomData<K>,
+}
+
+/// Commands for networks.
+#[derive(Debug, Subcommand)]
+pub(crate) enum NetworkCommand {
+    /// Create a network from addresses of your local network that your router does not assign
+    Create(NetworkCreateArgs),
+    #[command(flatten)]
+    Object(ObjectCommand<scrap_schema::kind::Networks>),
+}
+
+/// Arguments of `network create`.
+#[derive(Debug, Args)]
+pub(crate) struct NetworkCreateArgs {
+    /// Name of the network
+    pub(crate) name: Name,
+    /// Addresses as `FIRST-LAST` or as a block; one of IPv4, one of IPv6, or both
+    #[arg(required = true, num_args = 1..=2, value_name = "RANGE")]
+    pub(crate) ranges: Vec<Range>,
+    /// Address or range in it that another machine uses; may be repeated
+    #[arg(long, value_name = "RANGE")]
+    pub(crate) exclude: Vec<Range>,
 }
 
 /// The files to read manifests from.

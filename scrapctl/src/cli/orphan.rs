@@ -38,8 +38,7 @@ pub(crate) enum OrphanCommand {
     after_help = "Copies the files that were written in the orphan after the last common state, if the grain has \
                   nothing in their place. Files that the grain has deleted or renamed since then stay away, and a mail \
                   that its Maildir has with other flags counts as present. A container must run.\n\n\
-                  Single files can damage a database. Name a path, and try --dry-run first.\n\n\
-                  Example: scrapctl orphan copy ID /var/vmail --exclude 'dovecot*' --dry-run"
+                  Single files can damage a database. Name a path, and try --dry-run first."
 )]
 pub(crate) struct OrphanCopyArgs {
     #[command(flatten)]

@@ -23,9 +23,9 @@ pub(crate) enum ProxyCommand {
 
 /// Arguments of `proxy create`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples: scrapctl proxy create --domain home.example.org\n          \
-                  scrapctl proxy create --domain home.example.org --dns-provider cloudflare --dns-secret CF_DNS_API_TOKEN=cloudflare\n\n\
-                  Unless you name another server, the proxy accepts the terms of Let's Encrypt for you.")]
+#[command(
+    after_help = "Unless you name another server, the proxy accepts the terms of Let's Encrypt for you."
+)]
 pub(crate) struct ProxyCreateArgs {
     /// Domain of your names, best a subdomain only for them; may be repeated
     #[arg(long, required = true, value_name = "DOMAIN")]

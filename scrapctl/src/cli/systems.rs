@@ -46,7 +46,7 @@ pub(crate) struct TemplateArgs {
 pub(crate) struct TemplateImportArgs {
     /// Name of the template
     pub(crate) name: Name,
-    /// Tar archive (plain, zstd, xz or gzip) or directory of a system, an OCI image, or a Bastille or iocage jail
+    /// Tar archive (plain, zstd, xz or gzip) or directory of a system, an OCI image, or a Bastille or iocage jail; `-` is stdin
     #[arg(value_name = "FILE|DIR")]
     pub(crate) from: PathBuf,
     /// Description in one line
@@ -75,7 +75,6 @@ pub(crate) struct ShellArgs {
 
 /// Arguments of `forward`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example: scrapctl forward web 8080:80, then open http://localhost:8080")]
 pub(crate) struct ForwardArgs {
     #[command(flatten)]
     pub(crate) grain: GrainArgs,

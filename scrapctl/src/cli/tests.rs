@@ -2,21 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::Parser as _;
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use expect_test::expect_file;
 
-use super::ScrapctlArgs;
+use super::{ScrapctlArgs, familiar, help};
 
 #[test]
 fn cli_definitions_are_valid() {
-    ScrapctlArgs::command().debug_assert();
+    super::command().debug_assert();
 }
 
 #[test]
 fn help_of_every_command_matches_expected_text() {
     let mut text = String::new();
-    let mut root = ScrapctlArgs::command().term_width(100);
+    let mut root = super::command().term_width(100);
     root.build();
     write_help(&mut root, "scrapctl", &mut text);
     expect_file!["help.txt"].assert_eq(&text);
@@ -38,6 +38,61 @@ fn write_help(command: &mut clap::Command, path: &str, text: &mut String) {
     for sub in command.get_subcommands_mut() {
         let path = format!("{path} {}", sub.get_name());
         write_help(sub, &path, text);
+    }
+}
+
+#[test]
+fn every_command_is_in_one_group() {
+    let mut grouped: Vec<_> = help::GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+    let root = super::command();
+    let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut all: Vec<_> = visible.map(clap::Command::get_name).collect();
+    grouped.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(grouped, all);
+}
+
+#[test]
+fn every_command_has_valid_examples() {
+    let mut wrong = Vec::new();
+    for line in help::EXAMPLES.lines() {
+        let words = line.replace("$(ssh-keyscan nas)", "KEY");
+        wrong.extend(super::parse(words.split(' ')).err().map(|error| format!("{line}: {error}")));
+    }
+    let mut commands: Vec<_> = super::command().get_subcommands().cloned().collect();
+    while let Some(command) = commands.pop() {
+        let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        if !text.contains("Examples:") && !command.is_hide_set() {
+            wrong.push(format!("`{}` has no example", command.get_name()));
+        }
+        commands.extend(command.get_subcommands().cloned());
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn commands_of_docker_and_incus_work_or_name_ours() {
+    let parse = |line: &str| super::parse(["scrapctl"].into_iter().chain(line.split(' ')));
+    for (familiar, ours) in [
+        ("nodes -o json", "node ls -o json"),
+        ("cluster list", "node ls"),
+        ("inspect web", "info web"),
+        ("launch --image a web -p 80 -e A=b", "launch --image a web --publish 80 --env A=b"),
+        ("secret rm key --yes", "secret rm key"),
+    ] {
+        assert_eq!(
+            format!("{:?}", parse(familiar).unwrap()),
+            format!("{:?}", parse(ours).unwrap())
+        );
+    }
+    assert_eq!(parse("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
+    assert!(parse("run -d nginx").unwrap_err().to_string().contains("scrapctl launch --image"));
+    // A translation must not hide one of our own commands.
+    let similar = familiar::SIMILAR.iter().flat_map(|(commands, _)| commands.iter());
+    for command in similar.chain(familiar::SAME.iter().map(|(command, _)| command)) {
+        let words = ["scrapctl"].into_iter().chain(command.split(' '));
+        let kind = ScrapctlArgs::try_parse_from(words).unwrap_err().kind();
+        assert_eq!(kind, ErrorKind::InvalidSubcommand, "{command}");
     }
 }
 

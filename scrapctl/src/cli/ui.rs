@@ -8,7 +8,6 @@ use scrap_schema::unit::Span;
 
 /// Arguments of `ui`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  scrapctl ui\n  scrapctl ui --link --owner ana")]
 pub(crate) struct UiArgs {
     /// Only print the link, and start no browser
     #[arg(long)]

@@ -12,11 +12,10 @@ use crate::complete;
 
 /// The commands for volumes.
 #[derive(Debug, Subcommand)]
-#[command(after_help = "Examples: scrapctl volume create photos\n          \
-    scrapctl volume adopt tank/films --node ada\n          \
-    scrapctl launch debian-13 gallery --volume photos:/srv/photos:ro\n\n\
-    `snapshot`, `snapshots`, `files`, `restore`, `push`, `pull`, `migrate`, `failover`, `backup` and `undelete`\n\
-    take the name of a volume as they take that of a grain.")]
+#[command(
+    after_help = "`snapshot`, `snapshots`, `files`, `restore`, `push`, `pull`, `migrate`, `failover`, `backup` and `undelete`\n\
+    take the name of a volume as they take that of a grain."
+)]
 pub(crate) enum VolumeCommand {
     /// List volumes
     #[command(alias = "list")]

@@ -42,11 +42,17 @@ impl BodySource {
 /// Returns a source of these bytes, followed by the unchanged content of a file.
 pub(crate) fn file(first: Vec<u8>, path: PathBuf, sent: Arc<AtomicU64>) -> BodySource {
     BodySource::new(move || {
-        sent.store(0, Ordering::Relaxed);
+        let is_used_up = !path.is_file() && sent.load(Ordering::Relaxed) > 0;
+        if !is_used_up {
+            sent.store(0, Ordering::Relaxed);
+        }
         let state = (None::<tokio::fs::File>, path.clone(), sent.clone());
-        let pieces = try_unfold(state, |(file, path, sent)| async move {
+        let pieces = try_unfold(state, move |(file, path, sent)| async move {
             let mut file = match file {
                 Some(file) => file,
+                None if is_used_up => {
+                    return Err(std::io::Error::other("a pipe cannot be sent again"));
+                }
                 None => tokio::fs::File::open(&path).await?,
             };
             let mut piece = vec![0; PIECE];

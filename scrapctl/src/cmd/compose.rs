@@ -29,11 +29,25 @@ pub(super) struct Applied<'a> {
     pub(super) notices: &'a [String],
 }
 
+/// Returns all of stdin. A project is read more than once.
+pub(super) fn stdin() -> io::Result<&'static [u8]> {
+    static READ: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
+    if let Some(content) = READ.get() {
+        return Ok(content);
+    }
+    let mut content = Vec::new();
+    io::stdin().read_to_end(&mut content)?;
+    Ok(READ.get_or_init(|| content))
+}
+
 /// The folder of a project on this machine.
 struct Folder(PathBuf);
 
 impl Files for Folder {
     fn read(&self, path: &str) -> io::Result<Entry> {
+        if path == "-" {
+            return Ok(Entry::File { mode: 0o644, content: stdin()?.to_vec() });
+        }
         let path = self.0.join(path);
         let about = std::fs::metadata(&path)?;
         if about.is_dir() {
@@ -62,6 +76,11 @@ fn read(files: &[PathBuf], present: Option<&App>) -> Result<Project, CommandFail
     let folder = absolute(first)?.parent().unwrap_or(Path::new("/")).to_owned();
     let mut names = Vec::new();
     for file in files {
+        // As with Docker, a project from stdin has the working directory as its folder.
+        if file.as_os_str() == "-" {
+            names.push("-".to_owned());
+            continue;
+        }
         std::fs::metadata(file).map_err(|error| CommandFailure::unreadable(file, error))?;
         let path = absolute(file)?;
         names.push(path.strip_prefix(&folder).unwrap_or(&path).to_string_lossy().into_owned());

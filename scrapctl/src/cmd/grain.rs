@@ -226,7 +226,7 @@ pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<(), CommandFailure
     show::one(
         ctx,
         view,
-        |theme| grains::info(view, &clock, theme),
+        |theme| crate::render::grain_details::info(view, &clock, theme),
         |theme| grains::grid(std::slice::from_ref(view), theme),
     )
 }

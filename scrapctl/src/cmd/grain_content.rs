@@ -96,7 +96,8 @@ async fn snapshot_hint(
             ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await
     {
         let snapshots = view.status.snapshots.iter();
-        let names: Vec<String> = snapshots.map(crate::render::grains::snapshot_word).collect();
+        let names: Vec<String> =
+            snapshots.map(crate::render::grain_details::snapshot_word).collect();
         problem.hint = Some(match nearest(wanted, names.iter().map(String::as_str)) {
             Some(near) => format!("did you mean `{near}`?"),
             None if names.is_empty() => {

@@ -5,10 +5,10 @@ use scrap_schema::api::{
 };
 use scrap_schema::id::Name;
 use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Policies, Targets, Volumes};
-use scrap_schema::manifest::{Manifest, Metadata};
+use scrap_schema::manifest::{Manifest, ManifestForm, Metadata};
 
 use super::{Ctx, grain, show};
-use crate::cli::{ListArgs, ObjectCommand};
+use crate::cli::{ListArgs, ObjectCommand, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::grid::Grid;
@@ -71,6 +71,30 @@ pub(super) async fn info<K: Managed>(ctx: &Ctx, name: &Name) -> Result<(), Comma
     show::one(ctx, &view, |theme| K::info(ctx, &view, theme), grid)
 }
 
+/// Creates an object that does not exist, in one change with other manifests.
+pub(super) async fn create<K: Object>(
+    ctx: &Ctx,
+    name: &Name,
+    spec: K::Spec,
+    others: Vec<Manifest>,
+) -> Result<(), CommandFailure> {
+    let all: Vec<K::View> = ctx.client.send_for_json(&ApiCall::get(&[K::NOUN.plural])).await?;
+    let present = all.iter().map(K::parts).find(|(metadata, _)| metadata.name == *name);
+    let (labels, annotations) = Default::default();
+    let metadata = Metadata { name: name.clone(), labels, annotations };
+    let new = Manifest { metadata, kind: K::wrap(spec), line: 1 };
+    // The same command can be repeated.
+    if present.is_some_and(|(_, spec)| K::wrap(spec.clone()) != new.kind) {
+        let noun = K::NOUN.word;
+        let hint = format!("choose another name, or change it: scrapctl edit {noun} {name}");
+        return Err(CommandFailure::usage_with_hint(format!("{noun} {name} exists already"), hint));
+    }
+    let new = super::app::parse_manifest("the options", &serde_json::json!(ManifestForm(&new)))?;
+    let manifests: Vec<Manifest> = [new].into_iter().chain(others).collect();
+    let applied = ctx.client.send_for_json(&ApiCall::post(&["apply"]).json(&manifests)).await?;
+    super::manifest::finish(ctx, &applied, &[], false, WaitArgs::default()).await
+}
+
 /// Removes an object. `remark` ends the note about it.
 pub(super) async fn rm<K: Kind>(
     ctx: &Ctx,
@@ -121,7 +145,8 @@ impl Managed for Policies {
 impl Managed for Networks {
     const INFO_HELP: &str = "Show a network and which grain has which address";
     const RM_HELP: &str = "Remove a network that no grain uses";
-    const NOTHING: &str = "there are no networks yet; `scrapctl explain network` describes the manifest for `scrapctl apply -f FILE`";
+    const NOTHING: &str =
+        "there are no networks yet; `scrapctl network create --help` shows how to create one";
 
     fn info(_: &Ctx, view: &NetworkView, theme: Theme) -> String {
         networks::info(view, theme)
@@ -131,7 +156,8 @@ impl Managed for Networks {
 impl Managed for Targets {
     const INFO_HELP: &str = "Show a backup target";
     const RM_HELP: &str = "Remove a backup target that no policy uses; the backups on it stay";
-    const NOTHING: &str = "there are no backup targets yet; `scrapctl explain backuptarget.spec` describes the manifest for `scrapctl apply -f FILE`";
+    const NOTHING: &str =
+        "there are no backup targets yet; `scrapctl target create --help` shows how to create one";
 
     fn info(ctx: &Ctx, view: &TargetView, theme: Theme) -> String {
         targets::info(view, &ctx.clock(), theme)

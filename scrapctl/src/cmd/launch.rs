@@ -45,11 +45,17 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
         let network = app::default_network(ctx, "choose one with `--network`").await?;
         args.network = network.and_then(|name| name.parse().ok());
     }
+    let has_address = has_hosts || args.network.is_some();
     choose_host_ports(&mut args)?;
     check_volumes(&args)?;
     let manifest = match args.image.clone() {
         Some(image) => image_manifest(ctx, &name, &image, args).await?,
-        None => launch_manifest(&name, args),
+        None => {
+            if let Some(template) = args.template.name() {
+                super::recipe::offer(ctx, template).await?;
+            }
+            launch_manifest(&name, args)
+        }
     };
     let call = ApiCall::post(&["grains"]).json(&manifest);
     let begun = ctx.client.send_for_json(&call).await;
@@ -57,8 +63,8 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
     let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
     trash::note_removed_data(ctx, &name).await;
     operation::finish_start(ctx, vec![begun], wait).await?;
-    if has_hosts {
-        super::proxy::note_routes(ctx, &name).await;
+    if has_address {
+        super::proxy::note_address(ctx, &name).await;
     }
     if let Some(grain) = limited.filter(|_| !wait.no_wait) {
         note_missing_limits(ctx, &grain, has_default).await;
@@ -225,6 +231,9 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
     }
     if !args.device.is_empty() {
         set("devices", json!(args.device));
+    }
+    if !args.secret.is_empty() {
+        set("secrets", json!(args.secret));
     }
     let is_isolated = args.template.is_isolated();
     if let Some(resources) = resources(&args) {

@@ -1,11 +1,10 @@
 //! Implements `apply` and `diff`, and reads manifests from files.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use scrap_compose::is_compose;
-use scrap_schema::api::ApplyView;
+use scrap_schema::api::{ApplyAction, ApplyView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::operation::OperationState;
@@ -26,7 +25,16 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFail
         call = call.query("dryRun", true);
     }
     let applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    finish(ctx, &applied, &notices, args.dry_run, args.wait).await
+    finish(ctx, &applied, &notices, args.dry_run, args.wait).await?;
+    let new =
+        applied.items.iter().filter(|it| it.kind == "Grain" && it.action == ApplyAction::Created);
+    // For several grains, `scrapctl ls` lists the addresses.
+    if let [only] = new.collect::<Vec<_>>()[..]
+        && !args.dry_run
+    {
+        super::proxy::note_address(ctx, &only.name).await;
+    }
+    Ok(())
 }
 
 /// Prints the result of an `apply`, and waits for its operations. `notices` are those of compose projects.
@@ -144,13 +152,6 @@ fn projects(
 ) -> Result<Vec<Vec<PathBuf>>, CommandFailure> {
     let mut projects: Vec<Vec<PathBuf>> = Vec::new();
     for file in files.into_iter().map(|(name, _)| PathBuf::from(name)) {
-        if file.as_os_str() == "-" {
-            let message = "a compose file cannot come from stdin, because it needs its folder";
-            return Err(CommandFailure::usage_with_hint(
-                message,
-                "name the file: scrapctl apply -f compose.yaml",
-            ));
-        }
         let stem = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         match (stem.trim_start_matches("docker-"), named.contains(&file), projects.last_mut()) {
             ("compose", _, _) | (_, true, None) => projects.push(vec![file]),
@@ -220,11 +221,9 @@ fn read_texts(paths: &[PathBuf], recursive: bool) -> Result<Vec<(String, String)
     let mut texts = Vec::new();
     for path in paths {
         if path.as_os_str() == "-" {
-            let mut bytes = Vec::new();
-            std::io::stdin()
-                .read_to_end(&mut bytes)
+            let bytes = compose::stdin()
                 .map_err(|error| CommandFailure::local(format!("cannot read stdin: {error}")))?;
-            texts.push(decode("-".to_owned(), &bytes)?);
+            texts.push(decode("-".to_owned(), bytes)?);
         } else if path.is_dir() {
             let before = texts.len();
             read_folder(path, recursive, &mut texts)?;

@@ -42,11 +42,17 @@ pub(crate) async fn routes(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFail
     show::list(ctx, &all, |theme| render::grid(&all, &clock, theme), list, nothing)
 }
 
-/// Prints the links of a new grain.
-pub(super) async fn note_routes(ctx: &Ctx, grain: &Name) {
+/// Prints the address and the links of a new grain.
+pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
+    if !ctx.is_for_people() {
+        return;
+    }
     let read =
         ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await;
-    for route in read.iter().flat_map(|it| &it.status.routes).filter(|_| ctx.is_for_people()) {
+    if let Some(address) = read.iter().find_map(|it| it.status.address) {
+        ctx.print.note(&format!("grain {grain} has the address {address}"));
+    }
+    for route in read.iter().flat_map(|it| &it.status.routes) {
         // The last check is from before the start.
         let route = RouteView { check: None, ..route.clone() };
         let summary = render::summary(&route, &ctx.clock());
@@ -179,7 +185,8 @@ async fn new_grain(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Value, CommandFa
         None => app::only_network(ctx, "choose one with `--network`").await?,
     };
     let Some(network) = network else {
-        let hint = "define a network with free addresses: docs/networking.md#define-a-network";
+        let hint =
+            "create a network with free addresses: scrapctl network create grains FIRST-LAST";
         return Err(CommandFailure::local_with_hint("the proxy needs an address", hint));
     };
     let service = json!({

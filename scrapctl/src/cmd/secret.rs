@@ -30,7 +30,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 }
 
 async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<(), CommandFailure> {
-    let value = match &args.from {
+    let value = match args.from.as_ref().filter(|path| path.as_os_str() != "-") {
         Some(path) => {
             std::fs::read(path).map_err(|source| CommandFailure::unreadable(path, source))?
         }

@@ -2,15 +2,22 @@
 
 use std::path::Path;
 
-use clap::CommandFactory as _;
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
 
-use crate::cli::{ScrapctlArgs, Shell};
+use crate::cli::{DescribeCommand, Shell};
 use crate::failure::CommandFailure;
 use crate::print::Print;
 
 /// The environment variable with which a shell requests completion candidates.
 const VARIABLE: &str = "COMPLETE";
+
+/// Runs one of the two commands.
+pub(super) fn run(print: &Print, command: DescribeCommand) -> Result<(), CommandFailure> {
+    match command {
+        DescribeCommand::Completion(args) => completion(print, args.shell),
+        DescribeCommand::Man(args) => man(&args.dir),
+    }
+}
 
 /// Prints the completion script for a shell.
 pub(crate) fn completion(print: &Print, shell: Shell) -> Result<(), CommandFailure> {
@@ -33,5 +40,5 @@ pub(crate) fn completion(print: &Print, shell: Shell) -> Result<(), CommandFailu
 pub(crate) fn man(dir: &Path) -> Result<(), CommandFailure> {
     let failed = |source| CommandFailure::unwritable(dir, source);
     std::fs::create_dir_all(dir).map_err(failed)?;
-    clap_mangen::generate_to(ScrapctlArgs::command(), dir).map_err(failed)
+    clap_mangen::generate_to(crate::cli::command(), dir).map_err(failed)
 }

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{BackupSeriesView, TargetView};
+use scrap_schema::api::{BackupSeriesView, NodeView, PolicyView, TargetView};
 use scrap_schema::backup::{BackupError, Keep, Verification};
 use scrap_schema::id::Name;
-use scrap_schema::kind::Targets;
+use scrap_schema::kind::{Policies, Targets};
+use scrap_schema::spec::{ResticTarget, SshLogin, TargetCredentials, TargetSpec};
+use serde_json::json;
 
-use super::names::TARGET;
+use super::kinds::Object as _;
+use super::names::{POLICY, TARGET};
 use super::{Ctx, kinds, operation};
-use crate::cli::TargetCommand;
+use crate::cli::{TargetCommand, TargetCreateArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 
@@ -19,6 +22,7 @@ const POLL: Duration = Duration::from_millis(250);
 /// Runs a `target` command.
 pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), CommandFailure> {
     match command {
+        TargetCommand::Create(args) => create(ctx, args).await,
         TargetCommand::Ls(list) => kinds::ls::<Targets>(ctx, &list).await,
         TargetCommand::Info(args) => kinds::info::<Targets>(ctx, &args.target).await,
         TargetCommand::Wait(args) => wait(ctx, &args.target).await,
@@ -29,6 +33,52 @@ pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), Command
         }
         TargetCommand::Unlock(args) => unlock(ctx, &args.target).await,
         TargetCommand::Rm(args) => rm(ctx, &args.target).await,
+    }
+}
+
+/// Creates a restic target, adds it to policies, and waits for the first backups.
+async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<(), CommandFailure> {
+    let TargetCreateArgs { name, repository, mut node, policy, ssh_key, host_key, user, secret } =
+        args;
+    if node.is_none() && repository.starts_with('/') {
+        let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+        let [only] = <[NodeView; 1]>::try_from(nodes).map_err(|_| {
+            let message = "the cluster has several nodes, and a directory is on one of them";
+            CommandFailure::usage_with_hint(message, "add `--node NAME`")
+        })?;
+        node = Some(only.metadata.name);
+    }
+    let mut policies: Vec<PolicyView> = Vec::new();
+    for chosen in &policy {
+        policies.push(ctx.read_object(POLICY, chosen, &[]).await?);
+    }
+    if policy.is_empty() {
+        policies = ctx.client.send_for_json(&ApiCall::get(&["policies"])).await?;
+    }
+    for view in &mut policies {
+        match &mut view.spec.backup {
+            Some(backup) if backup.targets.contains(&name) => (),
+            Some(backup) => backup.targets.push(name.clone()),
+            None => {
+                let nightly = serde_json::from_value(json!({"targets": [name]}));
+                view.spec.backup =
+                    Some(nightly.map_err(|it| CommandFailure::local(it.to_string()))?);
+            }
+        }
+    }
+    let credentials = user.zip(secret).map(|(user, secret)| TargetCredentials { user, secret });
+    let restic =
+        ResticTarget { repository, shared: false, credentials, certificate: None, region: None };
+    let has_login = ssh_key.is_some() || host_key.is_some();
+    let ssh = has_login.then_some(SshLogin { key: ssh_key, host_key, port: None });
+    let spec = TargetSpec { restic: Some(restic), node, ssh, ..TargetSpec::default() };
+    kinds::create::<Targets>(ctx, &name, spec, policies.iter().map(Policies::manifest).collect())
+        .await?;
+    ctx.print.note("keep the key of `scrapctl backup key` outside of the cluster: no backup can be restored without it after all nodes are lost");
+    if ctx.is_for_people() {
+        wait(ctx, &name).await
+    } else {
+        until_idle(ctx, &name, false).await.map(drop)
     }
 }
 

@@ -67,7 +67,16 @@ async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
 }
 
 async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<(), CommandFailure> {
-    let from = args.from.as_path();
+    let view = upload(ctx, args).await?;
+    if ctx.is_for_people() { Ok(()) } else { show_one(ctx, &view) }
+}
+
+/// Sends a file, a folder or stdin as a new template.
+pub(super) async fn upload(
+    ctx: &Ctx,
+    args: TemplateImportArgs,
+) -> Result<TemplateView, CommandFailure> {
+    let from = if args.from.as_os_str() == "-" { Path::new("/dev/stdin") } else { &args.from };
     let unreadable = |source| CommandFailure::unreadable(from, source);
     let about = std::fs::metadata(from).map_err(unreadable)?;
     let sent = Arc::new(AtomicU64::new(0));
@@ -88,7 +97,7 @@ async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<(), CommandFailur
             drop(std::fs::File::open(from).map_err(unreadable)?);
             (
                 call.streamed(upload::file(Vec::new(), from.to_owned(), sent.clone())),
-                Some(about.len()),
+                about.is_file().then_some(about.len()),
             )
         }
     };
@@ -98,7 +107,7 @@ async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<(), CommandFailur
     };
     let view: TemplateView = reported?.json()?;
     ctx.print.note(&format!("template {} is imported", view.metadata.name));
-    if ctx.is_for_people() { Ok(()) } else { show_one(ctx, &view) }
+    Ok(view)
 }
 
 /// Shows the progress of the upload. Never returns.

@@ -3,6 +3,7 @@
 use scrap_schema::access::{Invited, Role};
 use scrap_schema::api::{TokenBody, TokenMade, TokenView};
 use scrap_schema::id::Name;
+use scrap_schema::node::NodeRole;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 
 use super::names::TOKEN;
@@ -74,6 +75,20 @@ async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<(), CommandFailure> 
     Ok(())
 }
 
+/// The file in which `install.sh` records from where it has installed SCRAP.
+const APT_SOURCE: &str = "/etc/apt/sources.list.d/scrap.sources";
+
+/// Returns the command that installs SCRAP from the address in this source of apt, followed by `&&`.
+fn install_command(sources: &str, role: NodeRole) -> Option<String> {
+    let url =
+        sources.lines().find_map(|line| line.strip_prefix("URIs:"))?.trim().strip_suffix("/apt")?;
+    // Any other character could mean something to a shell, and `@` follows a password.
+    let is_plain = url.chars().all(|it| it.is_ascii_alphanumeric() || ":/._-".contains(it));
+    let options = if role == NodeRole::Witness { " --minimal" } else { "" };
+    (is_plain && url.starts_with("http"))
+        .then(|| format!("wget -qO- {url}/install.sh | sh -s {url}{options} && "))
+}
+
 /// Creates an invitation and prints the command for the new machine.
 pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFailure> {
     let NodeAddArgs { name, role, worker, expires } = args;
@@ -97,10 +112,31 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFa
         role.word()
     ));
     // Scripts append options to the command, and start the daemon in their own way.
-    let start = if ctx.settings.environment.stdout_tty { " && service scrapd start" } else { "" };
-    ctx.print.out(&format!("echo {} | scrapd join -{start}\n", created.pass))?;
-    ctx.print.note(
-        "\nif the machine was a node before, use `scrapd join --again -`: it keeps the data of its grains",
-    );
+    let (install, options) = match ctx.settings.environment.stdout_tty {
+        true => {
+            let sources = std::fs::read_to_string(APT_SOURCE).unwrap_or_default();
+            (install_command(&sources, role).unwrap_or_default(), " --ask --start")
+        }
+        false => (String::new(), ""),
+    };
+    ctx.print.out(&format!("{install}echo {} | scrapd join -{options}\n", created.pass))?;
+    ctx.print
+        .note("\nif the machine was a node before, add `--again`: it keeps the data of its grains");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invitation_installs_from_the_source_of_this_machine() {
+        let command =
+            |uri: &str| install_command(&format!("Types: deb\nURIs: {uri}\n"), NodeRole::Data);
+        let expected = "wget -qO- http://nas:81/s/install.sh | sh -s http://nas:81/s && ";
+        assert_eq!(command("http://nas:81/s/apt").as_deref(), Some(expected));
+        for uri in ["http://nas/$(reboot)/apt", "https://ana:secret@nas/apt", "file:/srv/apt", ""] {
+            assert_eq!(command(uri), None, "{uri}");
+        }
+    }
 }

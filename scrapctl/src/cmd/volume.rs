@@ -58,7 +58,8 @@ async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
 
 /// Prints a volume with all details.
 pub(super) fn show_one(ctx: &Ctx, view: &VolumeView) -> Result<(), CommandFailure> {
-    let text = |theme| grains::info(&view.clone().into(), &ctx.clock(), theme);
+    let text =
+        |theme| crate::render::grain_details::info(&view.clone().into(), &ctx.clock(), theme);
     show::one(ctx, view, text, |theme| volumes::grid(std::slice::from_ref(view), theme))
 }
 

@@ -102,14 +102,14 @@ fn grain_renders_in_detail() {
         backups
           none: its policy names no backup target
     "#]]
-    .assert_eq(&grains::info(&grain("xmpp"), &clock(), PLAIN));
+    .assert_eq(&crate::render::grain_details::info(&grain("xmpp"), &clock(), PLAIN));
 }
 
 #[test]
 fn restarted_grain_does_not_claim_to_run_since_its_first_start() {
     let mut grain = grain("xmpp");
     grain.status.usage.as_mut().unwrap().restarts = 1;
-    let text = grains::info(&grain, &clock(), PLAIN);
+    let text = crate::render::grain_details::info(&grain, &clock(), PLAIN);
     assert!(text.contains("  started     2 h ago, before the restarts\n"), "{text}");
     assert!(!text.contains("running for"), "{text}");
 }
@@ -118,9 +118,15 @@ fn restarted_grain_does_not_claim_to_run_since_its_first_start() {
 fn age_of_a_copy_is_unknown_without_a_report_of_the_owner() {
     let mut grain = grain("xmpp");
     grain.status.copies = vec![copy("bob", None)];
-    assert!(grains::info(&grain, &clock(), PLAIN).contains("bob         no data yet\n"));
+    assert!(
+        crate::render::grain_details::info(&grain, &clock(), PLAIN)
+            .contains("bob         no data yet\n")
+    );
     grain.status.usage = None;
-    assert!(grains::info(&grain, &clock(), PLAIN).contains("bob         age unknown\n"));
+    assert!(
+        crate::render::grain_details::info(&grain, &clock(), PLAIN)
+            .contains("bob         age unknown\n")
+    );
 }
 
 #[test]
@@ -156,7 +162,7 @@ fn grain_details_show_failing_conditions() {
         waiting: grain mail-alice: bob does not answer
           hint: look at bob: scrapctl node info bob
         operation: scrapctl op attach 00000000000000000000000009
-    "#]].assert_eq(&grains::info(&grain_with_problems(), &clock(), PLAIN));
+    "#]].assert_eq(&crate::render::grain_details::info(&grain_with_problems(), &clock(), PLAIN));
 }
 
 #[test]
@@ -449,7 +455,7 @@ fn all_views_escape_control_characters() {
     cluster.waiting = grain_with_problems().status.waiting.into_iter().collect();
     let grain = poison(&grain_with_problems());
     let texts = [
-        grains::info(&grain, &clock, PLAIN),
+        crate::render::grain_details::info(&grain, &clock, PLAIN),
         grains::grid(&[grain], PLAIN).table(&list, true, PLAIN).unwrap(),
         nodes::info(&poison(&node("ada")), &clock, PLAIN),
         nodes::grid(&[poison(&node("ada"))], PLAIN).table(&list, true, PLAIN).unwrap(),

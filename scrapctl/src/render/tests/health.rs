@@ -53,7 +53,7 @@ fn limits_that_do_not_apply_are_below_the_memory() {
     let mut grain = grain("xmpp");
     grain.status.limits_error = Some("node ada may not create cgroups".to_owned());
     let expected = "256.0 MiB\n  limits      do not apply: node ada may not create cgroups\n";
-    let text = grains::info(&grain, &clock(), PLAIN);
+    let text = crate::render::grain_details::info(&grain, &clock(), PLAIN);
     assert!(text.contains(expected), "{text}");
 }
 
@@ -66,6 +66,6 @@ fn info_shows_dropped_packets_with_their_destinations() {
     ]});
     grain.status.egress_drops = serde_json::from_value(drops).unwrap();
     let expected = "  egress      dropped 12 packets, last to [fd00::7]:25/tcp, 192.0.2.1/icmp\n";
-    let text = grains::info(&grain, &clock(), PLAIN);
+    let text = crate::render::grain_details::info(&grain, &clock(), PLAIN);
     assert!(text.contains(expected), "{text}");
 }

@@ -19,7 +19,7 @@ fn maintenance_and_restarts_by_health_checks_are_shown() {
         service: Some("prosody".to_owned()),
         why: "port 5222 is closed".to_owned(),
     });
-    let info = grains::info(&grain, &clock(), PLAIN);
+    let info = crate::render::grain_details::info(&grain, &clock(), PLAIN);
     for lines in [
         "  maintenance until 2026-11-21 00:42:00 (42 min left), by kim@desk\n",
         "last restart by a health check\n  2026-11-20 23:00:00  service prosody: port 5222 is closed\n",
@@ -40,7 +40,7 @@ fn grain_runs_since_its_node_has_restarted_it() {
     grain.status.last_node_restart = Some(NodeRestart { at, why, count: 1 });
     for (restarts, expected) in [(1, "running for 20 s\n"), (2, "before the restarts\n")] {
         grain.status.usage.as_mut().unwrap().restarts = restarts;
-        let text = grains::info(&grain, &clock(), PLAIN);
+        let text = crate::render::grain_details::info(&grain, &clock(), PLAIN);
         assert!(text.contains(expected), "{text}");
         assert!(text.contains("  restarted   20 s ago, because its machine rebooted\n"), "{text}");
     }

@@ -33,7 +33,7 @@ fn grain_text(clock: &LocalClock) -> String {
     grain.status.copies[0].problem = Some(message());
     grain.status.limits_error = Some(message());
     grain.status.waiting = Some(waiting());
-    grains::info(&grain, clock, PLAIN)
+    crate::render::grain_details::info(&grain, clock, PLAIN)
 }
 
 fn node_text(clock: &LocalClock) -> String {

@@ -1,0 +1,299 @@
+//! Formats one grain or volume with all details.
+
+use scrap_schema::api::{GrainState, GrainStatus, GrainView, TRASH_KEPT};
+use scrap_schema::codes::ConditionType;
+use scrap_schema::snapshot::{Purpose, Snapshot};
+use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
+
+use super::grains::{field, join, state_of};
+use super::operations::loss;
+use super::text::{LocalClock, Theme, Tone, clean, labels, short_size, span, waiting};
+use super::{backups, sync, volumes};
+
+/// Returns all details of a grain.
+pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> String {
+    let mut text = headline(grain, theme);
+    add_facts(&mut text, grain, clock);
+    if let Some(downtime) = grain.status.downtime.as_ref().and_then(super::availability::summary) {
+        field(&mut text, "downtime", &downtime);
+    }
+    add_conditions(&mut text, grain, clock, theme);
+    add_copies(&mut text, grain, clock, theme);
+    add_snapshots(&mut text, &grain.status.snapshots, clock, theme);
+    text.push_str(&backups::of_grain(&grain.status.backups, clock, theme));
+    if let Some(restart) = &grain.status.last_health_restart {
+        text.push_str(&theme.paint(Tone::Strong, "last restart by a health check"));
+        let service = restart.service.as_ref().map(|service| format!("service {}", clean(service)));
+        let target = service.unwrap_or_else(|| "the whole grain".to_owned());
+        let (when, why) = (clock.format_time(restart.at), clock.localize(&restart.why));
+        text.push_str(&format!("\n  {when}  {target}: {why}\n"));
+    }
+    if let Some(failover) = &grain.status.last_failover {
+        text.push_str(&theme.paint(Tone::Strong, "last failover"));
+        text.push('\n');
+        let lost = failover.loss.as_ref().map_or("nothing lost".to_owned(), |it| loss(it, clock));
+        let (from, to) = (&failover.from, &failover.to);
+        let when = clock.format_time(failover.at);
+        let arrow = theme.arrow();
+        text.push_str(&format!(
+            "  {when}  {from} {arrow} {to}, epoch {}: {lost}\n",
+            failover.epoch
+        ));
+    }
+    if let Some(view) = &grain.status.waiting {
+        text.push_str(&waiting(view, clock, theme));
+    }
+    if let Some(operation) = &grain.status.operation {
+        text.push_str(&format!("operation: scrapctl op attach {operation}\n"));
+    }
+    text
+}
+
+fn headline(grain: &GrainView, theme: Theme) -> String {
+    let (word, tone) = state_of(grain);
+    let name = theme.paint(Tone::Strong, grain.metadata.name.as_str());
+    let mut text = format!("{name}  {}", theme.paint(tone, word));
+    match (&grain.status.node, &grain.status.moving_to) {
+        (Some(from), Some(to)) => text.push_str(&format!(", {from} {} {to}", theme.arrow())),
+        (Some(node), None) => text.push_str(&format!(" on {node}")),
+        (None, _) => (),
+    }
+    text.push_str(&format!(", epoch {}\n", grain.status.epoch));
+    text
+}
+
+fn network_facts(field: &mut impl FnMut(&str, &str), grain: &GrainView, clock: &LocalClock) {
+    let (spec, status) = (&grain.spec, &grain.status);
+    if let Some(network) = &spec.network {
+        let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
+        let addresses = join(status.address, status.address6);
+        field("address", &format!("{addresses} ({}{mac})", network.name));
+    }
+    if let Some(network) = &spec.second_network {
+        let addresses = join(status.second_address, status.second_address6);
+        field("2nd address", &format!("{addresses} ({})", network.name));
+    }
+    for route in &status.routes {
+        field("host", &super::routes::summary(route, clock));
+    }
+    if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
+        let destinations: Vec<String> =
+            drops.destinations.iter().map(ToString::to_string).collect();
+        let last = if destinations.is_empty() { "" } else { ", last to " };
+        let (packets, destinations) = (drops.packets, clean(&destinations.join(", ")));
+        let noun = if packets == 1 { "packet" } else { "packets" };
+        field("egress", &format!("dropped {packets} {noun}{last}{destinations}"));
+    }
+}
+
+fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
+    let (spec, status, metadata) = (&grain.spec, &grain.status, &grain.metadata);
+    let mut field = |name: &str, value: &str| field(text, name, value);
+    if let Some(id) = &metadata.id {
+        field("id", &clean(id));
+    }
+    if !metadata.labels.is_empty() {
+        field("labels", &labels(&metadata.labels));
+    }
+    if !metadata.annotations.is_empty() {
+        field("annotations", &labels(&metadata.annotations));
+    }
+    if !spec.is_volume() {
+        field("template", &spec.template.to_string());
+    }
+    volumes::shared_facts(&mut field, grain);
+    network_facts(&mut field, grain, clock);
+    field("policy", spec.policy.as_str());
+    if !spec.command.is_empty() {
+        let words: Vec<String> = spec.command.iter().map(|word| clean(word)).collect();
+        field("command", &words.join(" "));
+    }
+    if let Some(created) = metadata.created {
+        field("created", &clock.time_and_ago(created));
+    }
+    if let Some(started) = status.started.filter(|_| status.state != GrainState::Lost) {
+        match running_since(status, started) {
+            Some(since) => field("running for", &clock.now.since(since).rounded()),
+            None if status.usage.is_some_and(|used| used.restarts > 0) => {
+                field("started", &format!("{}, before the restarts", clock.ago(started)));
+            }
+            None => field("started", &clock.ago(started)),
+        }
+    }
+    if let Some(restart) = &status.last_node_restart {
+        field("restarted", &format!("{}, because {}", clock.ago(restart.at), clean(&restart.why)));
+    }
+    if status.updates.as_ref().is_some_and(|it| it.on_trial) {
+        field("update", "on trial: the ports open when all services are healthy");
+    } else if let Some(undone) = status.updates.as_ref().and_then(|it| it.undone.as_ref()) {
+        field("update", &format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
+    }
+    if let Some(view) = &status.sync {
+        field("sync", &sync::state(view, clock));
+    }
+    if let Some(maintenance) = &status.maintenance {
+        let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));
+        let by = clean(&maintenance.by);
+        field("maintenance", &format!("until {until} ({left} left), by {by}"));
+    }
+    if let Some(until) = status.trashed_until {
+        field("removed", &clock.format_time(until - TRASH_KEPT));
+        field("kept until", &clock.format_time(until));
+    }
+    add_usage(text, grain, clock);
+}
+
+/// Returns since when the program of a grain runs without interruption. `None`: it may have ended since its last start.
+fn running_since(status: &GrainStatus, started: Timestamp) -> Option<Timestamp> {
+    let (since, counted) =
+        status.last_node_restart.as_ref().map_or((started, 0), |it| (it.at, it.count));
+    let has_ended = status.usage.is_some_and(|used| used.restarts > counted);
+    let is_down = status
+        .conditions
+        .iter()
+        .any(|it| it.r#type == ConditionType::Ready && it.status == Some(false));
+    (!has_ended && !is_down).then_some(since)
+}
+
+/// Adds what the grain uses, and what it would lose.
+fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
+    let (resources, status) = (&grain.spec.resources, &grain.status);
+    let mut field = |name: &str, value: &str| field(text, name, value);
+    let snapshots = |size: Bytes| {
+        format!("{}; to list them: scrapctl snapshots {}", size.rounded(), grain.metadata.name)
+    };
+    match status.usage {
+        Some(used) if grain.spec.is_volume() => {
+            let limit = Some(resources.disk)
+                .filter(|it| it.0 > 0)
+                .map(|it| format!(" of {}", it.rounded()));
+            field("used", &format!("{}{}", used.disk.rounded(), limit.unwrap_or_default()));
+            field("snapshots", &snapshots(used.snapshots));
+        }
+        None if grain.spec.is_volume() => {
+            if resources.disk.0 > 0 {
+                field("size", &resources.disk.rounded());
+            }
+        }
+        Some(used) => {
+            field("cpu", &format!("{} of {} cores", used.cpu, resources.cpu));
+            let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());
+            field("memory", &format!("{memory} of {limit}"));
+            if let Some(why) = &status.limits_error {
+                field("limits", &format!("do not apply: {}", clock.localize(why)));
+            }
+            field("disk", &format!("{} of {}", used.disk.rounded(), resources.disk.rounded()));
+            field("snapshots", &snapshots(used.snapshots));
+            let others = status
+                .last_health_restart
+                .as_ref()
+                .map(|_| ", not counting those by health checks");
+            field("restarts", &format!("{}{}", used.restarts, others.unwrap_or_default()));
+        }
+        None => {
+            let (memory, disk) = (resources.memory.rounded(), resources.disk.rounded());
+            field("reserved", &format!("{} cores, {memory} memory, {disk} disk", resources.cpu));
+        }
+    }
+    // The copy lacks only writes for which no client has an answer.
+    let has_sync_copy = status.copies.iter().any(|copy| sync::is_copy(status, copy));
+    if let Some(lag) = status.lag_ms.filter(|_| !has_sync_copy) {
+        let event = match status.state {
+            GrainState::Lost => "it started from a copy",
+            _ => "the node failed now",
+        };
+        field("lag", &format!("{} of writes would be lost if {event}", span(lag)));
+    }
+}
+
+fn add_conditions(text: &mut String, grain: &GrainView, clock: &LocalClock, theme: Theme) {
+    if grain.status.conditions.is_empty() {
+        return;
+    }
+    text.push_str(&theme.paint(Tone::Strong, "conditions"));
+    text.push('\n');
+    for condition in &grain.status.conditions {
+        let (word, tone) = match condition.status {
+            Some(true) => ("yes", Tone::Good),
+            Some(false) => ("no", Tone::Bad),
+            None => ("?", Tone::Warn),
+        };
+        let word = theme.paint(tone, &format!("{word:<3}"));
+        let (kind, message) =
+            (clean(&condition.r#type.to_string()), clock.localize(&condition.message));
+        text.push_str(format!("  {kind:<12}{word}  {message}").trim_end());
+        text.push('\n');
+    }
+}
+
+fn add_copies(text: &mut String, grain: &GrainView, clock: &LocalClock, theme: Theme) {
+    if grain.status.copies.is_empty() {
+        return;
+    }
+    text.push_str(&theme.paint(Tone::Strong, "copies"));
+    text.push('\n');
+    for copy in &grain.status.copies {
+        let node = format!("{:<12}", copy.node);
+        let age = match copy.lag_ms {
+            _ if sync::is_copy(&grain.status, copy) => "synchronous".to_owned(),
+            Some(ms) => format!("{} behind", span(ms)),
+            // Only the owner reports which snapshot a copy has. Without usage there is no report.
+            None if copy.reachable && copy.snapshot.is_none() && grain.status.usage.is_some() => {
+                "no data yet".to_owned()
+            }
+            None => "age unknown".to_owned(),
+        };
+        text.push_str(&format!("  {node}{age}"));
+        if let Some(pending) = copy.pending.filter(|pending| pending.get() > 0) {
+            text.push_str(&format!(", {} to send", short_size(pending)));
+        }
+        if !copy.reachable {
+            text.push_str(&format!(", {}", theme.paint(Tone::Bad, "not reachable")));
+        }
+        if let Some(why) = &copy.stores_only {
+            text.push_str(&format!(", only stored: the node {}", clean(why)));
+        }
+        if let Some(problem) = &copy.problem {
+            text.push_str(&format!(", {}", theme.paint(Tone::Warn, &clock.localize(problem))));
+        }
+        text.push('\n');
+    }
+}
+
+fn add_snapshots(text: &mut String, snapshots: &[Snapshot], clock: &LocalClock, theme: Theme) {
+    if snapshots.is_empty() {
+        return;
+    }
+    text.push_str(&theme.paint(Tone::Strong, "snapshots"));
+    text.push('\n');
+    let names: Vec<String> = snapshots.iter().map(snapshot_name).collect();
+    let width = names.iter().map(String::len).max().unwrap_or_default();
+    for (snapshot, name) in snapshots.iter().zip(names) {
+        let when = clock.format_time(snapshot.created);
+        text.push_str(&format!("  {name:<width$}  {when}  {}\n", snapshot.guid));
+    }
+}
+
+/// Returns the text that selects a snapshot in a command: its name, or its guid if the user did not name it.
+pub(crate) fn snapshot_word(snapshot: &Snapshot) -> String {
+    match &snapshot.name.purpose {
+        Purpose::User(name) => name.to_string(),
+        Purpose::Replication
+        | Purpose::Round
+        | Purpose::Final(_)
+        | Purpose::Orphan
+        | Purpose::Template => snapshot.guid.to_string(),
+    }
+}
+
+/// Returns the name of a snapshot, or its purpose if the user did not name it.
+fn snapshot_name(snapshot: &Snapshot) -> String {
+    match &snapshot.name.purpose {
+        Purpose::User(name) => name.to_string(),
+        Purpose::Replication | Purpose::Round => "(replication)".to_owned(),
+        Purpose::Final(_) => "(state before a move or a restore)".to_owned(),
+        Purpose::Orphan => "(orphan)".to_owned(),
+        Purpose::Template => "(template)".to_owned(),
+    }
+}
