@@ -96,6 +96,9 @@ downloads: ## Sign target/packages, and write the files of a download address in
 demo: tools ## Start three nodes on this machine, show a migration and a failover, and serve the dashboard
 	@$(CARGO) build $(CARGO_FLAGS) $(DEMO_PROGRAMS)
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) up
+	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) ui
+	@if test -t 0; then printf '\nWatch the tour there. It begins when you press Enter, or in 30 s. '; \
+		timeout --foreground 30 head -n 1 || echo; fi
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) tour
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) ui
 
@@ -118,7 +121,7 @@ lab-stop: ## Stop the lab and remove its files
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
 	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
-		playbooks docs histories recipes freebsd-package freebsd-check
+		playbooks docs histories recipes installer freebsd-package freebsd-check
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
 	@CARGO="$(CARGO)" tests/lint $(LINT_PARTS)
