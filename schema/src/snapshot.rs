@@ -66,6 +66,21 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Returns the text that selects it in a command: its name, or its guid if the user did not name it.
+    #[must_use]
+    pub fn name_or_guid(&self) -> String {
+        match &self.name.purpose {
+            Purpose::User(name) => name.to_string(),
+            Purpose::Replication
+            | Purpose::Round
+            | Purpose::Final(_)
+            | Purpose::Orphan
+            | Purpose::Template => self.guid.to_string(),
+        }
+    }
+}
+
+impl Snapshot {
     /// Returns whether the snapshot exists only for synchronous replication.
     #[must_use]
     pub fn is_round(&self) -> bool {

@@ -97,7 +97,7 @@ async fn snapshot_hint(
     {
         let snapshots = view.status.snapshots.iter();
         let names: Vec<String> =
-            snapshots.map(crate::render::grain_details::snapshot_word).collect();
+            snapshots.map(scrap_schema::snapshot::Snapshot::name_or_guid).collect();
         problem.hint = Some(match nearest(wanted, names.iter().map(String::as_str)) {
             Some(near) => format!("did you mean `{near}`?"),
             None if names.is_empty() => {

@@ -275,18 +275,6 @@ fn add_snapshots(text: &mut String, snapshots: &[Snapshot], clock: &LocalClock, 
     }
 }
 
-/// Returns the text that selects a snapshot in a command: its name, or its guid if the user did not name it.
-pub(crate) fn snapshot_word(snapshot: &Snapshot) -> String {
-    match &snapshot.name.purpose {
-        Purpose::User(name) => name.to_string(),
-        Purpose::Replication
-        | Purpose::Round
-        | Purpose::Final(_)
-        | Purpose::Orphan
-        | Purpose::Template => snapshot.guid.to_string(),
-    }
-}
-
 /// Returns the name of a snapshot, or its purpose if the user did not name it.
 fn snapshot_name(snapshot: &Snapshot) -> String {
     match &snapshot.name.purpose {

@@ -332,14 +332,7 @@ fn snapshot_taken(
         return Err(Refusal::out_of_date("it was not asked for"));
     }
     record_user_snapshot(change, id, snapshot)?;
-    let name = match &snapshot.name.purpose {
-        Purpose::User(name) => name.to_string(),
-        Purpose::Replication
-        | Purpose::Round
-        | Purpose::Final(_)
-        | Purpose::Orphan
-        | Purpose::Template => snapshot.guid.to_string(),
-    };
+    let name = snapshot.name_or_guid();
     let message = format!("snapshot {name} is taken");
     finish_with(change, operation, OperationState::Succeeded, message)
 }
