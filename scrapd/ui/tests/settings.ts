@@ -4,8 +4,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Node, Schemas } from '../src/api/types';
-import { card, checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see } from './browser';
-import { apply, grain, read, shell } from './cluster';
+import {
+  answer, card, checkAccessibility, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, see,
+} from './browser';
+import { apply, grain, read, scrapctl, shell } from './cluster';
 
 async function remove(name: string, button = 'Remove'): Promise<void> {
   await click(`${button}…`, row(name));
@@ -144,3 +146,36 @@ scenario('node_is_cordoned_and_drained', async () => {
   await see(`No change in node ${name}`, dialog());
   await click('Cancel', dialog());
 });
+
+scenario('node_is_checked_only_on_request', async () => {
+  const path = '/v1/nodes/ben/checks';
+  let requests = 0;
+  await page.route(`**${path}`, (route) => {
+    requests += 1;
+    return route.continue();
+  });
+  await open('nodes/ben');
+  await click('Run checks');
+  await see('Remedy: for real services', card('Checks'));
+  await see(/^Passed: .*ports/, card('Checks'));
+  await scrapctl('node', 'cordon', 'ben');
+  await see('Cordoned');
+  await scrapctl('node', 'uncordon', 'ben');
+  await page.getByText('Cordoned').waitFor({ state: 'detached' });
+  assert.equal(requests, 1);
+
+  const checks = ['ok', 'note', 'warning', 'failed'].map((it) => ({ topic: it, result: it, message: HOSTILE }));
+  await answer(path, { ...(await read<object>(path)), checks });
+  await click('Run checks');
+  await see('Passed: ok');
+  const titles = await card('Checks').locator('li b').allInnerTexts();
+  assert.deepEqual(titles.map((it) => it.split(':')[0]), ['failed', 'warning', 'note', 'Passed']);
+  await checkAccessibility();
+
+  // An older node answers as this one does for an unknown path.
+  await page.route(`**${path}`, (route) => route.continue({ url: `${route.request().url()}-unknown` }));
+  await click('Run checks');
+  await see('has no checks', card('Checks'));
+  assert.equal(await card('Checks').locator('li').count(), 0);
+  await page.unrouteAll();
+}, /status of 404 .*\/checks/);

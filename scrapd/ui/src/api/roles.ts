@@ -26,6 +26,7 @@ const REQUIREMENTS = {
   readLogs: ['GET /v1/grains/{name}/logs', 'owner', true],
   readFiles: ['GET /v1/grains/{name}/files', 'owner', true],
   readNodeLogs: ['GET /v1/nodes/{name}/logs', 'admin', false],
+  checkNodes: ['GET /v1/nodes/{name}/checks', 'admin', false],
   exec: ['POST /v1/grains/{name}/exec', 'owner', true],
   start: ['POST /v1/grains/{name}/start', 'owner', true],
   stop: ['POST /v1/grains/{name}/stop', 'owner', true],

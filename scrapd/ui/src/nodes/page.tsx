@@ -17,6 +17,7 @@ import { Table } from '../parts/table';
 import { LabelList, Names, Sentence } from '../parts/text';
 import { ago, count, size, span } from '../text/format';
 import { manifestOf } from '../text/manifest';
+import { ChecksCard } from './checks';
 import { NODE_TONES, Pool } from './list';
 
 function Actions({ node: { metadata: { name }, spec, status } }: { node: Node }) {
@@ -91,6 +92,7 @@ function Summary({ node }: { node: Node }) {
           ['Between nodes', status.addresses.peer],
         ]} />
       </Card>
+      {may('checkNodes') && <ChecksCard name={name} />}
     </>
   );
 }
