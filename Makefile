@@ -49,6 +49,8 @@ N ?=
 # Duration and other options of `make chaos`, such as `CHAOS="--nodes 5 --seed 7"`.
 MINUTES ?= 5
 CHAOS ?=
+# Guides that `make test-guides` runs, such as `apps.md backup.md`. The default is all.
+PAGES ?=
 # Names of benchmarks, such as `writes list`. The default is all.
 BENCH ?=
 
@@ -131,7 +133,7 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
 	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host ui cluster \
-		docs sim freebsd-package freebsd-check freebsd-vm recipes packages roles
+		docs guides sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
 	@ARCHES="$(ARCHES)" tests/packages/run
@@ -150,6 +152,10 @@ test-roles: build packages ## As root: set up nodes and services in labs with th
 test-samba: build ## As root: run the example for Samba in a lab, through a move, a power cut and a restore
 	@./.ci/tools platform
 	@tests/lab/samba $(BIN_DIR)
+
+test-guides: build ## As root: run the commands of the guides in labs, or those of some pages: `PAGES=apps.md`
+	@./.ci/tools platform
+	@tests/guides/run $(BIN_DIR) $(PAGES)
 
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
 	@./.ci/tools playbooks
@@ -241,4 +247,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
