@@ -75,14 +75,15 @@ orphan() {
 # Starts a registry with the images of the pages, and an ACME server for `proxy create`.
 registry() {
   local options image layout=$work/.image
+  local copy=(skopeo --insecure-policy copy --quiet --src-tls-verify=false --dest-tls-verify=false)
   # As in tests/needs.sh, this need is optional.
   [ -x target/proxy/bin/traefik ] || { echo 'SKIPPED: it needs micromamba, which installs Traefik' && exit 77; }
   options=$(tests/lab/ingress --name guides up)
   replace 'proxy create' "proxy create $options"
-  on client skopeo --insecure-policy copy -q --src-tls-verify=false docker://127.0.0.1:5000/library/echo "oci:$layout:echo"
+  on client "${copy[@]}" docker://127.0.0.1:5000/library/echo "oci:$layout:echo"
   for image in vaultwarden/server:1.32.0 library/busybox:1.37 library/busybox:1.38; do
     umoci config --image "$layout:echo" --config.label "name=$image"
-    on client skopeo --insecure-policy copy -q --dest-tls-verify=false "oci:$layout:echo" "docker://127.0.0.1:5000/$image"
+    on client "${copy[@]}" "oci:$layout:echo" "docker://127.0.0.1:5000/$image"
   done
 }
 
@@ -141,9 +142,10 @@ page_containers() {
   cluster --nodes 1 --datasets dir
   cp -R docs/examples/site "$work"
   step 'scrapctl shell' <<<'exit'
-  upto 'scrapctl launch docker'
   # The host can have only two cores.
-  ctl stop web web-domain files
+  upto 'scrapctl template import docker'
+  cluster --nodes 1 --datasets dir
+  network
 }
 
 page_templates() {
@@ -324,7 +326,8 @@ page_fence() {
   install -D /dev/stdin "$NODES/ada/fence/hooks/plug" <<<$'#!/bin/sh\nexit 0'
   lab start ben
   restart ada '[fence]' "hooks = \"$NODES/ada/fence/hooks\""
-  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben}, spec: {fence: {program: plug, protocol: hook}}}'
+  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben},
+    spec: {fence: {program: plug, protocol: hook}}}'
 }
 
 page_orphans() {
@@ -332,7 +335,8 @@ page_orphans() {
   grains mail
   for queue in maildrop incoming active deferred hold; do files+=("/var/spool/postfix/$queue/1"); done
   # Postfix itself is not part of this test.
-  ctl exec mail -- sh -ec 'mkdir -p /var/spool/postfix; cd /usr/bin; rm -f sv; echo "#!/bin/sh" >sv; chmod +x sv; cp sv postqueue'
+  ctl exec mail -- sh -ec 'mkdir -p /var/spool/postfix
+    cd /usr/bin; rm -f sv; echo "#!/bin/sh" >sv; chmod +x sv; cp sv postqueue'
   orphan mail "${files[@]}"
   allow for
 }

@@ -94,7 +94,7 @@ run_next() {
   is_among "${command%%[ =$'\n']*}" "${programs[@]}" ||
     die "$place: \`$name\` is neither run nor left out" "allow it in setups.sh, or list it in left-out.txt"
   for at in "${!texts[@]}"; do command=${command//"${texts[at]}"/"${values[at]}"}; done
-  echo "== $place, on $machine: $command"
+  echo "== $(date +%T) $place, on $machine: $command"
   # A lab has no internet, so the recipe fills its cache outside of it.
   if [[ $command =~ \$\(("$RECIPES"[^\)]*)\) ]]; then (cd "$work" && bash -c "${BASH_REMATCH[1]}") </dev/null; fi
   on "$machine" "${shell[@]}" "set -e -o pipefail; $assignments$command" | tee "$work/.output" || status=$?
