@@ -209,15 +209,16 @@ mutants: tools ## Plant known bugs one after another, and show which ones the si
 	@$(CARGO) build --release -p scrap-tests --features mutants --bin scrap-sim
 	@target/release/scrap-sim --mutants --seeds 10000
 
-bench: tools ## Measure clusters with optimised programs, or run one benchmark: `make bench BENCH=writes`
+bench: tools ## Measure clusters with optimised programs beside etcd, or run one benchmark: `make bench BENCH=writes`
 	@case " $(BENCH) " in "  "|*" dashboard "*) \
 		./.ci/tools ui-tests && cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts ;; esac
+	@./.ci/tools etcd
 	@$(CARGO) build --release --workspace --bins
 	@$(CARGO) bench --workspace --bench cluster -- $(BENCH)
 
 bench-platform: tools ## As root: compare clusters in labs with plain ZFS tools, or run one benchmark: `BENCH=migrate`
 	@./.ci/tools platform
-	@./.ci/tools syncoid target/syncoid
+	@./.ci/tools syncoid
 	@$(CARGO) build --release --workspace --bins
 	@SCRAP_LAB_LOG=info,scrapd::agent=debug,openraft=error $(CARGO) bench --workspace --bench platform -- $(BENCH)
 

@@ -43,6 +43,10 @@ fn measure_cost(process: ProcessIdentity) -> anyhow::Result<Cost> {
     })
 }
 
+pub(crate) fn resident_mib(process: ProcessIdentity) -> anyhow::Result<f64> {
+    Ok(measure_cost(process)?.resident_kib as f64 / 1024.0)
+}
+
 pub(crate) async fn idle() -> anyhow::Result<()> {
     let cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
     println!("without grains");

@@ -4,9 +4,11 @@
 
 mod api;
 mod dashboard;
+mod etcd;
 mod figures;
 mod idle;
 mod moves;
+mod writes;
 
 use std::process::ExitCode;
 
@@ -20,15 +22,15 @@ async fn main() -> anyhow::Result<ExitCode> {
         println!("unknown benchmark `{unknown}`, expected one of: {}", ALL.join(", "));
         return Ok(ExitCode::from(2));
     }
-    let optimised = if cfg!(debug_assertions) { "debug" } else { "release" };
+    let daemon = scrap_tests::cluster::program("scrapd")?;
     for name in ALL {
         if !names.is_empty() && !names.iter().any(|argument| argument == name) {
             continue;
         }
-        println!("\n== {name} ({optimised})");
-        println!("   repeat: cargo bench -p scrap-tests --bench cluster -- {name}");
+        println!("\n== {name} ({})", daemon.display());
+        println!("   repeat: make bench BENCH={name}");
         match name {
-            "writes" => api::writes().await?,
+            "writes" => writes::writes().await?,
             "list" => api::list().await?,
             "leader" => api::leader().await?,
             "migrate" => moves::migrate().await?,

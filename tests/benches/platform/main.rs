@@ -59,12 +59,12 @@ fn main() -> anyhow::Result<ExitCode> {
         println!("unknown benchmark `{unknown}`, expected one of: {}", ALL.join(", "));
         return Ok(ExitCode::from(2));
     }
-    let optimised = if cfg!(debug_assertions) { "debug" } else { "release" };
+    let daemon = scrap_tests::cluster::program("scrapd")?;
     for name in ALL {
         if !names.is_empty() && !names.iter().any(|argument| argument == name) {
             continue;
         }
-        println!("\n== {name} ({optimised})");
+        println!("\n== {name} ({})", daemon.display());
         println!("   repeat: make bench-platform BENCH={name}");
         // Each bench moves its thread into the network of its lab, so it gets a new thread.
         let thread = std::thread::spawn(move || -> anyhow::Result<()> {

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 
-/// Returns the path of a program of this workspace, of the same profile as the running test.
+/// Returns the path of a program of this workspace, of the same profile as the running test. The programs in the
+/// folder `SCRAP_PROGRAMS`, such as those of a package, take precedence.
 ///
 /// # Errors
 /// The program was not built.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let me = std::env::current_exe().context("cannot find the path of this test")?;
     // target/<profile>/deps/<test>, or target/<profile>/<program>
-    let candidates = me.ancestors().skip(1).take(2);
+    let beside = me.ancestors().skip(1).take(2).map(PathBuf::from);
+    let candidates =
+        std::env::var_os("SCRAP_PROGRAMS").map(PathBuf::from).into_iter().chain(beside);
     let found = candidates.map(|folder| folder.join(name)).find(|path| path.is_file());
     match found {
         Some(path) => Ok(path),
