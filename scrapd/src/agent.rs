@@ -32,7 +32,7 @@ mod scrub;
 mod service_restarts;
 mod start_report;
 mod storage_scan;
-mod usage;
+pub(crate) mod usage;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::local::LocalNode;
 use crate::logging::{BoxError, chain};
 
 /// Name of the file in the data folder.
-const FILE: &str = "usage.json";
+pub(crate) const FILE: &str = "usage.json";
 const STORE_EVERY: Span = Span::from_secs(3_600);
 
 /// Continues the history of the previous daemon until `ends` is cancelled.

@@ -6,6 +6,7 @@ use scrap_host::backup::BackupDirs;
 use scrap_schema::id::NodeId;
 
 use super::refusal::refusal;
+use crate::agent::{outages, usage};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::local::{app_files, restarts};
@@ -35,7 +36,7 @@ pub(super) fn used_data_dir(config: &Config) -> anyhow::Result<DataDir> {
 fn is_identity_file(name: &str) -> bool {
     let marks = [FILE, STALE_GENERATION, RECOVERING, UNFINISHED, last_run::FILE, "node.json.new"];
     let databases =
-        ["raft.db", "state.db", "snapshot-", restarts::FILE, crate::agent::outages::FILE];
+        ["raft.db", "state.db", "snapshot-", restarts::FILE, outages::FILE, usage::FILE];
     is_trust_file(name)
         || marks.contains(&name)
         || databases.iter().any(|prefix| name.starts_with(prefix))
@@ -127,6 +128,7 @@ mod tests {
             "state.db",
             "snapshot-1-1-1.db",
             "left.behind",
+            "usage.json",
         ];
         for file in files {
             std::fs::write(dir.path().join(file), file).unwrap();
