@@ -146,9 +146,9 @@ async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
         return grain::show_plan(ctx, &plan);
     }
     if !args.yes {
-        let copies = view.status.copies.len();
+        let grains = crate::render::text::count(view.status.copies.len(), "grain");
         let question = format!(
-            "This removes node {node} and its {copies} copies of grains from the cluster. \
+            "This removes node {node} from the cluster, with its copies of {grains}. \
              To return, the machine must join as a new node."
         );
         grain::confirm(ctx, &question, node.as_str())?;
