@@ -224,6 +224,11 @@ async fn propose(
     Extension(caller): Extension<Caller>,
     Json(proposal): Json<Proposal>,
 ) -> Json<Forwarded> {
+    // A node that searches for the leader also calls followers, whose state can be too old for the check below.
+    let leadership = *consensus.leadership().borrow();
+    if !leadership.is_leader {
+        return Json(Forwarded::NotNow { leader: leadership.leader });
+    }
     let votes = caller.node().is_some_and(|node| consensus.members().voters.contains(&node));
     let proposal = if votes {
         Some(proposal)
