@@ -126,7 +126,7 @@ impl Month {
     #[must_use]
     pub fn begin(self) -> Timestamp {
         // Only months after the year 9999 have no date.
-        format!("{self}-01T00:00:00Z").parse().unwrap_or(Timestamp(i64::MAX))
+        Timestamp::from_months(self.0).unwrap_or(Timestamp(i64::MAX))
     }
 
     /// Returns the first moment of the next month.

@@ -33,14 +33,21 @@ macro_rules! code_list {
             /// Returns the group of a known code.
             #[must_use]
             pub fn group(&self) -> Option<$groups> {
-                Self::TABLE.iter().find(|row| row.0 == *self).map(|row| row.1)
+                match self {
+                    $($(Self::$code)|+ => Some($groups::$group),)+
+                    Self::Unknown(_) => None,
+                }
             }
 
             /// Returns the suggested action for a subject, such as `grains/web`.
             #[must_use]
             pub fn hint(&self, subject: &str) -> Option<String> {
-                let row = Self::TABLE.iter().find(|row| row.0 == *self && !row.3.is_empty())?;
-                Some(row.3.replace("{}", subject.rsplit('/').next()?))
+                let action = match self {
+                    $($(Self::$code => concat!($($action)?),)+)+
+                    Self::Unknown(_) => "",
+                };
+                let action = Some(action).filter(|action| !action.is_empty())?;
+                Some(action.replace("{}", subject.rsplit('/').next()?))
             }
         }
 

@@ -31,6 +31,13 @@ impl Timestamp {
         let date = jiff::Timestamp::from_millisecond(self.0).map(date);
         date.map_or(0, |date| i64::from(date.year()) * 12 + i64::from(date.month()) - 1)
     }
+
+    /// Returns the first moment of which [`Self::months`] returns this number, if it has a date.
+    pub(crate) fn from_months(months: i64) -> Option<Self> {
+        let (year, month) = (months.div_euclid(12), months.rem_euclid(12) + 1);
+        let date = jiff::civil::Date::new(year.try_into().ok()?, month.try_into().ok()?, 1).ok()?;
+        Some(Self(jiff::tz::Offset::UTC.to_timestamp(date.into()).ok()?.as_millisecond()))
+    }
 }
 
 impl Add<Span> for Timestamp {

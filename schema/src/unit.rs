@@ -73,7 +73,10 @@ fn parse_quantity(
 /// Formats a value in the largest unit that divides it.
 fn exact_text(value: u64, units: &[(&str, u64)], unit_of_zero: &str) -> String {
     let unit = units.iter().find(|(_, size)| value >= *size && value.is_multiple_of(*size));
-    unit.map_or(format!("0{unit_of_zero}"), |(name, size)| format!("{}{name}", value / size))
+    unit.map_or_else(
+        || format!("0{unit_of_zero}"),
+        |(name, size)| format!("{}{name}", value / size),
+    )
 }
 
 /// Returns why a unit is rejected, and what to write instead.
