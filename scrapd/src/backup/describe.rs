@@ -48,7 +48,8 @@ pub(super) async fn describe_regularly(local: Arc<LocalNode>, shutdown: Cancella
                     let grain =
                         cluster.grains.get(id).filter(|it| it.has_dataset && it.is_free())?;
                     let oldest = data.snapshots.first().map(|snapshot| snapshot.guid);
-                    Some((*id, (oldest, data.epoch, description(cluster, grain))))
+                    let json = serde_json::to_string(&description(cluster, grain)).ok()?;
+                    Some((*id, (oldest, data.epoch, json.into_boxed_str())))
                 };
                 state.facts.data.iter().filter_map(describe).collect::<BTreeMap<_, _>>()
             })
@@ -67,13 +68,10 @@ pub(super) async fn describe_regularly(local: Arc<LocalNode>, shutdown: Cancella
 }
 
 /// Returns whether the dataset has this description afterwards.
-async fn write(local: &LocalNode, grain: GrainId, description: &DatasetDescription) -> bool {
+async fn write(local: &LocalNode, grain: GrainId, json: &str) -> bool {
     let (datasets, id) = (&local.host.datasets, DatasetId::Grain(grain));
-    let (Some(_lock), Ok(json)) =
-        (local.agent.reserve(ActionLock::Metadata(grain)), serde_json::to_string(description))
-    else {
-        return false;
-    };
+    let Some(_lock) = local.agent.reserve(ActionLock::Metadata(grain)) else { return false };
+    let json = json.to_owned();
     let written = async {
         match datasets.get_existing(id).await?.properties.get(PROPERTY) == Some(&json) {
             true => Ok(()),
