@@ -62,6 +62,10 @@ test_contents() {
     for program in scrapd scrapctl scrap-demo; do
       output=$("$emulator" "$tree/bin/$program" --help 2>&1) || failed "$program does not start"
     done
+    for program in scrapd scrap-keeper; do
+      output=$(MALLOC_CONF=stats_print:true "$emulator" "$tree/bin/$program" --help 2>&1 </dev/null) || true
+      printed 'jemalloc statistics'
+    done
     # These programs have no help. They reject the argument.
     output=$("$emulator" "$tree/bin/scrap-keeper" --help 2>&1 </dev/null) && status=0 || status=$?
     equal "$status" 2

@@ -3,6 +3,10 @@
 
 use std::process::ExitCode;
 
+// Replaces `malloc` (`docs/decisions/0052`).
+#[cfg(target_env = "musl")]
+use tikv_jemalloc_sys as _;
+
 fn main() -> ExitCode {
     let helper = scrap_host::app::main().or_else(scrap_host::image::root::main);
     helper

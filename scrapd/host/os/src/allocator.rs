@@ -3,7 +3,7 @@
 //!
 //! **Invariant:** the limit is set before the daemon starts its threads.
 //!
-//! **Never:** replace the allocator.
+//! **Never:** replace the allocator here, because `scrap-guard` uses this package and locks all its memory.
 
 /// Limits the number of arenas from which the C library allocates memory. By default there are up to eight for each
 /// processor, and each one keeps memory that its threads have freed. Must be called before other threads start. Does
