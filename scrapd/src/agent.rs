@@ -103,7 +103,7 @@ pub async fn scan_host(host: &Host, agent: &Handle) -> Result<(), BoxError> {
 ///
 /// Returns whether all starts of grains have ended. If not, a grain can still start later.
 pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: CancellationToken) -> bool {
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let (tasks, starts, works) = (TaskTracker::new(), TaskTracker::new(), TaskTracker::new());
     let mut listed_at = BootTime::default();
     let mut measured_at = BootTime::default();
@@ -194,7 +194,7 @@ fn time_between_listings(local: &LocalNode, now: BootTime) -> Span {
 /// Returns when the state or the facts have changed, or when the next round is due.
 async fn wait_for_next_round(
     local: &LocalNode,
-    changes: &mut watch::Receiver<u64>,
+    changes: &mut watch::Receiver<()>,
     shutdown: &CancellationToken,
 ) {
     let settled = Instant::now() + SETTLE;

@@ -44,7 +44,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub async fn run(local: Arc<LocalNode>, shutdown: CancellationToken) {
     local.host.backups.remove_keys();
     tokio::spawn(describe::describe_regularly(local.clone(), shutdown.clone()));
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let (mut jobs, mut watchers) = (Tasks::default(), Tasks::default());
     loop {
         changes.mark_unchanged();

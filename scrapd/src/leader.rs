@@ -182,7 +182,7 @@ async fn plan_while_leading(
     shutdown: &CancellationToken,
 ) {
     let mut leadership = consensus.leadership();
-    let mut changes = consensus.applied_index();
+    let mut changes = consensus.changes();
     let mut previous: BTreeMap<String, String> = BTreeMap::new();
     loop {
         {
@@ -318,7 +318,7 @@ async fn maintain_members(
     certificates: CertificateManager,
     leading: CancellationToken,
 ) {
-    let mut changes = consensus.applied_index();
+    let mut changes = consensus.changes();
     loop {
         changes.mark_unchanged();
         let (present, caught_up) = (consensus.members(), consensus.up_to_date_members());

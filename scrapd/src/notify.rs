@@ -53,8 +53,7 @@ pub struct Sender {
 /// Keeps a task for each notifier until `ends` is cancelled. Without notifiers, it wakes only for log entries.
 pub async fn run(sender: Sender, ends: CancellationToken) {
     let consensus = sender.certificates.consensus.clone();
-    let (mut tasks, mut changes) =
-        (BTreeMap::<Name, JoinHandle<()>>::new(), consensus.applied_index());
+    let (mut tasks, mut changes) = (BTreeMap::<Name, JoinHandle<()>>::new(), consensus.changes());
     loop {
         let names: Vec<Name> =
             consensus.read(|cluster| cluster.notifier_names().cloned().collect());

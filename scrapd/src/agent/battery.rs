@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// immediately if the machine has no battery.
 pub(super) async fn report_battery(local: Arc<LocalNode>, shutdown: CancellationToken) {
     let Some(battery) = machine::battery() else { return };
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let mut reported = None;
     while !shutdown.is_cancelled() {
         let alert = local.consensus.read(|cluster| {

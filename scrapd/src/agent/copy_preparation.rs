@@ -30,7 +30,7 @@ pub(super) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &Canc
 
 /// Informs the backend when the promotion of a copy on this node is expected, and when it no longer is.
 async fn expect_promotions(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let mut expected = BTreeSet::new();
     loop {
         changes.mark_unchanged();

@@ -17,7 +17,7 @@ use super::settings::RaftSettings;
 use super::statistics::Statistics;
 use super::store::StateDb;
 use super::types::Metrics;
-use super::{confirm, members};
+use super::{confirm, group_commit, members};
 use crate::trust::{Caller, Trust};
 
 /// The consensus on this node. Cloning is cheap, and all clones share the same state.
@@ -35,6 +35,8 @@ pub(super) struct ConsensusInner {
     pub(super) published: Arc<Published>,
     pub(super) peers: RaftPeers,
     pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) changes: watch::Sender<()>,
+    pub(super) writes: mpsc::Sender<group_commit::WriteRequest>,
     pub(super) confirmations: mpsc::Sender<confirm::ConfirmationRequest>,
     pub(super) membership_requests: mpsc::Sender<members::MembershipRequest>,
     /// Boot time of the last message of a leader after which all entries that it had committed were applied here; 0:
@@ -75,6 +77,13 @@ impl Consensus {
     #[must_use]
     pub fn applied_index(&self) -> watch::Receiver<u64> {
         self.inner.published.applied.subscribe()
+    }
+
+    /// Returns a signal for the loops that follow the state. It comes after each change, or every few milliseconds
+    /// while there are many.
+    #[must_use]
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.inner.changes.subscribe()
     }
 
     /// Returns the events as they are applied on this node, with one message for each entry that caused events. A slow

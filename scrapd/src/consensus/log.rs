@@ -15,11 +15,12 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use serde::de::DeserializeOwned;
 
+use super::pace::Pace;
 use super::store::{LogDb, LogMetadata, LogOp, LogRow, Owner, StoreError, WriteCallback};
 use super::types::{LogEntry, LogId, Types, Vote};
 
 /// Maximum number of entries that stay in memory after they are on disk.
-const TAIL: usize = 1_024;
+const TAIL: usize = 256;
 /// Maximum size of the entries that stay in memory after they are on disk, in bytes.
 const TAIL_BYTES: usize = 4 << 20;
 /// Maximum size of the entries in one message to a follower, in bytes. A message contains at least one entry.
@@ -37,6 +38,7 @@ struct Tail {
     committed: Option<LogId>,
     /// Whether `committed` is newer than the value on disk.
     committed_unsaved: bool,
+    committed_pace: Pace,
     purged: Option<LogId>,
     last: Option<LogId>,
 }
@@ -114,6 +116,7 @@ impl RaftLog {
             )?
             .flatten(),
             committed_unsaved: false,
+            committed_pace: Pace::new(),
             purged,
             last: purged,
         };
@@ -289,7 +292,7 @@ impl RaftLogStorage<Types> for RaftLog {
         Ok(())
     }
 
-    /// Is written with the next entries. The value only determines how many entries are applied immediately after a
+    /// Is written with later entries. The value only determines how many entries are applied immediately after a
     /// restart, and `state.db` is almost always newer. So this call cannot fail, and needs no sync of its own.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.with_tail_mut(|tail| {
@@ -319,7 +322,9 @@ impl RaftLogStorage<Types> for RaftLog {
         let end = rows.last().map(|row| row.index + 1);
         let committed = self.with_tail_mut(|tail| {
             added.into_iter().for_each(|(entry, size)| tail.push(entry, size));
-            std::mem::take(&mut tail.committed_unsaved).then_some(tail.committed)
+            let saves = tail.committed_unsaved && tail.committed_pace.try_round();
+            tail.committed_unsaved &= !saves;
+            saves.then_some(tail.committed)
         });
         let committed = committed.map(|committed| serde_json::to_vec(&committed)).transpose()?;
         let tail = Arc::clone(&self.tail);

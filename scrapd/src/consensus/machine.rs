@@ -1,9 +1,9 @@
 //! The state machine: applies committed entries to the replicated state in memory and in `state.db`, and creates and
 //! installs snapshots.
 //!
-//! `decide::apply` decides whether an entry has an effect, and `store` contains the SQL. An entry is visible in memory
-//! slightly before it is in `state.db`. This is safe, because a majority has committed it. If it cannot be written, the
-//! consensus of this node stops, and the process has to end.
+//! `decide::apply` decides whether an entry has an effect, and `store` contains the SQL. An entry is visible and
+//! acknowledged slightly before it is in `state.db`. This is safe, because it is in the log of a majority. If it cannot
+//! be written, the consensus of this node stops, and the process has to end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -24,7 +24,7 @@ use super::log::LogFacts;
 use super::statistics::{self, Statistics};
 use super::store::crash::{self, Point};
 use super::store::{
-    RowChange, RowHash, RowHashSum, StateDb, StateMeta, StoreError, StoredState, body_of, name_of,
+    RowChanges, RowHash, RowHashSum, StateDb, StateMeta, StoreError, StoredState, body_of, name_of,
     row_hash, snapshot,
 };
 use super::types::{
@@ -109,10 +109,10 @@ pub(crate) struct StateMachine {
     snapshots: Arc<AtomicU64>,
 }
 
-/// The results of a batch of entries, until they are written to `state.db`.
+/// The results of a batch of entries, until all of them are applied.
 #[derive(Default)]
 struct Batch {
-    rows: BTreeMap<Key, Option<Vec<u8>>>,
+    rows: RowChanges,
     hashes: Vec<(u64, RowHashSum)>,
     events: Vec<Arc<Vec<Event>>>,
     replies: Vec<(ApplyResponder<Types>, ApplyResponse)>,
@@ -293,28 +293,26 @@ impl StateMachine {
             if let Some(old) = self.rows.remove(key) {
                 self.hash.remove(&old);
             }
+            let name = name_of(key);
             if let Some(body) = &body {
-                let name = name_of(key);
                 let row = row_hash(name.kind, &name.id, body);
                 self.hash.add(&row);
                 self.rows.insert(key.clone(), row);
             }
-            batch.rows.insert(key.clone(), body);
+            batch.rows.insert(name, body);
         }
         Ok(())
     }
 
-    /// Writes a batch to `state.db`, and then publishes its results.
-    async fn write_batch(&mut self, batch: Batch) -> io::Result<()> {
-        let rows = batch.rows.into_iter();
-        let rows = rows.map(|(key, body)| RowChange { name: name_of(&key), body }).collect();
+    /// Passes a batch to the writer of `state.db`, and publishes its results.
+    async fn complete_batch(&mut self, batch: Batch) -> io::Result<()> {
         let meta = StateMeta {
             applied: serde_json::to_vec(&self.applied)?,
             membership: serde_json::to_vec(&self.membership)?,
             hash: self.hash,
         };
         crash::point(Point::StateBeforeWrite);
-        self.db.write(rows, meta).await?;
+        self.db.enqueue(batch.rows, meta).await?;
         self.publish(&batch.hashes);
         for events in batch.events {
             // This fails only if there is no receiver.
@@ -346,7 +344,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if batch.hashes.is_empty() {
             return Ok(());
         }
-        self.write_batch(batch).await
+        self.complete_batch(batch).await
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
@@ -408,6 +406,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let number = self.snapshots.fetch_add(1, Ordering::Relaxed);
         let temporary = snapshot::temporary_path(&self.dir, "building", number);
+        self.db.flush().await?;
         let meta =
             snapshot::copy_state(self.db.path(), &temporary).await.map_err(io::Error::other)?;
         let position = Position::parse(&temporary, meta.as_ref()).map_err(io::Error::other)?;

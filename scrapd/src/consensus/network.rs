@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use scrap_decide::voters::{self, needs_ca_key};
@@ -30,6 +31,7 @@ use super::addresses::AddressBook;
 use super::generation::Generation;
 use super::machine::Published;
 use super::messages;
+use super::piggyback::skip_bare_commits;
 use super::settings::{RaftSettings, Timers};
 use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
@@ -320,6 +322,8 @@ pub(crate) struct Peer {
     address: String,
 }
 
+type RaftResult<T> = Result<T, RPCError<Types>>;
+
 fn unreachable_error(error: CallError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
@@ -329,7 +333,7 @@ impl Peer {
         &self,
         path: &str,
         question: &Q,
-    ) -> Result<A, RPCError<Types>> {
+    ) -> RaftResult<A> {
         let url =
             self.peers.url(self.node, Some(&self.address), path).map_err(unreachable_error)?;
         let (client, limit) = (&self.peers.client, self.peers.timers.rpc);
@@ -389,16 +393,27 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         question: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> RaftResult<AppendEntriesResponse<Types>> {
         let question = messages::AppendRequest::from(question);
         self.call(wire::APPEND, &question).await.map(messages::AppendResponse::into)
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        messages: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, RaftResult<BoxStream<'s, RaftResult<StreamAppendResult<Types>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        stream_append_sequential(self, skip_bare_commits(messages), option)
     }
 
     async fn vote(
         &mut self,
         question: VoteRequest<Types>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> RaftResult<VoteResponse<Types>> {
         let question = messages::VoteRequest::from(question);
         self.call(wire::VOTE, &question).await.map(messages::VoteResponse::into)
     }
@@ -407,7 +422,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         question: VoteRequest<Types>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> RaftResult<VoteResponse<Types>> {
         let question = messages::VoteRequest::from(question);
         self.call(wire::PRE_VOTE, &question).await.map(messages::VoteResponse::into)
     }
@@ -431,7 +446,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         question: TransferLeaderRequest<Types>,
         _: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+    ) -> RaftResult<TransferLeaderResponse<Types>> {
         let question = messages::TransferRequest::from(question);
         self.call(wire::TRANSFER, &question).await.map(messages::TransferResponse::into)
     }

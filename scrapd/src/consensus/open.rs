@@ -15,13 +15,15 @@ use super::handle::{Consensus, ConsensusInner};
 use super::log::RaftLog;
 use super::machine::{Raft, StateMachine};
 use super::network::RaftPeers;
+use super::pace::Pace;
 use super::settings::RaftSettings;
 use super::statistics::Statistics;
 use super::store::Owner;
-use super::{confirm, heartbeats, leadership, members, stale_generation, succession};
+use super::{confirm, group_commit, heartbeats, leadership, members, stale_generation, succession};
 
-/// Number of callers that can wait for a confirmation of leadership. Further callers wait for a place in the queue.
-const CONFIRMATIONS_WAITING: usize = 1_024;
+/// Number of callers that can wait for a write, or for a confirmation of leadership. Further callers wait for a place in
+/// the queue.
+const CALLERS_WAITING: usize = 1_024;
 /// Number of changes of members that can wait.
 const MEMBERS_WAITING: usize = 8;
 
@@ -56,7 +58,11 @@ impl Consensus {
             leadership.clone(),
             published.clone(),
         ));
-        let (confirmations, requests) = mpsc::channel(CONFIRMATIONS_WAITING);
+        let changes = watch::Sender::default();
+        tokio::spawn(announce_changes(published.applied.subscribe(), changes.clone()));
+        let (writes, requests) = mpsc::channel(CALLERS_WAITING);
+        tokio::spawn(group_commit::write_groups(raft.clone(), requests));
+        let (confirmations, requests) = mpsc::channel(CALLERS_WAITING);
         tokio::spawn(confirm::confirm_rounds(raft.clone(), settings.timers.confirm, requests));
         let (membership_requests, requests) = mpsc::channel(MEMBERS_WAITING);
         tokio::spawn(members::change_rounds(raft.clone(), settings.timers.members, requests));
@@ -68,6 +74,8 @@ impl Consensus {
             published,
             peers,
             leadership,
+            changes,
+            writes,
             confirmations,
             membership_requests,
             caught_up_at: AtomicU64::new(0),
@@ -121,6 +129,13 @@ impl Consensus {
     /// Returns the reason when the consensus of this node has stopped because of an error. The process must end then:
     /// the state in memory can be newer than the one on disk, and only a restart loads what is there.
     pub async fn failed(&self) -> String {
+        tokio::select! {
+            error = self.inner.state.failed() => error.to_string(),
+            error = self.raft_failed() => error,
+        }
+    }
+
+    async fn raft_failed(&self) -> String {
         let mut metrics = self.inner.raft.metrics();
         loop {
             let state = metrics.borrow_watched().running_state.clone();
@@ -133,6 +148,16 @@ impl Consensus {
                 return std::future::pending().await;
             }
         }
+    }
+}
+
+/// Passes changes of the applied index on, several at once under load.
+async fn announce_changes(mut applied: watch::Receiver<u64>, changes: watch::Sender<()>) {
+    let mut pace = Pace::new();
+    while applied.changed().await.is_ok() {
+        pace.next_round().await;
+        applied.mark_unchanged();
+        changes.send_replace(());
     }
 }
 

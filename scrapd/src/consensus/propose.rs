@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
 use scrap_schema::command::Proposal;
 use scrap_schema::id::NodeId;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::error::ProposeError;
@@ -122,22 +122,17 @@ impl ConsensusInner {
             return ProposalAttempt::NotNow { leader };
         }
         let began = Instant::now();
-        let written = self.raft.client_write(LoggedProposal(proposal.clone()));
-        match tokio::time::timeout(limit, written).await {
-            Ok(Ok(response)) => {
-                let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-                self.published.with_statistics(|counted| counted.commits.record(ms));
-                response.data.map_or(ProposalAttempt::Unknown, ProposalAttempt::Done)
-            }
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                ProposalAttempt::NotNow { leader: forward.leader_id.map(NodeId) }
-            }
-            // The time limit was reached, another leader discarded the entry, or the consensus stopped during the
-            // write.
-            Ok(Err(RaftError::APIError(_) | RaftError::Fatal(_))) | Err(_) => {
-                ProposalAttempt::Unknown
-            }
+        let (caller, result) = oneshot::channel();
+        let written = async {
+            self.writes.send((LoggedProposal(proposal.clone().into()), caller)).await.ok()?;
+            result.await.ok()
+        };
+        let attempt = tokio::time::timeout(limit, written).await.ok().flatten();
+        if let Some(ProposalAttempt::Done(_)) = attempt {
+            let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            self.published.with_statistics(|counted| counted.commits.record(ms));
         }
+        attempt.unwrap_or(ProposalAttempt::Unknown)
     }
 
     async fn forward(

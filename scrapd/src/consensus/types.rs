@@ -2,16 +2,29 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use scrap_decide::cluster::Outcome;
 use scrap_decide::refusal::Refusal;
 use scrap_schema::command::Proposal;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The content of a log entry: a proposal in its permanent stored format.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct LoggedProposal(pub(crate) Proposal);
+/// The content of a log entry: a proposal in its permanent stored format. It is shared, because a proposal is large,
+/// and `openraft` copies entries often and reserves room for thousands.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LoggedProposal(pub(crate) Arc<Proposal>);
+
+impl Serialize for LoggedProposal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Proposal::serialize(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for LoggedProposal {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Proposal::deserialize(deserializer).map(Arc::new).map(Self)
+    }
+}
 
 impl fmt::Display for LoggedProposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

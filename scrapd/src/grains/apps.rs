@@ -209,7 +209,7 @@ async fn remove_outdated(folder: &Path, wanted: Option<&Wanted>) -> Result<(), B
 /// Keeps the roots ready for the applications that this node owns or keeps a copy of, so that a failover needs no
 /// registry. Removes all others.
 async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let found = fs::read_dir(local.host.apps.grains()).into_iter().flatten().flatten();
     // For each grain with files here: what they are ready for.
     let found = found.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

@@ -44,7 +44,7 @@ pub(crate) async fn write(local: &LocalNode, id: GrainId) {
 
 /// Updates the names of the running grains after each change, until `shutdown` is cancelled.
 pub(crate) async fn update_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let work = async {
         loop {
             changes.mark_unchanged();

@@ -87,7 +87,7 @@ fn write_routes(local: &LocalNode, grain: GrainId, paused: &BTreeSet<HostName>) 
 
 /// Keeps the routes and their checks up to date, until `shutdown` is cancelled.
 pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let (mut checks, mut probes) = (Checks::default(), JoinSet::new());
     while !shutdown.is_cancelled() {
         changes.mark_unchanged();

@@ -51,7 +51,7 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
     if matches!(local.host.net, AnyNet::Off) {
         return;
     }
-    let mut changes = local.consensus.applied_index();
+    let mut changes = local.consensus.changes();
     let notifications = local.host.net.changes();
     let (mut applied, mut applied_held) = (None, <_>::default());
     let (mut check_at, mut rested_at) = (Instant::now(), Instant::now());

@@ -118,7 +118,7 @@ impl CertificateManager {
 
     /// Returns when [`Self::must_sign`] no longer returns `part` for this node.
     async fn signer_role_changed(&self, part: bool) {
-        let mut changes = self.consensus.applied_index();
+        let mut changes = self.consensus.changes();
         while self.must_sign(self.me) == part {
             // Members and voters change with log entries.
             let _ = tokio::time::timeout(ROLE_CHECK_INTERVAL, changes.changed()).await;

@@ -6,9 +6,9 @@ use sqlx::{Sqlite, SqliteConnection};
 
 /// Maximum number of rows in one statement. With up to four values per row, this is within SQLite's limit of 32,766
 /// values.
-const ROWS: usize = 1_000;
+pub(super) const ROWS: usize = 1_000;
 /// Statements with at most this many rows are cached. Longer ones vary in length and would fill the cache.
-const PREPARED: usize = 8;
+const PREPARED: usize = 16;
 
 /// Executes the SQL statement `before VALUES (…), (…) after`. `bind` adds the values of one row. Does nothing without
 /// rows.

@@ -3,7 +3,7 @@
 /// A point at which a test can kill the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Point {
-    /// Entries are written in a transaction of the log that is not committed.
+    /// Entries are about to be committed to the log.
     LogBeforeCommit,
     /// Entries are on disk, but not acknowledged.
     LogAfterCommit,
@@ -17,7 +17,7 @@ pub(crate) enum Point {
     StateBeforeWrite,
     /// Rows are written in a transaction of the state that is not committed.
     StateBeforeCommit,
-    /// Rows are in `state.db`, but not acknowledged.
+    /// Rows are in `state.db`, but its writer has not continued.
     StateAfterCommit,
     /// A snapshot is written, but not synced to disk.
     SnapshotBeforeSync,

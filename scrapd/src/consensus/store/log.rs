@@ -346,6 +346,7 @@ async fn write(
     let mut batch = Vec::with_capacity(BATCH);
     while queue.recv_many(&mut batch, BATCH).await > 0 {
         let (ops, dones): (Vec<LogOp>, Vec<WriteCallback>) = batch.drain(..).unzip();
+        let ops = join_appends(ops);
         let result = commit(&mut connection, &ops).await;
         let failed = result.err().map(|error| error.to_string());
         if let Some(error) = &failed {
@@ -371,8 +372,28 @@ async fn write(
     }
 }
 
+/// Makes one operation of each run of appends, because each statement costs more than its rows.
+fn join_appends(mut ops: Vec<LogOp>) -> Vec<LogOp> {
+    ops.dedup_by(|later, earlier| {
+        let (LogOp::Append(more, newer), LogOp::Append(rows, committed)) = (later, earlier) else {
+            return false;
+        };
+        rows.append(more);
+        *committed = newer.take().or(committed.take());
+        true
+    });
+    ops
+}
+
 /// Executes operations in one transaction with one sync.
 async fn commit(connection: &mut SqliteConnection, ops: &[LogOp]) -> Result<(), sqlx::Error> {
+    // A single statement is a transaction by itself.
+    if let [op @ LogOp::Append(rows, None)] = ops
+        && rows.len() <= batch::ROWS
+    {
+        crash::point(Point::LogBeforeCommit);
+        return execute(connection, op).await;
+    }
     let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await?;
     for op in ops {
         execute(&mut transaction, op).await?;

@@ -1,13 +1,14 @@
-//! `state.db`: the replicated state as rows. Each batch of log entries is one transaction, which also contains the new
+//! `state.db`: the replicated state as rows. Each transaction contains the changes of whole log entries, and the new
 //! position in the log.
 //!
-//! One task owns the writing connection. A power failure can lose the last commits (`synchronous=NORMAL`). They are
-//! still in the log, because [`StateDb::checkpoint`] runs before any part of the log is purged.
+//! One task owns the writing connection. No change waits for it, so the end of the process can lose the last changes,
+//! and a power failure the last commits (`synchronous=NORMAL`). They are still in the log, because
+//! [`StateDb::checkpoint`] runs before any part of the log is purged.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
@@ -22,6 +23,7 @@ use super::error::StoreError;
 use super::hash::{RowHash, RowHashSum, row_hash};
 use super::open::{checkpoint, open_writer};
 use super::rows::{RowName, put_row};
+use crate::consensus::pace::Pace;
 
 /// The present format of the rows.
 const FORMAT: &str = "1";
@@ -52,27 +54,33 @@ pub(crate) struct StoredState {
     pub(crate) meta: Option<StateMeta>,
 }
 
-/// A changed row.
-#[derive(Debug)]
-pub(crate) struct RowChange {
-    /// The name of the row.
-    pub(crate) name: RowName,
-    /// Its new content. `None` deletes the row.
-    pub(crate) body: Option<Vec<u8>>,
-}
+/// Changed rows with their new content. `None` deletes a row.
+pub(crate) type RowChanges = BTreeMap<RowName, Option<Vec<u8>>>;
 
+/// The writer executes each operation after it has written the pending changes.
 enum StateOp {
-    Write(Vec<RowChange>, StateMeta),
+    /// There are pending changes. Others may join them before they are written.
+    Changed,
+    Flush,
     Install(PathBuf),
     Checkpoint(oneshot::Sender<bool>),
     Close,
+}
+
+/// What the handles share with the writer.
+#[derive(Default)]
+struct Shared {
+    pending: Mutex<Option<(RowChanges, StateMeta)>>,
+    /// Why the writer has stopped.
+    failure: OnceLock<String>,
 }
 
 /// The open database. Cloning is cheap.
 #[derive(Clone)]
 pub(crate) struct StateDb {
     path: Arc<PathBuf>,
-    ops: mpsc::Sender<(StateOp, oneshot::Sender<io::Result<()>>)>,
+    shared: Arc<Shared>,
+    ops: mpsc::Sender<(StateOp, oneshot::Sender<()>)>,
 }
 
 impl StateDb {
@@ -90,8 +98,9 @@ impl StateDb {
             .map_err(StoreError::sql(path, "setting its busy timeout"))?;
         let stored = load(path, &mut connection).await?;
         let (ops, queue) = mpsc::channel(QUEUE);
-        tokio::spawn(write(connection, queue));
-        Ok((Self { path: Arc::new(path.to_owned()), ops }, stored))
+        let shared = Arc::<Shared>::default();
+        tokio::spawn(write(connection, queue, Arc::clone(&shared)));
+        Ok((Self { path: Arc::new(path.to_owned()), shared, ops }, stored))
     }
 
     /// Returns the path of the database.
@@ -99,12 +108,41 @@ impl StateDb {
         &self.path
     }
 
-    /// Writes changed rows and the new position in one transaction.
+    /// Passes changed rows and the new position to the writer, and does not wait for it.
+    ///
+    /// # Errors
+    /// Returns an error if an earlier write failed.
+    pub(crate) async fn enqueue(&self, rows: RowChanges, meta: StateMeta) -> io::Result<()> {
+        let is_first = {
+            let mut pending = self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_first = pending.is_none();
+            let (all, position) = pending.get_or_insert_default();
+            all.extend(rows);
+            *position = meta;
+            is_first
+        };
+        if is_first {
+            // The next check covers a failure.
+            let _ = self.ops.send((StateOp::Changed, oneshot::channel().0)).await;
+        }
+        if self.ops.is_closed() { Err(self.stopped()) } else { Ok(()) }
+    }
+
+    /// Waits until other connections can read all changes.
     ///
     /// # Errors
     /// Returns an error if the write failed. Nothing can be written after that.
-    pub(crate) async fn write(&self, rows: Vec<RowChange>, meta: StateMeta) -> io::Result<()> {
-        self.submit(StateOp::Write(rows, meta)).await
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        self.submit(StateOp::Flush).await
+    }
+
+    /// Returns the reason when a write has failed.
+    pub(crate) async fn failed(&self) -> io::Error {
+        self.ops.closed().await;
+        match self.shared.failure.get() {
+            Some(_) => self.stopped(),
+            None => std::future::pending().await,
+        }
     }
 
     /// Replaces the whole state by a snapshot in one transaction, and waits until it is on disk. The caller must have
@@ -136,12 +174,13 @@ impl StateDb {
     async fn submit(&self, op: StateOp) -> io::Result<()> {
         let (reply_sender, answer) = oneshot::channel();
         self.ops.send((op, reply_sender)).await.map_err(|_| self.stopped())?;
-        answer.await.map_err(|_| self.stopped())?
+        answer.await.map_err(|_| self.stopped())
     }
 
     fn stopped(&self) -> io::Error {
         let path = self.path.display();
-        io::Error::other(format!("the writer of `{path}` has stopped after a failed write"))
+        let why = self.shared.failure.get().map_or("it is closed", String::as_str);
+        io::Error::other(format!("cannot write `{path}`: {why}"))
     }
 }
 
@@ -206,55 +245,71 @@ pub(super) async fn read_meta(
 /// The writing task. It ends when the database is closed, when all handles are dropped, or after a failed write.
 async fn write(
     mut connection: SqliteConnection,
-    mut queue: mpsc::Receiver<(StateOp, oneshot::Sender<io::Result<()>>)>,
+    mut queue: mpsc::Receiver<(StateOp, oneshot::Sender<()>)>,
+    shared: Arc<Shared>,
 ) {
-    while let Some((op, reply_sender)) = queue.recv().await {
-        let result = match op {
-            StateOp::Write(rows, meta) => write_rows(&mut connection, &rows, &meta).await,
-            StateOp::Install(snapshot) => install(&mut connection, &snapshot).await,
-            StateOp::Checkpoint(complete) => checkpoint(&mut connection).await.map(|done| {
-                // The caller may have given up.
-                let _ = complete.send(done);
-            }),
-            StateOp::Close => {
-                // The last connection that closes writes the WAL into the database file.
-                if let Err(error) = connection.close().await {
-                    tracing::warn!(%error, "the state was not closed cleanly");
-                }
-                let _ = reply_sender.send(Ok(()));
-                return;
-            }
-        };
-        let failed = result.is_err();
-        if let Err(error) = &result {
-            tracing::error!(%error, "cannot write the state; no further writes are attempted");
+    let mut pace = Pace::new();
+    while let Some((op, done)) = queue.recv().await {
+        if matches!(op, StateOp::Changed) {
+            pace.next_round().await;
         }
-        let _ = reply_sender.send(result.map_err(io::Error::other));
-        if failed {
+        let closes = matches!(op, StateOp::Close);
+        if let Err(error) = execute(&mut connection, &shared, op).await {
+            tracing::error!(%error, "cannot write the state; no further writes are attempted");
+            shared.failure.get_or_init(|| error.to_string());
             return;
         }
+        if closes {
+            // The last connection that closes writes the WAL into the database file.
+            if let Err(error) = connection.close().await {
+                tracing::warn!(%error, "the state was not closed cleanly");
+            }
+            let _ = done.send(());
+            return;
+        }
+        // The caller may have given up.
+        let _ = done.send(());
     }
+}
+
+async fn execute(
+    connection: &mut SqliteConnection,
+    shared: &Shared,
+    op: StateOp,
+) -> Result<(), sqlx::Error> {
+    let pending = shared.pending.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if let Some((rows, meta)) = pending {
+        write_rows(connection, &rows, &meta).await?;
+    }
+    match op {
+        StateOp::Changed | StateOp::Flush | StateOp::Close => (),
+        StateOp::Install(snapshot) => install(connection, &snapshot).await?,
+        StateOp::Checkpoint(complete) => drop(complete.send(checkpoint(connection).await?)),
+    }
+    Ok(())
 }
 
 async fn write_rows(
     connection: &mut SqliteConnection,
-    rows: &[RowChange],
+    rows: &RowChanges,
     meta: &StateMeta,
 ) -> Result<(), sqlx::Error> {
     let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await?;
-    let (present, removed): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.body.is_some());
+    let (present, removed): (Vec<_>, Vec<_>) = rows.iter().partition(|(_, body)| body.is_some());
     let insert = "INSERT OR REPLACE INTO object (kind, id, body) ";
-    batch::execute_with_rows(&mut transaction, (insert, ""), &present, |mut values, row| {
-        values
-            .push_bind(row.name.kind)
-            .push_bind(row.name.id.as_str())
-            .push_bind(row.body.as_deref());
-    })
+    batch::execute_with_rows(
+        &mut transaction,
+        (insert, ""),
+        &present,
+        |mut values, (name, body)| {
+            values.push_bind(name.kind).push_bind(name.id.as_str()).push_bind(body.as_deref());
+        },
+    )
     .await?;
     // `IN (VALUES …)` would read the whole table. This form uses the index.
     let delete = ("WITH gone AS (", ") DELETE FROM object WHERE (kind, id) IN gone");
-    batch::execute_with_rows(&mut transaction, delete, &removed, |mut values, row| {
-        values.push_bind(row.name.kind).push_bind(row.name.id.as_str());
+    batch::execute_with_rows(&mut transaction, delete, &removed, |mut values, (name, _)| {
+        values.push_bind(name.kind).push_bind(name.id.as_str());
     })
     .await?;
     let hash = meta.hash.to_string();

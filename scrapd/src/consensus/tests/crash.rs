@@ -63,6 +63,10 @@ async fn send_requests(consensus: &Consensus, dir: &Path, numbers: std::ops::Ran
         };
         committed.outcome.unwrap();
         writeln!(notes, "{number}").unwrap();
+        // So the number of commits does not depend on the speed. A failure shows with the next request.
+        if number % 2 == 0 {
+            let _ = consensus.inner.state.flush().await;
+        }
     }
 }
 
