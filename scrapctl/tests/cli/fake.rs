@@ -89,7 +89,10 @@ fn serve(
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut line = String::new();
-    reader.read_line(&mut line)?;
+    // On a busy machine, the client can give up a connection before it has sent anything.
+    if reader.read_line(&mut line)? == 0 {
+        return Ok(());
+    }
     let mut headers = BTreeMap::new();
     loop {
         let mut header = String::new();

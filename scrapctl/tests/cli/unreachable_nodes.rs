@@ -91,7 +91,7 @@ fn request_is_repeated_until_there_is_a_leader() {
     });
     let ran = run(&[&node.address], &["status", "-o", "json"]);
     assert_eq!(ran.status, 0, "{ran:?}");
-    assert_eq!(node.seen().len(), 3);
+    assert_eq!(node.lines(), ["GET /v1/cluster"; 3]);
 }
 
 #[test]
