@@ -415,11 +415,8 @@ pub(crate) fn command_output(output: Output) -> CommandOutput {
     CommandOutput { status: output.status, stdout, stderr }
 }
 
-/// Returns the folder of the programs under test: beside the test, unless `SCRAP_LAB_BIN` names another one.
+/// Returns the folder of the programs under test.
 fn programs() -> anyhow::Result<PathBuf> {
-    if let Some(folder) = std::env::var_os("SCRAP_LAB_BIN") {
-        return Ok(folder.into());
-    }
     let scrapd = program("scrapd")?;
     Ok(scrapd.parent().context("the path of scrapd has no parent")?.to_owned())
 }
