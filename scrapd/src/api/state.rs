@@ -147,7 +147,7 @@ impl Api {
 
 /// Returns a JSON response with the log index of its content.
 pub(super) fn json_response(index: u64, body: impl Serialize) -> Response {
-    // `axum::Json` writes into a buffer that takes a fifth of the time of a long list.
+    // The buffer of `axum::Json` is slow for the many small writes of a long list.
     match serde_json::to_vec(&body) {
         Ok(json) => {
             let kind = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];

@@ -1,4 +1,4 @@
-//! Saves the messages that only tell a follower of a commit, while new entries follow soon and can carry the news.
+//! Omits a message that only carries the commit index to a follower, if a message with entries follows soon.
 
 use std::time::Duration;
 
