@@ -1,6 +1,7 @@
 //! Runs the health checks of a grain once. Checks by TCP and HTTP test every address of the grain.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ use crate::logging::chain;
 
 /// Time limit for an address that has not answered yet.
 const FIRST_ANSWER: Span = Span::from_secs(1);
+/// Time limit for a connection to such an address after another one has refused. The IPv6 address of a container drops
+/// packets for two seconds after its start, in which the service usually begins to answer at the other one.
+const FURTHER_CONNECTION: Duration = Duration::from_millis(20);
 /// Maximum length of a text that the grain determines.
 pub(super) const WORD_MAX: usize = 80;
 /// Stands for the address of a check that makes no connection.
@@ -114,13 +118,15 @@ impl Prober {
         addresses.sort_by_key(|address| !self.answered.contains(&key(*address)));
         let (mut has_answer, mut unreachable, mut failed) = (false, None, None);
         for address in addresses {
-            let must_answer = scope.all_addresses && self.answered.contains(&key(address));
+            let has_answered = self.answered.contains(&key(address));
+            let must_answer = scope.all_addresses && has_answered;
             let limit = if has_answer && !must_answer {
                 scope.limit.min(FIRST_ANSWER)
             } else {
                 scope.limit
             };
-            let check = self.probe_once(runtime, address, probe, services);
+            let is_further = unreachable.is_some() && !has_answered;
+            let check = self.probe_once(runtime, (address, is_further), probe, services);
             let result = tokio::time::timeout(Duration::from_millis(limit.ms()), check).await;
             let (first, why) = match result {
                 Ok(Ok(())) => {
@@ -147,12 +153,13 @@ impl Prober {
     async fn probe_once(
         &self,
         runtime: &AnyRuntime,
-        address: IpAddr,
+        (address, is_further): (IpAddr, bool),
         probe: Probe<'_>,
         services: &Services,
     ) -> Result<(), Miss> {
-        let connect =
-            async |port| self.connect(runtime, address, port).await.map_err(Miss::Unreachable);
+        let connect = async |port| {
+            self.connect(runtime, address, port, is_further).await.map_err(Miss::Unreachable)
+        };
         let result = match probe {
             Probe::Tcp(tcp) => return connect(tcp.port).await.map(drop),
             Probe::Http(http) => {
@@ -171,13 +178,16 @@ impl Prober {
         runtime: &AnyRuntime,
         address: IpAddr,
         port: u16,
+        is_further: bool,
     ) -> Result<TcpStream, String> {
         if self.from_inside {
             let connected = runtime.connect(self.grain, port, vec![address]).await;
             return connected.map_err(|error| chain(&error.cause));
         }
         require_own_listener(runtime, self.grain, port, address).await?;
-        TcpStream::connect((address, port)).await.map_err(|error| error.to_string())
+        let limit = if is_further { FURTHER_CONNECTION } else { Duration::MAX };
+        let connected = tokio::time::timeout(limit, TcpStream::connect((address, port))).await;
+        connected.map_err(io::Error::from).flatten().map_err(|error| error.to_string())
     }
 }
 
@@ -305,7 +315,7 @@ async fn http_status(
     mut stream: TcpStream,
     host: SocketAddr,
     path: &str,
-) -> std::io::Result<Option<u16>> {
+) -> io::Result<Option<u16>> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: scrapd-health\r\nconnection: close\r\n\r\n"
     );
@@ -384,6 +394,24 @@ mod tests {
         drop(first);
         let failure = prober.check(&runtime, &addresses, &health, true).await.unwrap_err();
         assert!(failure.why.starts_with(&format!("tcp port {port}: ")), "{}", failure.why);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn silent_address_does_not_delay_the_next_check_of_one_that_refuses() {
+        // With a full queue, the listener drops further connections.
+        let socket = tokio::net::TcpSocket::new_v6().unwrap();
+        socket.bind((Ipv6Addr::LOCALHOST, 0).into()).unwrap();
+        let silent = socket.local_addr().unwrap();
+        let _listener = socket.listen(0).unwrap();
+        let _queued = TcpStream::connect(silent).await.unwrap();
+        let tcp = TcpCheck { port: silent.port(), restart: None };
+        let health = Health::of(Check { tcp: Some(tcp), ..Check::default() });
+        let addresses = [IpAddr::V4(Ipv4Addr::LOCALHOST), silent.ip()];
+        let result =
+            Prober::new(GrainId(1)).check(&running().await, &addresses, &health, false).await;
+        let why = result.unwrap_err().why;
+        assert!(why.ends_with("no program listens on it"), "{why}");
     }
 
     #[tokio::test]
