@@ -120,13 +120,15 @@ async fn restore_data(lab: &Lab) -> anyhow::Result<()> {
 
 async fn launch_images(lab: &Lab, layout: &str) -> anyhow::Result<()> {
     let launch = async |image: &str, name: &str, script: &str| {
-        let options =
-            ["--publish", "80", "--disk", "1GiB", "--env", "TEXT=a $b", "--", "sh", "-c", script];
-        lab.try_ctl(&[&["launch", "--image", image, name], options.as_slice()].concat()).await
+        let first = ["launch", "--image", image, name, "--publish", "80", "--disk", "1GiB"];
+        let rest = ["--env", "TEXT=a $b", "--secret", "word", "--", "sh", "-c", script];
+        lab.try_ctl(&[first, rest].concat()).await
     };
+    lab.sh("ada", "printf sesame | scrapctl secret set word").await?;
+    let script = "echo $TEXT $(cat /run/secrets/*) >/index.html; exec httpd -f -h /";
     for (image, name) in [("busybox:1.37", "pulled"), (&format!("oci:{layout}"), "uploaded")] {
-        launch(image, name, "echo $TEXT >/index.html; exec httpd -f -h /").await?.into_stdout()?;
-        assert_eq!(request(lab, name, "").await?, "a $b\n");
+        launch(image, name, script).await?.into_stdout()?;
+        assert_eq!(request(lab, name, "").await?, "a $b sesame\n");
     }
     let failed = launch("busybox:1.37", "broken", "echo no database; exit 3").await?;
     assert!(

@@ -119,8 +119,13 @@ pub(crate) async fn stage(
     }
     let images = create_roots(local, &folder, &wanted.app.services, wanted.ids).await?;
     let (volumes, devices) = (desired.spec.volumes.clone(), Vec::from_iter(device_links(devices)));
-    let mut plan =
-        Plan { app: wanted.app, images, shared: Vec::new(), guarded: Vec::new(), volumes, devices };
+    // The secret of the application has the variables of all its services.
+    let private = desired.spec.app.iter().chain([&wanted.app]).flat_map(|app| &app.secret);
+    let private: Vec<_> = private.collect();
+    let secrets = desired.spec.secrets.iter().filter(|name| !private.contains(name));
+    let secrets = secrets.map(ToString::to_string).collect();
+    let (shared, guarded) = (Vec::new(), Vec::new());
+    let mut plan = Plan { app: wanted.app, images, shared, guarded, volumes, devices, secrets };
     super::proxy::prepare(local, grain, &mut plan)
         .map_err(|error| format!("cannot write the routes of the proxy: {error}"))?;
     let (data, keeper, inside) =

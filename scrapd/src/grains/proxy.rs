@@ -44,10 +44,7 @@ pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io:
     let inside = format!("{}/{FOLDER}", app::INSIDE);
     plan.guarded = traefik::configure(service, &spec, &inside);
     plan.shared = vec![inside];
-    if local
-        .consensus
-        .read(|it| it.grains.get(&grain).is_some_and(|it| !it.spec.secrets.is_empty()))
-    {
+    if !std::mem::take(&mut plan.secrets).is_empty() {
         plan.shared.push(secrets::INSIDE.to_owned());
     }
     fs::create_dir_all(folder(local, grain))?;

@@ -58,6 +58,9 @@ pub struct Plan {
     /// The targets of the links in `/dev` of the container that lead to devices. They are in one folder.
     #[serde(default)]
     pub devices: Vec<String>,
+    /// Secrets of the grain that each service gets as files of its user.
+    #[serde(default)]
+    pub secrets: Vec<String>,
 }
 
 /// An unpacked image.

@@ -34,6 +34,8 @@ pub(crate) use stage::{missing_programs, stage};
 const PLAN: &str = "plan.json";
 /// The folder of the supervisor. It is in memory, and empty at each start of the container.
 const RUN: &str = "/run/supervisor";
+/// The folder with the secrets of the grain.
+const SECRETS: &str = "/run/secrets";
 /// The socket of the supervisor.
 const SOCKET: &str = "/run/supervisor/socket";
 /// The folders with the programs of the node.
@@ -90,7 +92,7 @@ impl Plan {
 
     fn private_values(&self) -> Result<PrivateValues> {
         let Some(name) = &self.app.secret else { return Ok(PrivateValues::default()) };
-        let text = fs::read(format!("/run/secrets/{name}"));
+        let text = fs::read(format!("{SECRETS}/{name}"));
         let text = text.cannot(format!("read the secret `{name}`"))?;
         // The message of the parser could contain a part of the secret.
         serde_json::from_slice(&text).map_err(|_| {

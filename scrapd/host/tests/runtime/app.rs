@@ -86,6 +86,7 @@ impl AppBench {
                 guarded: Vec::new(),
                 volumes: Vec::new(),
                 devices: Vec::new(),
+                secrets: Vec::new(),
             },
             interface: None,
         };

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::image::{Account, Image};
 use super::network::{hostname, namespace_owner};
-use super::{Context as _, Result, folder_of, remove, volumes, write};
+use super::{Context as _, Result, SECRETS, folder_of, remove, volumes, write};
 use crate::{INSIDE, Plan};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -187,6 +187,15 @@ impl<'a> Bundle<'a> {
         for (it, target) in self.plan.volumes.iter().filter_map(|it| Some((it, it.path.as_ref()?)))
         {
             binds.insert(target, Some(self.shared_mount(it.source(), target, false)?));
+        }
+        let secrets = self.plan.secrets.iter().map(|name| (name, format!("{SECRETS}/{name}")));
+        let secrets: Vec<_> = secrets.collect();
+        for (name, path) in &secrets {
+            let Account { user, group, .. } = self.image.account(self.service, None)?;
+            let copy = folder.join("files/secrets").join(name);
+            volumes::copy_secret(Path::new(path), &copy, (user, group))
+                .cannot(format_args!("copy the secret `{name}`"))?;
+            binds.insert(path, Some(bind(&copy, path, true)));
         }
         for (number, it) in own.iter().enumerate() {
             binds.insert(&it.target, self.own_mount(it, &folder.join(format!("files/{number}")))?);

@@ -210,6 +210,16 @@ pub(super) fn has_files(values: &PrivateValues, source: &str) -> bool {
     values.files.keys().any(|name| Path::new(name).starts_with(source))
 }
 
+/// Copies a secret of the grain, which only root can read, to a file that only `owner` can read.
+pub(super) fn copy_secret(from: &Path, to: &Path, owner: Owner) -> io::Result<()> {
+    let content = fs::read(from)?;
+    as_owner(owner, || {
+        to.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(to, content)?;
+        set_mode(to, 0o400)
+    })
+}
+
 /// Writes the file `source` of the secret to `to`, or the files below `source` into the new folder `to`.
 pub(super) fn write_files(
     values: &PrivateValues,
