@@ -202,6 +202,9 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
         service::print_dashboard_link().await;
     } else {
         print_line(format!("start the node with {START_COMMAND}"));
+        if needs_config {
+            questions::explain_silence(&args, &config.data_dir);
+        }
     }
     Ok(())
 }

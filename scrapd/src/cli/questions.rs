@@ -3,7 +3,8 @@
 //! **Invariant:** each answer only sets an option, so a script can do the same. Nothing changes before the last answer.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, IsTerminal as _, Write};
+use std::path::Path;
 
 use scrap_host::os::disks::{self, Disk};
 use scrap_host::os::lan::Lan;
@@ -14,7 +15,9 @@ use scrap_schema::node::NodeRole;
 
 use super::args::{FirstAddresses, Init, Join, MachineOptions, StepOptions};
 use super::setup::refusal;
+use super::stdout::print_line;
 use super::{first_config, first_network, storage};
+use crate::config::DEFAULT_PATH;
 
 /// Asks for the settings of the first node, if a person is there.
 pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
@@ -35,6 +38,17 @@ pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
     }
     args.steps.start = true;
     Ok(())
+}
+
+/// Tells a person who has started `init` through ssh or a script how to get the questions.
+pub(super) fn explain_silence(args: &Init, data_dir: &Path) {
+    if std::io::stdout().is_terminal() && !args.steps.no_ask && !args.machine.has_storage() {
+        print_line(format!(
+            "nothing was asked, because this command was not typed into a shell. To choose a disk, do not start the node, but run:\n  \
+             rm -r {DEFAULT_PATH} {} && scrapd init --ask",
+            data_dir.display()
+        ));
+    }
 }
 
 /// Asks for the settings of an invited node, if a person is there.

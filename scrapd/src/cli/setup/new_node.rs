@@ -7,7 +7,7 @@ use scrap_schema::command::NewNode;
 use super::refusal::refusal;
 use super::rejoin;
 use crate::config::Config;
-use crate::data_dir::DataDir;
+use crate::data_dir::{DataDir, DataDirError};
 use crate::local::facts;
 use crate::startup::identity::{NodeIdentity, UNFINISHED};
 
@@ -17,7 +17,16 @@ const JOIN_AGAIN: &str = "join again as a new node, which keeps the data of its 
 /// Locks the data folder for a new node. The folder must be empty, except for what an interrupted `init` or `join` has
 /// left, which is removed.
 pub(super) fn fresh_data_dir(config: &Config) -> anyhow::Result<DataDir> {
-    let data_dir = DataDir::lock(&config.data_dir)?;
+    let locked = DataDir::lock(&config.data_dir);
+    if let Err(DataDirError::InUse { .. }) = locked
+        && let Ok(Some(NodeIdentity { name, cluster, .. })) = NodeIdentity::find(&config.data_dir)
+    {
+        return Err(refusal(
+            format!("this machine already runs as node `{name}` of cluster `{cluster}`"),
+            "`scrapctl status` shows the cluster, and `scrapctl node add NAME` invites another machine",
+        ));
+    }
+    let data_dir = locked?;
     if let Some(identity) = NodeIdentity::find(data_dir.path())? {
         let what = format!(
             "`{}` already belongs to node `{}` of cluster `{}`",

@@ -120,8 +120,10 @@ async fn join_retries_until_a_leader_answers() {
     assert!(again.ends_with("already belongs to node `bob` of cluster `home`"), "{again}");
     let hint = refused.downcast::<CommandRefusal>().unwrap().hint;
     assert!(hint.contains("`scrapd join --again INVITATION`"), "{hint}");
-    let init = init(&config, "home".parse().unwrap(), None).await.unwrap_err().to_string();
-    assert_eq!(init, again);
+    let init = async || init(&config, "home".parse().unwrap(), None).await.unwrap_err().to_string();
+    assert_eq!(init().await, again);
+    let _daemon = crate::data_dir::DataDir::lock(&config.data_dir).unwrap();
+    assert_eq!(init().await, "this machine already runs as node `bob` of cluster `home`");
 }
 
 #[tokio::test]
