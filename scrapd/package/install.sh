@@ -134,11 +134,14 @@ install_debian_package() {
   mkdir -p /etc/apt/keyrings /etc/apt/sources.list.d
   write_apt_source /etc/apt/keyrings/scrap.asc /etc/apt/sources.list.d/scrap.sources
   apt_update
-  if [ "$option" = --minimal ]; then set -- --no-install-recommends; else set -- --install-recommends; fi
-  # LXC recommends busybox-static, which would remove the busybox of a standard Debian.
-  if is_installed busybox && is_available busybox-static; then set -- "$@" busybox-static-; fi
-  apt_install "$@" scrap ||
+  # The packages that the recommended ones recommend would be a hundred more.
+  set --
+  for package in $(LC_ALL=C apt-cache depends scrap | sed -n 's/^ *Recommends: //p'); do
+    if [ "$option" != --minimal ] && ! is_installed "$package" && is_available "$package"; then set -- "$@" "$package"; fi
+  done
+  apt_install --no-install-recommends scrap "$@" ||
     fail 'apt cannot install the package scrap' "solve the problem above, then repeat: $(command_line "$option")"
+  [ $# = 0 ] || apt-mark auto "$@" >/dev/null
 }
 
 # Repeats each source of Debian with the component contrib. apt rejects entries for one archive with different options,

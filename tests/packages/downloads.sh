@@ -221,6 +221,7 @@ downloads_install_zfs() {
   on ada "echo $kernel >/root/kernel; $(installer current --no-zfs)"
   printed 'Inst lxc '
   not_printed 'Remv '
+  not_printed 'Inst qemu'
   not_printed 'Inst zfs'
   on ada "$(installer current --minimal)"
   printed 'Inst scrap '
