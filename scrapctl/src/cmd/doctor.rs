@@ -112,7 +112,7 @@ async fn of_status(ctx: &Ctx, node: &NodeView) -> Vec<CheckView> {
     checks.extend(
         status
             .cannot_write_volumes
-            .map(|why| Note.check("volumes", format!("it {why}"), "docs/volumes.md")),
+            .map(|why| Note.check("volumes", why, "use OpenZFS 2.2 or later: docs/volumes.md")),
     );
     checks
 }

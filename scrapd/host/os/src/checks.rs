@@ -61,6 +61,11 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
     if needs.has_lxc {
         let found = crate::cgroups::hierarchies().unwrap_or_default();
         checks.push(cgroups(&found.into_iter().flat_map(|it| it.controllers).collect()));
+        checks.extend((!Path::new("/sys/kernel/security/apparmor").exists()).then(|| {
+            let hint =
+                "add `apparmor=1 security=apparmor` to the command line of the kernel, and reboot";
+            Warning.check("apparmor", "it is off, so containers are less isolated", hint)
+        }));
     }
     checks.push(clock().await);
     if needs.runs_grains {
