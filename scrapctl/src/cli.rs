@@ -70,7 +70,9 @@ pub(crate) fn parse(
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<ScrapctlArgs, clap::Error> {
     let words = familiar::translate(words.into_iter().map(Into::into).collect())?;
-    ScrapctlArgs::from_arg_matches(&command().try_get_matches_from(help_as_option(words))?)
+    let (mut root, words) = (command(), help_as_option(words));
+    let matches = root.try_get_matches_from_mut(&words);
+    ScrapctlArgs::from_arg_matches(&matches.map_err(|it| help::with_examples(it, &root, &words))?)
 }
 
 /// Converts `scrapctl help node drain` and `scrapctl node help drain` to `scrapctl node drain --help`.

@@ -16,6 +16,10 @@ pub(super) const SAME: [(&str, &str); 8] = [
     ("compose ps", "ls"),
 ];
 
+/// Options that ask for what our command always does.
+pub(super) const IMPLIED: [(&str, char, &str); 2] =
+    [("scrapctl ls", 'a', "all"), ("scrapctl exec", 'i', "interactive")];
+
 /// Commands whose arguments or effects differ from ours, with a hint.
 pub(super) const SIMILAR: [(&[&str], &str); 11] = [
     (

@@ -1,10 +1,12 @@
 //! Completes the definitions of the commands: groups them by task, and adds their examples.
 
+use std::ffi::OsString;
 use std::fmt::Write as _;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
 
-use super::ScrapctlArgs;
+use super::{ScrapctlArgs, familiar};
 
 /// One command line in each line. Its first words select the help in which it appears.
 pub(super) const EXAMPLES: &str = include_str!("examples.txt");
@@ -86,14 +88,42 @@ fn complete(mut command: Command, parent: &str) -> Command {
         let yes = Arg::new("yes").short('y').long("yes").action(ArgAction::SetTrue);
         command = command.arg(yes.help("Has no effect: this command asks no question"));
     }
-    let is_own = |line: &&str| {
-        line.strip_prefix(&path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
-    };
-    // The help of a command with subcommands has only the first ones.
-    let examples: Vec<&str> = EXAMPLES.lines().filter(is_own).take(4).collect();
+    for (_, short, long) in familiar::IMPLIED.into_iter().filter(|(name, ..)| *name == path) {
+        command = command
+            .arg(Arg::new(long).short(short).long(long).action(ArgAction::SetTrue).hide(true));
+    }
+    let examples = examples(&path);
     if examples.is_empty() {
         return command;
     }
     let notes = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default();
     command.after_help(format!("{notes}Examples:\n  {}", examples.join("\n  ")))
+}
+
+/// Returns the first examples of a command, such as `scrapctl node add`.
+fn examples(path: &str) -> Vec<&'static str> {
+    let is_own = |line: &&str| {
+        line.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+    };
+    EXAMPLES.lines().filter(is_own).take(4).collect()
+}
+
+/// Shows the examples of a command after an argument that it does not know, instead of the advice to put `--` before it.
+pub(super) fn with_examples(
+    mut error: clap::Error,
+    root: &Command,
+    words: &[OsString],
+) -> clap::Error {
+    let (mut command, mut path) = (root, root.get_name().to_owned());
+    for word in words {
+        if let Some(found) = command.find_subcommand(word) {
+            (command, path) = (found, format!("{path} {}", found.get_name()));
+        }
+    }
+    let is_leaf = !command.has_subcommands();
+    if error.kind() == ErrorKind::UnknownArgument && is_leaf {
+        let hint = format!("for example:\n    {}", examples(&path).join("\n    "));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+    }
+    error
 }

@@ -77,6 +77,8 @@ fn commands_of_docker_and_incus_work_or_name_ours() {
         ("nodes -o json", "node ls -o json"),
         ("cluster list", "node ls"),
         ("inspect web", "info web"),
+        ("ps -a", "ls"),
+        ("exec -it web ls -o json", "exec --tty web -- ls -o json"),
         ("launch --image a web -p 80 -e A=b", "launch --image a web --publish 80 --env A=b"),
         ("secret rm key --yes", "secret rm key"),
     ] {
@@ -87,6 +89,8 @@ fn commands_of_docker_and_incus_work_or_name_ours() {
     }
     assert_eq!(parse("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
     assert!(parse("run -d nginx").unwrap_err().to_string().contains("scrapctl launch --image"));
+    let wrong = parse("move web ben").unwrap_err().to_string();
+    assert!(wrong.contains("scrapctl migrate web --to"), "{wrong}");
     // A translation must not hide one of our own commands.
     let similar = familiar::SIMILAR.iter().flat_map(|(commands, _)| commands.iter());
     for command in similar.chain(familiar::SAME.iter().map(|(command, _)| command)) {
