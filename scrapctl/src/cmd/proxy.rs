@@ -50,7 +50,11 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
     let read =
         ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await;
     if let Some(address) = read.iter().find_map(|it| it.status.address) {
-        ctx.print.note(&format!("grain {grain} has the address {address}"));
+        // The port of a name is only for the proxy.
+        let rules = read.iter().flat_map(|it| &it.spec.ingress).filter(|it| it.host.is_none());
+        let ports: BTreeSet<u16> = rules.filter_map(|it| it.port).collect();
+        let ports: Vec<String> = ports.iter().map(|port| format!(", port {port}")).collect();
+        ctx.print.note(&format!("grain {grain} has the address {address}{}", ports.concat()));
     }
     for route in read.iter().flat_map(|it| &it.status.routes) {
         // The last check is from before the start.

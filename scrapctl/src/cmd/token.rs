@@ -107,9 +107,8 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFa
     }
     let machine = name.map_or_else(|| "the new machine".to_owned(), |name| name.to_string());
     ctx.print.note(&format!(
-        "run this command as root on {machine} within {}. It works once. If the machine has a configuration already, this needs `role = \"{}\"`:\n",
-        expires.rounded(),
-        role.word()
+        "run this command as root on {machine} within {}. It works once:\n",
+        expires.rounded()
     ));
     // Scripts append options to the command, and start the daemon in their own way.
     let (install, options) = match ctx.settings.environment.stdout_tty {
@@ -119,10 +118,7 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFa
         }
         false => (String::new(), ""),
     };
-    ctx.print.out(&format!("{install}echo {} | scrapd join -{options}\n", created.pass))?;
-    ctx.print
-        .note("\nif the machine was a node before, add `--again`: it keeps the data of its grains");
-    Ok(())
+    ctx.print.out(&format!("{install}echo {} | scrapd join -{options}\n", created.pass))
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
         open_browser(&link);
     }
     ctx.print.note(
-        "this link works once, on this machine. The dashboard is served until you press Ctrl-C",
+        "this link works once, on this machine. The dashboard is served until you press Ctrl-C. For another machine: scrapctl ui --link",
     );
     let accept = async {
         let mut open = FuturesUnordered::new();

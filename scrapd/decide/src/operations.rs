@@ -9,6 +9,7 @@ use scrap_schema::command::Command;
 use scrap_schema::operation::{Operation, Summary, Work};
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::{Guid, Purpose};
+use scrap_schema::spec::Resources;
 use scrap_schema::unit::Span;
 
 use crate::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
@@ -202,8 +203,14 @@ pub(crate) fn fail_without_place(
         .or_else(|| missing_label_hint(view.cluster, grain))
         .or_else(|| shared_hint(view.cluster, grain));
     let hint = obstacle.unwrap_or_else(|| {
+        let explain = format!("what each node lacks: scrapctl place {name} --explain");
+        if grain.is_volume() {
+            return format!("volume {name} is created as soon as a node can take it; {explain}");
+        }
+        let Resources { memory, disk, .. } = grain.spec.resources;
         format!(
-            "{} {} as soon as a node can take it; what each node lacks: scrapctl place {name} --explain", grain.title(), if grain.is_volume() { "is created" } else { "starts" }
+            "grain {name} starts as soon as a node can take it; {explain}. It reserves {memory} of memory and {disk} of disk; \
+             to lower its `resources`: scrapctl edit grain {name}"
         )
     });
     // Version 0.1.0 does not store the code, and every node must have the same state.

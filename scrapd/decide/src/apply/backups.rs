@@ -233,7 +233,10 @@ fn requested_targets(
     if targets.is_empty() {
         let to = only.map(|only| format!(" to target {only}")).unwrap_or_default();
         let why = format!("policy {policy} of grain {name} makes no backups{to}");
-        let hint = format!("add the target to `backup.targets`: scrapctl edit policy {policy}");
+        let hint = match cluster.targets.is_empty() {
+            true => "create a target: scrapctl target create NAME DIRECTORY --node NODE".to_owned(),
+            false => format!("add the target to `backup.targets`: scrapctl edit policy {policy}"),
+        };
         return Err(Refusal::Impossible { why, hint });
     }
     let is_read_only = |it: &Name| cluster.targets.get(it).is_some_and(|it| it.spec.read_only);

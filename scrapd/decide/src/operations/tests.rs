@@ -31,6 +31,7 @@ fn creation_fails_when_no_node_can_take_the_grain() {
         (OperationState::Failed, Some(Code::NoPlacement))
     );
     assert_eq!(ended.summary.message, "no node can take it: n1 is cordoned");
+    assert!(ended.summary.hint.as_ref().unwrap().ends_with("scrapctl edit grain web"));
     assert_eq!(failure(&world), None);
 }
 

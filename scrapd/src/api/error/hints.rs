@@ -27,6 +27,9 @@ pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
     }
     match kind {
         "node" => format!("empty it first: `scrapctl node drain {name}`"),
+        "target" if user.starts_with("policy ") => {
+            format!("remove it from `backup.targets` of each policy: scrapctl edit {user}")
+        }
         HOST => "choose another name, or first remove it from `ingress` of that grain".to_owned(),
         "name" => "choose another name".to_owned(),
         _ => "change or remove the objects that use it first".to_owned(),
