@@ -49,6 +49,7 @@ impl CliHome {
         let token =
             connection_string.token.as_ref().context("the connection string has no token")?;
         redact.replace(token.name.as_str(), "tester");
+        redact.replace(&format!("user {} on ", rustix::process::getuid().as_raw()), "root on ");
         Ok(Self {
             home,
             servers: servers.join(","),
