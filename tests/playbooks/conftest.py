@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 #: Runs the program of `scrapctl exec` on this machine.
 EXEC = 'case $* in *" exec "*) while [ "$1" != -- ]; do shift; done; shift; exec "$@";; esac'
+#: Ansible fails with a broken pipe if a program ends before it has got its input.
+READ = 'case $* in *"--file -"* | *"secret set"*) cat >"$0.in"; exec <"$0.in";; esac'
 
 
 def pytest_configure() -> None:
@@ -27,7 +29,7 @@ class Scrapctl:
         """Write the script."""
         self.path = folder / "scrapctl"
         self._log = folder / "log"
-        self.path.write_text(f'#!/bin/sh\necho "$*" >>"{self._log}"\n{script}\n')
+        self.path.write_text(f'#!/bin/sh\necho "$*" >>"{self._log}"\n{READ}\n{script}\n')
         self.path.chmod(0o755)
 
     def calls(self) -> list[str]:
