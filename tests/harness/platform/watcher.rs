@@ -33,12 +33,12 @@ impl Watcher {
         self.answers.lock().unwrap_or_else(PoisonError::into_inner).first().copied()
     }
 
-    /// Returns the longest time without an answer that began after this moment.
+    /// Returns the longest time without an answer that ended after this moment.
     #[must_use]
     pub fn longest_pause(&self, since: Instant) -> Duration {
         let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let pairs = answers.iter().zip(answers.iter().skip(1));
-        let pauses = pairs.filter(|(from, _)| **from >= since).map(|(from, to)| *to - *from);
+        let pauses = pairs.filter(|(_, to)| **to > since).map(|(from, to)| *to - *from);
         pauses.max().unwrap_or_default()
     }
 }
