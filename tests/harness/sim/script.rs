@@ -378,7 +378,10 @@ impl Sim {
             ["fork", orphan, to] => {
                 let key = self.orphan(orphan)?;
                 let grain = GrainId(self.next_id());
-                let spec = started(&self.committed.grains[&key.grain].spec);
+                let (of, orphan) =
+                    (&self.committed.grains[&key.grain], self.committed.orphans.get(&key));
+                let spec =
+                    started(&orphan.map_or_else(|| of.spec.clone(), |it| of.spec_for_orphan(it)));
                 let (labels, annotations) = (Labels::new(), Labels::new());
                 definition = Some(GrainDefinition { name: to.parse()?, labels, annotations, spec });
                 Work::Fork { grain, of: key.grain, epoch: key.epoch, node: key.node }

@@ -10,6 +10,7 @@ use scrap_schema::spec::FailoverMode;
 
 use crate::sim::Sim;
 use crate::sim::network::NetworkConditions;
+use crate::sim::updates::SimVersion;
 
 /// After this time without faults, everything must run again.
 const HEALED_WITHIN_MS: u64 = 150_000;
@@ -107,6 +108,11 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             continue;
         };
         if waits_for_shared(sim, grain, |id| has_reason(Subject::Grain(id))) {
+            continue;
+        }
+        // A fork of data that a broken version has written during its trial has no other version.
+        let is_born_broken = SimVersion::of(&grain.spec).is_broken && grain.app.earlier.is_empty();
+        if is_born_broken && has_reason(Subject::Grain(grain.id)) {
             continue;
         }
         let runs = sim.machines[at].instances.get(&grain.id);
