@@ -120,9 +120,9 @@ pub(super) fn with_examples(
             (command, path) = (found, format!("{path} {}", found.get_name()));
         }
     }
-    let is_leaf = !command.has_subcommands();
-    if error.kind() == ErrorKind::UnknownArgument && is_leaf {
-        let hint = format!("for example:\n    {}", examples(&path).join("\n    "));
+    let (is_leaf, examples) = (!command.has_subcommands(), examples(&path));
+    if error.kind() == ErrorKind::UnknownArgument && is_leaf && !examples.is_empty() {
+        let hint = format!("for example:\n    {}", examples.join("\n    "));
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     }
     error

@@ -91,6 +91,7 @@ fn commands_of_docker_and_incus_work_or_name_ours() {
     assert!(parse("run -d nginx").unwrap_err().to_string().contains("scrapctl launch --image"));
     let wrong = parse("move web ben").unwrap_err().to_string();
     assert!(wrong.contains("scrapctl migrate web --to"), "{wrong}");
+    assert!(!parse("man a b").unwrap_err().to_string().contains("for example"));
     // A translation must not hide one of our own commands.
     let similar = familiar::SIMILAR.iter().flat_map(|(commands, _)| commands.iter());
     for command in similar.chain(familiar::SAME.iter().map(|(command, _)| command)) {
