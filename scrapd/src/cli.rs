@@ -203,7 +203,7 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
     } else {
         print_line(format!("start the node with {START_COMMAND}"));
         if needs_config {
-            questions::explain_silence(&args, &config.data_dir);
+            questions::print_ask_hint(&args, &config.data_dir);
         }
     }
     Ok(())

@@ -41,7 +41,7 @@ pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
 }
 
 /// Tells a person who has started `init` through ssh or a script how to get the questions.
-pub(super) fn explain_silence(args: &Init, data_dir: &Path) {
+pub(super) fn print_ask_hint(args: &Init, data_dir: &Path) {
     if std::io::stdout().is_terminal() && !args.steps.no_ask && !args.machine.has_storage() {
         print_line(format!(
             "nothing was asked, because this command was not typed into a shell. To choose a disk, do not start the node, but run:\n  \

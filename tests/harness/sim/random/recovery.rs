@@ -111,8 +111,9 @@ fn check_recovered(sim: &Sim) -> Result<()> {
             continue;
         }
         // A fork of data that a broken version has written during its trial has no other version.
-        let is_born_broken = SimVersion::of(&grain.spec).is_broken && grain.app.earlier.is_empty();
-        if is_born_broken && has_reason(Subject::Grain(grain.id)) {
+        let has_only_broken_version =
+            SimVersion::of(&grain.spec).is_broken && grain.app.earlier.is_empty();
+        if has_only_broken_version && has_reason(Subject::Grain(grain.id)) {
             continue;
         }
         let runs = sim.machines[at].instances.get(&grain.id);
