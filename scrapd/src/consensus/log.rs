@@ -131,6 +131,12 @@ impl RaftLog {
         Ok((Self { db, tail, path: Arc::new(path.to_owned()) }, facts))
     }
 
+    /// Returns whether an entry is on disk.
+    #[cfg(test)]
+    pub(super) fn is_durable(&self, index: u64) -> bool {
+        self.with_tail(|tail| index < tail.durable)
+    }
+
     /// Records that a cluster was formed here.
     ///
     /// # Errors

@@ -164,35 +164,34 @@ async fn lagging_node_catches_up_by_snapshot() {
     let mut lab = Lab::three(Compaction { snapshot_every: 40, keep: 5 }).await;
     let leader = lab.leader().await;
     let behind = *lab.nodes.keys().find(|node| **node != leader).unwrap();
-    change(&lab.nodes[&leader].consensus, put_policy("old", 1)).await;
+    let old = change(&lab.nodes[&leader].consensus, put_policy("old", 1)).await.index;
     lab.stop(behind).await;
     let mut last = 0;
     for number in 0..150 {
         let name = format!("p{}", number % 7);
         last = change(&lab.nodes[&leader].consensus, put_policy(&name, number)).await.index;
     }
-    let path = lab.path(leader);
-    wait_for("a snapshot of the leader", || {
-        crate::consensus::store::snapshot::newest_snapshot(&path).unwrap()
+    wait_for("a purge of the entries that the node lacks", || {
+        lab.nodes[&leader].consensus.inner.metrics().purged.filter(|purged| purged.index > old + 1)
     })
     .await;
     lab.start(behind.0).await;
     let done = change(&lab.nodes[&leader].consensus, put_policy("p0", 999)).await;
     assert!(done.index > last);
     lab.agree_at(done.index).await;
-    // The received file is now the newest snapshot of this node, and no temporary files are left.
+    // The node publishes the state before it names the received file.
     let path = lab.path(behind);
-    assert!(crate::consensus::store::snapshot::newest_snapshot(&path).unwrap().is_some());
-    let left: Vec<_> = std::fs::read_dir(&path)
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .filter(|name| name.contains("tmp"))
-        .collect();
-    assert_eq!(left, Vec::<String>::new());
+    wait_for("a snapshot and no temporary file", || {
+        let snapshot = crate::consensus::store::snapshot::newest_snapshot(&path).unwrap();
+        let mut names = std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().file_name());
+        snapshot.filter(|_| !names.any(|name| name.to_string_lossy().contains("tmp")))
+    })
+    .await;
     // These files contain the manifests of all grains.
     for entry in std::fs::read_dir(&path).unwrap() {
-        let mode = entry.as_ref().unwrap().metadata().unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0, "{entry:?}");
+        // A newer snapshot can replace a file after the listing.
+        let Ok(about) = entry.as_ref().unwrap().metadata() else { continue };
+        assert_eq!(about.permissions().mode() & 0o077, 0, "{entry:?}");
     }
     // The node keeps the state after a restart.
     lab.stop(behind).await;

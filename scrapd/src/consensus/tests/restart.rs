@@ -182,6 +182,12 @@ async fn idle_cluster_writes_nothing() {
     let leader = lab.leader().await;
     let done = change(&lab.nodes[&leader].consensus, put_policy("gold", 1)).await;
     lab.agree_at(done.index).await;
+    // A node applies a committed entry before its own files contain it.
+    for node in lab.nodes.values() {
+        let inner = &node.consensus.inner;
+        wait_for("the entry on disk", || inner.log.is_durable(done.index).then_some(())).await;
+        inner.state.flush().await.unwrap();
+    }
     let before: Vec<_> = lab.nodes.keys().map(|node| footprint(&lab.path(*node))).collect();
     // Heartbeats continue meanwhile: confirmations are answered by the same rounds.
     let confirmed = lab.nodes[&leader].consensus.confirm_leadership().await.unwrap();
