@@ -8,7 +8,7 @@ use scrap_schema::unit::Bytes;
 
 use super::grains::{field, join, state_of};
 use super::operations::loss;
-use super::text::{LocalClock, Theme, Tone, clean, labels, short_size, span, waiting};
+use super::text::{LocalClock, Theme, Tone, clean, cores, labels, short_size, span, waiting};
 use super::{backups, sync, volumes};
 
 /// Returns all details of a grain.
@@ -177,7 +177,7 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             }
         }
         Some(used) => {
-            field("cpu", &format!("{} of {} cores", used.cpu, resources.cpu));
+            field("cpu", &format!("{} of {}", used.cpu, cores(resources.cpu)));
             let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());
             field("memory", &format!("{memory} of {limit}"));
             if let Some(why) = &status.limits_error {
@@ -193,7 +193,7 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         }
         None => {
             let (memory, disk) = (resources.memory.rounded(), resources.disk.rounded());
-            field("reserved", &format!("{} cores, {memory} memory, {disk} disk", resources.cpu));
+            field("reserved", &format!("{}, {memory} memory, {disk} disk", cores(resources.cpu)));
         }
     }
     // The copy lacks only writes for which no client has an answer.

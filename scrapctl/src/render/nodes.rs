@@ -8,7 +8,8 @@ use scrap_schema::node::{NodeRole, PoolFacts, PoolState};
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
 use super::text::{
-    LocalClock, Theme, Tone, clean, count, join_names, labels, short_span, span, used_and_total,
+    LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_span, span,
+    used_and_total,
 };
 
 const COLUMNS: &[Column] = &[
@@ -190,7 +191,7 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
         format!("{used} of {all}, {reserved} reserved")
     };
     let cpu = used.map(|used| used.cpu.to_string());
-    field("cpu", &line(cpu, format!("{} cores", facts.cpu), reserved.cpu.to_string()));
+    field("cpu", &line(cpu, cores(facts.cpu), reserved.cpu.to_string()));
     let memory = used.map(|used| used.memory.rounded());
     field("memory", &line(memory, facts.memory.rounded(), reserved.memory.rounded()));
     let disk = used.map(|used| used.disk.rounded());

@@ -4,7 +4,7 @@ use anstyle::{AnsiColor, Style};
 use scrap_schema::api::WaitingView;
 use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
-use scrap_schema::unit::{Bytes, Span};
+use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 /// The colours and characters that an output supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -244,6 +244,11 @@ pub(crate) fn used_and_total(used: Bytes, all: Bytes) -> String {
 pub(crate) fn count(number: impl TryInto<u64>, one: &str) -> String {
     let number = number.try_into().unwrap_or(u64::MAX);
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+}
+
+/// Returns a number of cores with its unit.
+pub(crate) fn cores(cpu: MilliCpu) -> String {
+    if cpu == MilliCpu(1_000) { "1 core".to_owned() } else { format!("{cpu} cores") }
 }
 
 /// Returns names on one line.
