@@ -141,9 +141,12 @@ async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
     let view: NodeView = response.json()?;
     let call = ApiCall::delete(&path, response.etag.as_deref());
     let call = if args.leave_orphans { call.query("leaveOrphans", true) } else { call };
-    if args.dry_run {
-        let plan: DryRun = ctx.client.send_for_json(&call.query("dryRun", true)).await?;
-        return grain::show_plan(ctx, &plan);
+    // A refusal comes before the question.
+    if args.dry_run || (!args.yes && ctx.settings.environment.stdin_tty) {
+        let plan: DryRun = ctx.client.send_for_json(&call.clone().query("dryRun", true)).await?;
+        if args.dry_run || plan.refused.is_some() {
+            return grain::show_plan(ctx, &plan);
+        }
     }
     if !args.yes {
         let grains = crate::render::text::count(view.status.copies.len(), "grain");

@@ -1,12 +1,12 @@
 //! Tests hints that need more than the response to the request that has failed.
 
-use scrap_schema::api::GrainState;
+use scrap_schema::api::{DryRun, GrainState};
 use scrap_schema::operation::{OperationState, Summary};
 use scrap_schema::problem::Code;
 
-use crate::fake::FakeNode;
+use crate::fake::{FakeNode, Reaction};
 use crate::values::{ended, grain, node};
-use crate::{accepted, command, command_output, ok, problem, run, run_with_stdin};
+use crate::{accepted, command, command_output, ok, problem, run, run_on_terminal, run_with_stdin};
 
 #[test]
 fn hint_without_a_cluster_names_installed_programs_only() {
@@ -86,4 +86,24 @@ fn unsupported_function_names_nodes_to_upgrade() {
         env!("CARGO_PKG_VERSION")
     );
     assert_eq!(ran.stderr, expected);
+}
+
+#[test]
+fn removal_of_a_node_is_refused_before_the_question() {
+    let fake = FakeNode::start(|seen, _| match seen.line.as_str() {
+        line if line.starts_with("GET") => ok(&node("ada")),
+        line if line.contains("/ada") && line.contains("dryRun") => {
+            let (refused, hint) = (Some("it is used".to_owned()), Some("drain it".to_owned()));
+            ok(&DryRun { refused, hint, ..DryRun::default() })
+        }
+        line if line.contains("dryRun") => ok(&DryRun::default()),
+        _ => Reaction::With(204, Vec::new(), String::new()),
+    });
+    let ran = run_on_terminal(&[&fake.address], &["node", "rm", "ada"], "ada");
+    assert_eq!(ran.all(&[]), "exit 1\nrefused: it is used\n  hint: drain it\n");
+    let ran = run_on_terminal(&[&fake.address], &["node", "rm", "bob"], "bob");
+    assert!(ran.status == 0 && ran.stderr.contains("Type `bob`"), "{ran:?}");
+    let removals: Vec<String> =
+        fake.lines().into_iter().filter(|line| !line.contains("dryRun")).collect();
+    assert!(matches!(&removals[..], [only] if only.contains("/bob")), "{removals:?}");
 }
