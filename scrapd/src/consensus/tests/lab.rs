@@ -38,9 +38,9 @@ pub(super) async fn wait_for<R>(description: &str, mut condition: impl FnMut() -
 
 pub(super) fn settings(dir: PathBuf, node: NodeId) -> RaftSettings {
     let timers = Timers {
-        heartbeat: Duration::from_millis(60),
-        election_min: Duration::from_millis(400),
-        election_max: Duration::from_millis(800),
+        heartbeat: Duration::from_millis(100),
+        election_min: Duration::from_millis(800),
+        election_max: Duration::from_millis(1_600),
         ..Timers::default()
     };
     RaftSettings { timers, ..RaftSettings::new(dir, node, CLUSTER, trust(node, 0)) }
