@@ -220,12 +220,14 @@ async fn missing_dataset_of_a_running_grain_is_reported() -> anyhow::Result<()> 
     wait_for(SOON, "the dataset can be renamed", async || lab.sh("ada", &take).await.map(Some))
         .await?;
     lab.ctl(&["start", "--no-wait", "web"]).await?;
-    lab.wait_for_output(&["info", "web"], "its dataset is missing").await?;
+    // The dataset is still mounted, so the grain can answer before its node notices. The text depends on that.
+    lab.wait_for_output(&["info", "web"], "missing").await?;
     let output = lab.ctl(&["info", "web"]).await?;
     assert_ne!(lab.api.grain("web").await?.status.state, GrainState::Running, "{output}");
     assert!(output.contains("Ready       no"), "{output}");
-    let status = lab.wait_for_output(&["status"], "its dataset is missing").await?;
-    let named = |line: &str| line.contains("grain web") && line.contains("put it back");
+    let status = lab.wait_for_output(&["status"], "missing").await?;
+    let texts = ["its dataset is missing: put it back", "its data are missing on ada"];
+    let named = |line: &str| line.contains("grain web") && texts.iter().any(|it| line.contains(it));
     assert!(status.lines().any(named), "the status does not name the grain:\n{status}");
     assert!(!status.contains(" HEALTHY "), "{status}");
     // After 30 s the node gives the data up, and the grain continues from its copy. So this check comes last.
