@@ -136,7 +136,11 @@ async fn launch_images(lab: &Lab, layout: &str) -> anyhow::Result<()> {
         "{}",
         failed.combined()
     );
+    assert!(lab.ctl(&["secret", "ls"]).await?.contains("pulled-"));
     lab.ctl(&["rm", "pulled", "uploaded", "broken", "--purge", "--yes"]).await?;
+    // The secret with the values of `--env` goes with its grain. That of the user stays.
+    let secrets = lab.ctl(&["secret", "ls"]).await?;
+    assert!(secrets.contains("word") && !secrets.contains("pulled-"), "{secrets}");
     lab.ctl(&["image", "prune"]).await?;
     assert!(lab.ctl(&["image", "ls"]).await?.contains("busybox:1.37"));
     Ok(())
