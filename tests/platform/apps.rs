@@ -138,7 +138,7 @@ async fn launch_images(lab: &Lab, layout: &str) -> anyhow::Result<()> {
     );
     assert!(lab.ctl(&["secret", "ls"]).await?.contains("pulled-"));
     lab.ctl(&["rm", "pulled", "uploaded", "broken", "--purge", "--yes"]).await?;
-    // The secret with the values of `--env` goes with its grain. That of the user stays.
+    // A purge removes the secret with the values of `--env`, and keeps the user's own secret.
     let secrets = lab.ctl(&["secret", "ls"]).await?;
     assert!(secrets.contains("word") && !secrets.contains("pulled-"), "{secrets}");
     lab.ctl(&["image", "prune"]).await?;

@@ -220,7 +220,7 @@ async fn missing_dataset_of_a_running_grain_is_reported() -> anyhow::Result<()> 
     wait_for(SOON, "the dataset can be renamed", async || lab.sh("ada", &take).await.map(Some))
         .await?;
     lab.ctl(&["start", "--no-wait", "web"]).await?;
-    // The dataset is still mounted, so the grain can answer before its node notices. The text depends on that.
+    // The renamed dataset is still mounted. The message differs if the grain answers before its node detects the rename.
     lab.wait_for_output(&["info", "web"], "missing").await?;
     let output = lab.ctl(&["info", "web"]).await?;
     assert_ne!(lab.api.grain("web").await?.status.state, GrainState::Running, "{output}");

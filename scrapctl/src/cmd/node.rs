@@ -141,7 +141,7 @@ async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
     let view: NodeView = response.json()?;
     let call = ApiCall::delete(&path, response.etag.as_deref());
     let call = if args.leave_orphans { call.query("leaveOrphans", true) } else { call };
-    // A refusal comes before the question.
+    // The user is not asked to confirm a removal that the cluster would refuse.
     if args.dry_run || (!args.yes && ctx.settings.environment.stdin_tty) {
         let plan: DryRun = ctx.client.send_for_json(&call.clone().query("dryRun", true)).await?;
         if args.dry_run || plan.refused.is_some() {

@@ -179,7 +179,7 @@ async fn lagging_node_catches_up_by_snapshot() {
     let done = change(&lab.nodes[&leader].consensus, put_policy("p0", 999)).await;
     assert!(done.index > last);
     lab.agree_at(done.index).await;
-    // The node publishes the state before it names the received file.
+    // The node reports the new index before it renames the temporary file of the snapshot.
     let path = lab.path(behind);
     wait_for("a snapshot and no temporary file", || {
         let snapshot = crate::consensus::store::snapshot::newest_snapshot(&path).unwrap();

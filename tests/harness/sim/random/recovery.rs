@@ -110,7 +110,7 @@ fn check_recovered(sim: &Sim) -> Result<()> {
         if waits_for_shared(sim, grain, |id| has_reason(Subject::Grain(id))) {
             continue;
         }
-        // A fork of data that a broken version has written during its trial has no other version.
+        // A grain that was forked during a failing update has only the broken version, so it cannot roll back.
         let has_only_broken_version =
             SimVersion::of(&grain.spec).is_broken && grain.app.earlier.is_empty();
         if has_only_broken_version && has_reason(Subject::Grain(grain.id)) {
