@@ -1,6 +1,6 @@
 //! Translates the network interface of a grain to the configuration keys of LXC. The runtime writes the file.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use super::{Interface, Prefix, filter, source_addresses};
 
@@ -10,9 +10,10 @@ use super::{Interface, Prefix, filter, source_addresses};
 /// daemon runs.
 ///
 /// - It creates the pair of interfaces with the given name, and turns on forwarding at the host end.
-/// - It runs `script.up`, which installs the filter. The container does not start if this fails.
 /// - It adds routes to the grain's addresses to the table `main`.
 /// - It adds proxy entries, so that the host end answers for both gateways.
+/// - It runs `script.up`, which secures the entry for IPv6 and installs the filter. The container does not start if this
+///   fails.
 /// - It gives the grain its addresses, a route to each gateway on the link, and a default route.
 ///
 /// LXC does not start a container with an IPv6 address while `net.ipv6.conf.all.forwarding` is off, so `HostNet::apply`
@@ -46,7 +47,10 @@ pub fn lxc_keys(interface: &Interface) -> Vec<(&'static str, String)> {
     let has_v6 = keys.iter().any(|(key, _)| *key == "ipv6.address");
     let gateway6 = interface.gateway6.filter(|_| has_v6);
     keys.extend(gateway6.map(|gateway| ("ipv6.gateway", gateway.to_string())));
-    keys.push(("script.up", filter_script(interface)));
+    let gateway = gateway6.map(|gateway| gateway_commands(&interface.host, gateway));
+    let script = gateway.unwrap_or_default() + &filter_commands(interface);
+    // The shell ignores the arguments that LXC appends.
+    keys.push(("script.up", format!("/bin/sh -c 'PATH=/usr/sbin:/usr/bin:/sbin:/bin; {script}'")));
     keys
 }
 
@@ -58,14 +62,26 @@ fn address_text(address: IpAddr, length: u8) -> String {
     }
 }
 
-/// Returns the command that installs the filter. The shell ignores the arguments that LXC appends.
-fn filter_script(interface: &Interface) -> String {
+/// Returns the commands that keep the proxy entry for the IPv6 gateway.
+///
+/// The host end has no carrier until the grain's end is up. The kernel then drops its proxy entries, and a busy one
+/// does so after LXC has added them. Linux before 5.16 lacks the setting against this, so only the daemon restores the
+/// entry there. IPv4 needs no entry, because its gateway is an address of the node.
+fn gateway_commands(host: &str, gateway: Ipv6Addr) -> String {
+    format!(
+        "echo 0 2>/dev/null >/proc/sys/net/ipv6/conf/{host}/ndisc_evict_nocarrier; \
+         ip -6 neigh replace proxy {gateway} dev {host} && "
+    )
+}
+
+/// Returns the commands that install the filter.
+fn filter_commands(interface: &Interface) -> String {
     let v4 = interface.v4.map(|(address, _)| IpAddr::V4(address));
     let v6 = interface.v6.map(|(address, _)| IpAddr::V6(address));
     let second = interface.second.iter().map(|(address, _)| *address);
     let sources = source_addresses(v4.into_iter().chain(v6).chain(second), interface.mac);
     let [queue, filter] = filter::commands(&interface.host, sources.into_iter(), &[]);
-    format!("/bin/sh -c 'PATH=/usr/sbin:/usr/bin:/sbin:/bin; tc {queue} && exec tc {filter}'")
+    format!("tc {queue} && exec tc {filter}")
 }
 
 /// Formats a MAC address as `02:00:00:00:00:05`.
@@ -75,7 +91,7 @@ pub(super) fn mac_text(mac: [u8; 6]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, Ipv6Addr};
+    use std::net::Ipv4Addr;
 
     use super::*;
     use crate::{GATEWAY4, GATEWAY6};

@@ -199,6 +199,7 @@ impl Lab {
         if let Some((address, length)) = interface.v6 {
             self.set(node, &format!("ipv6/conf/{host}/forwarding"), "1");
             self.set(node, &format!("ipv6/conf/{host}/proxy_ndp"), "1");
+            self.set(node, &format!("ipv6/conf/{host}/ndisc_evict_nocarrier"), "0");
             self.ip(node, &format!("-6 route add {address} dev {host}"));
             self.ip(node, &format!("-6 neigh add proxy {GATEWAY6} dev {host}"));
             self.ip(grain, &format!("addr add {address}/{length} dev eth0 nodad"));

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, interface, lxc_keys};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, GATEWAY6, interface, lxc_keys};
 
 use crate::lab::{Lab, attachment, lan4, lan6};
 
@@ -119,6 +119,30 @@ fn check(container: &Container<'_>, expected: bool, when: &str) {
     for address in ["8.8.8.8", "2a02:8::8"] {
         assert_eq!(container.pings(address, expected), expected, "the grain to {address} {when}");
     }
+}
+
+/// The host end also lacks its carrier during a start, and a busy kernel reacts only after LXC has added its entries.
+#[test]
+#[ignore = "needs network, lxc"]
+fn node_answers_for_the_ipv6_gateway_after_a_loss_of_the_carrier() {
+    let lab = Lab::new();
+    let mut node = lab.node("a");
+    let one = attachment(41, vec![], vec![]);
+    let host = interface(&one).host;
+    node.wanted.insert(one.grain, one.clone());
+    node.apply();
+    let container = Container::new(&lab, lxc_keys(&interface(&one)));
+    container.start();
+    let has_state = |state| lab.ip("a", &format!("link show {host}")).contains(state);
+    assert!(is_met(true, || has_state("state UP")));
+
+    container.lxc("lxc-attach", &["--", "/bin/ip", "link", "set", "eth0", "down"]).unwrap();
+    assert!(is_met(true, || !has_state("state UP")));
+    // This change waits until the kernel has handled the previous one.
+    lab.ip("a", &format!("link set {host} up"));
+
+    let proxies = lab.ip("a", &format!("-6 neigh show proxy dev {host}"));
+    assert!(proxies.contains(&GATEWAY6.to_string()), "the proxy entries are [{proxies}]");
 }
 
 #[test]
