@@ -8,7 +8,8 @@ use scrap_schema::id::GrainId;
 
 use super::{GRACE, TREE, assert_dead, tree};
 use crate::bench::{
-    Bench, ProcessBench, WEB, instance, is_alive, kill, soon, wait_for_state, wait_until,
+    Bench, ProcessBench, WEB, instance, is_alive, keeper_pid, kill, soon, wait_for_state,
+    wait_until,
 };
 
 /// Contents of a damaged record: empty, or truncated.
@@ -37,16 +38,22 @@ async fn keeper_rewrites_lost_record() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn processes_of_a_failed_keeper_are_found_without_its_record() {
     let mut bench = ProcessBench::new().await;
+    // The runtime kills all processes of this grain on the machine, so no other test may use its id.
+    let grain = GrainId(u128::from(std::process::id()) << 64);
+    let path = bench.root.path().join(format!("run/{grain}/keeper.json"));
     for damage in DAMAGES {
         let script = TREE.replace("env -i /bin/sh", "sh");
-        bench.runtime.start(bench.shell_order(&script, 1)).await.unwrap();
+        bench.runtime.start(Start { grain, ..bench.shell_order(&script, 1) }).await.unwrap();
         let pids = tree(&bench).await;
-        kill(bench.keeper_pid());
-        fs::write(record_path(&bench), damage).unwrap();
+        kill(keeper_pid(&serde_json::from_slice(&fs::read(&path).unwrap()).unwrap()));
+        fs::write(&path, damage).unwrap();
         wait_until(async || !is_alive(pids[0])).await;
         bench.reopen().await;
-        let found = wait_for_state(&bench.runtime, InstanceState::Stopped).await;
-        assert_eq!(found.last_exit.as_deref(), Some("the record of its keeper was lost"));
+        let found = async || bench.runtime.list().await.unwrap().instances.pop();
+        wait_until(async || found().await.is_some_and(|it| it.state == InstanceState::Stopped))
+            .await;
+        let last_exit = found().await.unwrap().last_exit;
+        assert_eq!(last_exit.as_deref(), Some("the record of its keeper was lost"));
         assert_dead(&pids);
         for name in ["main", "child", "grandchild", "daemon", "stranger"] {
             fs::remove_file(bench.root.path().join("data").join(name)).unwrap();
