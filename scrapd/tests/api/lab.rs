@@ -282,10 +282,13 @@ impl Node {
         let api = acceptor.local_addr().unwrap();
         let addresses =
             Addresses { api: api.to_string(), peer: peer.local_addr().unwrap().to_string() };
+        // The tests expect that the first node stays the leader, also on a busy machine. A leader must count as
+        // lost well before the 10 s after which the API reports `no-quorum` instead of `no-leader`.
         let timers = Timers {
-            heartbeat: Duration::from_millis(60),
-            election_min: Duration::from_millis(400),
-            election_max: Duration::from_millis(800),
+            heartbeat: Duration::from_millis(250),
+            election_min: Duration::from_secs(2),
+            election_max: Duration::from_secs(3),
+            rpc: Duration::from_secs(5),
             ..Timers::default()
         };
         let dir = root.join(number.to_string());
