@@ -81,7 +81,8 @@ function Summary({ node }: { node: Node }) {
         <Facts facts={[
           ['Pool', <Pool node={node} />],
           ['Free storage', pool?.free && size(pool.free)],
-          ['Reserved', `${reserved.cpu} of ${facts.cpu} cores, ${size(reserved.memory)} of ${size(facts.memory)}`],
+          ['Reserved',
+            `${reserved.cpu} of ${count(facts.cpu, 'core')}, ${size(reserved.memory)} of ${size(facts.memory)}`],
           ['Battery', battery && `In use since ${ago(battery.since)}${battery.low ? ', low' : ''}`],
           ['System', `${facts.os} on ${facts.arch}`],
           ['Runtimes', facts.runtimes?.join(', ')],
