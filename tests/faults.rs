@@ -17,6 +17,8 @@ fn config() -> ProptestConfig {
     ProptestConfig {
         cases: cases.unwrap_or(24),
         max_shrink_iters: 150,
+        // In milliseconds. The runner would otherwise end the test before it has printed the history that fails.
+        max_shrink_time: 60_000,
         failure_persistence: Some(Box::new(FileFailurePersistence::Off)),
         ..ProptestConfig::default()
     }
