@@ -12,8 +12,8 @@ use super::{Interface, Prefix, filter, source_addresses};
 /// - It creates the pair of interfaces with the given name, and turns on forwarding at the host end.
 /// - It adds routes to the grain's addresses to the table `main`.
 /// - It adds proxy entries, so that the host end answers for both gateways.
-/// - It runs `script.up`, which secures the entry for IPv6 and installs the filter. The container does not start if this
-///   fails.
+/// - It runs `script.up`, which keeps the proxy entry for the IPv6 gateway and installs the filter. The container does
+///   not start if this fails.
 /// - It gives the grain its addresses, a route to each gateway on the link, and a default route.
 ///
 /// LXC does not start a container with an IPv6 address while `net.ipv6.conf.all.forwarding` is off, so `HostNet::apply`

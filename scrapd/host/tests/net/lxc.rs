@@ -121,7 +121,8 @@ fn check(container: &Container<'_>, expected: bool, when: &str) {
     }
 }
 
-/// The host end also lacks its carrier during a start, and a busy kernel reacts only after LXC has added its entries.
+/// Takes the grain's interface down, so that the host end loses its carrier. The host end has none during a start
+/// either, and a busy kernel can then drop the proxy entry that LXC has just added.
 #[test]
 #[ignore = "needs network, lxc"]
 fn node_answers_for_the_ipv6_gateway_after_a_loss_of_the_carrier() {
@@ -138,7 +139,7 @@ fn node_answers_for_the_ipv6_gateway_after_a_loss_of_the_carrier() {
 
     container.lxc("lxc-attach", &["--", "/bin/ip", "link", "set", "eth0", "down"]).unwrap();
     assert!(is_met(true, || !has_state("state UP")));
-    // This change waits until the kernel has handled the previous one.
+    // This command changes nothing, but returns only after the kernel has handled the loss of the carrier.
     lab.ip("a", &format!("link set {host} up"));
 
     let proxies = lab.ip("a", &format!("-6 neigh show proxy dev {host}"));
