@@ -15,6 +15,8 @@ impl DaemonVersion {
     pub const V0_1_3: Self = Self(0, 1, 3);
     /// The seventh release.
     pub const V0_1_6: Self = Self(0, 1, 6);
+    /// The eighth release.
+    pub const V0_1_7: Self = Self(0, 1, 7);
 
     /// Parses `1.2.3` and ignores anything after it.
     #[must_use]
