@@ -51,9 +51,9 @@ pub use backups::{
 };
 pub use bodies::{
     ApplyAction, ApplyResult, ApplyView, CandidateView, CloneBody, ConfirmOffBody, DiscardBody,
-    DrainBody, DryRun, FailoverBody, FenceTest, FieldChange, ForkBody, MigrateBody, PlacementView,
-    PromoteBody, RenameBody, RestoreBody, ServiceActivity, ServiceRestarts, ServiceView,
-    ServicesView, SnapshotBody,
+    DrainBody, DryRun, FailoverBody, FenceTest, FieldChange, ForkBody, LayerUsage, MigrateBody,
+    PlacementView, PromoteBody, RenameBody, RestoreBody, ServiceActivity, ServiceRestarts,
+    ServiceView, ServicesView, SnapshotBody,
 };
 
 pub use checks::{CheckResult, CheckView, NodeChecks};

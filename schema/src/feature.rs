@@ -70,6 +70,10 @@ features! {
         Volumes: "volumes",
         Devices: "devices",
     }
+    V0_1_7 {
+        ServiceIsolation: "separate networks, devices and secrets for the services of an application",
+        ServiceOptions: "`start_interval`, options of `tmpfs` and `name` of volumes in compose files",
+    }
 }
 
 #[cfg(test)]

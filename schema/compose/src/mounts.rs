@@ -59,8 +59,7 @@ fn source_of(path: &str) -> String {
 }
 
 pub(crate) fn mount(kind: MountKind, source: &str, target: &str) -> ServiceMount {
-    let (source, target) = (source.to_owned(), join("/", target));
-    ServiceMount { kind, source, target, read_only: false, size: None }
+    ServiceMount::new(kind, source.to_owned(), join("/", target))
 }
 
 impl Reader<'_> {

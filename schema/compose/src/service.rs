@@ -221,8 +221,8 @@ impl Reader<'_> {
     }
 
     fn health(&mut self, node: &Node) -> Option<ServiceHealth> {
-        let used = "test disable interval timeout start_period retries";
-        let block = self.block(node, "healthcheck", used, "start_interval")?;
+        let used = "test disable interval timeout start_period start_interval retries";
+        let block = self.block(node, "healthcheck", used, "")?;
         if self.is_on(block, "disable") {
             return Some(ServiceHealth { command: Some(Vec::new()), ..ServiceHealth::default() });
         }
@@ -232,6 +232,7 @@ impl Reader<'_> {
             every: span("interval"),
             timeout: span("timeout"),
             grace: span("start_period"),
+            start_every: span("start_interval"),
             retries: retries.filter(|count| *count > 0),
             command: self.health_command(block),
         })

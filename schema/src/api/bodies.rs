@@ -8,7 +8,7 @@ use crate::fence::{Power, ProgramName};
 use crate::id::{Name, OperationId};
 use crate::operation::Loss;
 use crate::time::Timestamp;
-use crate::unit::Span;
+use crate::unit::{Bytes, Span};
 
 /// Body of `POST /v1/grains/{name}/migrate`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -189,6 +189,19 @@ pub struct DryRun {
 pub struct ServicesView {
     /// Services by name. Empty if the init has no list of services.
     pub services: Vec<ServiceView>,
+    /// What the services of an application have written outside of their volumes. A move loses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writable_layers: Option<LayerUsage>,
+}
+
+/// The size of the writable layers of an application.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LayerUsage {
+    /// The space that they use together.
+    pub used: Bytes,
+    /// The space that they can use together.
+    pub limit: Bytes,
 }
 
 /// A service inside a grain. All texts come from the grain.

@@ -62,7 +62,10 @@ mod tests {
             let missing = missing_upgrades(names.into_iter().zip(versions).collect());
             missing.iter().flat_map(|it| &it.nodes).map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(missing(["0.1.0", "0.1.3", "0.1.6"]), ["cy", "cy", "cy", "ben", "cy"]);
-        assert!(missing(["0.1.6", "0.1.7", "1.0.0"]).is_empty());
+        assert_eq!(
+            missing(["0.1.0", "0.1.3", "0.1.6"]),
+            ["cy", "cy", "cy", "ben", "cy", "ada", "ben", "cy"]
+        );
+        assert!(missing(["0.1.7", "0.1.8", "1.0.0"]).is_empty());
     }
 }

@@ -14,7 +14,7 @@ mod digests;
 mod private;
 mod version;
 
-pub use check::{is_service_name, is_volume_path};
+pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
 pub use private::{PrivateValues, ProjectFile, escape};
 pub use version::Version;
 
@@ -48,9 +48,37 @@ pub struct App {
     /// Whether the grain may move to nodes with another architecture.
     #[serde(default, skip_serializing_if = "is_default")]
     pub other_architectures: OtherArchitectures,
-    /// The IPv4 network of the services inside the grain. It is needed only for fixed addresses.
+    /// The IPv4 subnet of the services that name no `networks`. It is needed only for fixed addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subnet: Option<Cidr>,
+    /// Networks inside the grain. A service reaches only the services that share a network with it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub networks: BTreeMap<String, AppNetwork>,
+}
+
+/// A network that connects services of an application.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct AppNetwork {
+    /// Whether its services cannot open connections to the outside through it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub internal: bool,
+    /// Its IPv4 subnet. It is needed only for fixed addresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subnet: Option<Cidr>,
+}
+
+/// The settings of a service in one network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase", default)]
+pub struct NetworkAttachment {
+    /// Further names of the service in this network.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub aliases: Vec<String>,
+    /// Its fixed address in the subnet of this network.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub address: Option<Ipv4Addr>,
 }
 
 /// Whether an application may continue with its data on another processor architecture. All its images must have it.
@@ -109,6 +137,12 @@ pub struct Service {
     /// Volumes and files. What the service writes elsewhere is lost at a move or an update.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<ServiceMount>,
+    /// Paths of `devices` of the grain. A device goes to the services that name it, or to all if none does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<String>,
+    /// Entries of `secrets` of the grain. A secret goes to the services that name it, or to all if none does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<Name>,
     /// Ports of the grain that lead to this service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<PublishedPort>,
@@ -147,6 +181,20 @@ pub struct ServiceMount {
     /// The limit of a `tmpfs`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
+    /// Options of a `tmpfs`: `noexec`, `mode=OCTAL`, `uid=NUMBER` and `gid=NUMBER`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<String>,
+    /// The `name` of a volume in a compose file. The volume keeps its `source` if only its key changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+impl ServiceMount {
+    /// Returns a writable mount without options.
+    #[must_use]
+    pub fn new(kind: MountKind, source: String, target: String) -> Self {
+        Self { kind, source, target, read_only: false, size: None, options: Vec::new(), name: None }
+    }
 }
 
 /// What a mount contains.
@@ -159,7 +207,8 @@ pub enum MountKind {
     Folder,
     /// An entry of `volumes` of the grain: `source` is its name, optionally with a path below it.
     Shared,
-    /// A file or folder of the secret. It is in memory, and new at each start.
+    /// A file or folder of the secret. It is in memory, unless a service can write to the file: then it is data of the
+    /// grain.
     Project,
     /// An empty folder in memory.
     Tmpfs,
@@ -225,6 +274,9 @@ pub struct ServiceHealth {
     /// Time after the start in which failures do not count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grace: Option<Span>,
+    /// Time between two checks during `grace`, until the first one passes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_every: Option<Span>,
     /// Number of failures in a row after which the service is unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
@@ -244,6 +296,9 @@ pub struct ServiceNetwork {
     /// Further names by which the other services reach it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
+    /// The entries of the application's `networks` that it joins. Without any, it joins the network of `subnet`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub networks: BTreeMap<String, NetworkAttachment>,
     /// Its fixed address in `subnet`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::app::{
-    App, OtherArchitectures, PublishedPort, Service, ServiceCommand, ServiceHealth, ServiceMount,
-    ServiceNetwork, ServiceProcess,
+    App, AppNetwork, NetworkAttachment, OtherArchitectures, PublishedPort, Service, ServiceCommand,
+    ServiceHealth, ServiceMount, ServiceNetwork, ServiceProcess,
 };
 use super::{
     Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
@@ -70,15 +70,22 @@ needs! {
     VolumeSpec { size, policy, adopt } uses(placement) => { Volumes if true };
     VolumeMount { name, directory, path, read_only, user, group } => { Volumes if true };
     GrainDevice { source, path, optional } => { Devices if true };
-    App { secret, pull_secret, architecture, subnet } uses(services, other_architectures) => { Apps if true };
+    App { secret, pull_secret, architecture, subnet } uses(services, other_architectures, networks)
+        => { Apps if true };
+    AppNetwork { internal, subnet } => { ServiceIsolation if true };
+    NetworkAttachment { aliases, address } => { ServiceIsolation if true };
     OtherArchitectures { allow } uses(after);
     ServiceCommand { service, command };
-    Service { image, digest, architectures, entrypoint, command, env, user, groups, working_dir, depends_on, restart }
-        uses(mounts, ports, health, network, process);
-    ServiceMount { kind, source, target, read_only, size };
+    Service {
+        image, digest, architectures, entrypoint, command, env, user, groups, working_dir, devices, secrets, depends_on,
+        restart
+    } uses(mounts, ports, health, network, process)
+        => { ServiceIsolation if !devices.is_empty() || !secrets.is_empty() };
+    ServiceMount { kind, source, target, read_only, size, options, name }
+        => { ServiceOptions if !options.is_empty() || name.is_some() };
     PublishedPort { port, target, protocol };
-    ServiceHealth { command, every, timeout, grace, retries };
-    ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls };
+    ServiceHealth { command, every, timeout, grace, start_every, retries } => { ServiceOptions if start_every.is_some() };
+    ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls } uses(networks);
     ServiceProcess {
         memory, cpu, pids, shm_size, ulimits, cap_add, cap_drop, no_new_privileges, read_only, init, stop_signal,
         stop_timeout

@@ -139,12 +139,9 @@ async fn image_manifest(
     }
     let values =
         PrivateValues { variables: args.env.drain(..).collect(), ..PrivateValues::default() };
-    let volume = |path: &String| ServiceMount {
-        kind: MountKind::Volume,
-        source: path.trim_matches('/').to_owned(),
-        target: path.trim_end_matches('/').to_owned(),
-        read_only: false,
-        size: None,
+    let volume = |path: &String| {
+        let (source, target) = (path.trim_matches('/'), path.trim_end_matches('/'));
+        ServiceMount::new(MountKind::Volume, source.to_owned(), target.to_owned())
     };
     let command: Vec<String> = args.command.drain(..).map(|word| escape(&word)).collect();
     let mut service = Service {

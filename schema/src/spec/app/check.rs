@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use super::{App, Dependency, MountKind, RestartPolicy, Service, ServiceMount};
 use crate::image::{Digest, ImageReference};
 use crate::problem::FieldError;
-use crate::spec::Protocol;
+use crate::spec::{Cidr, Protocol};
 use crate::strict::{Validate, prefix_pointers, truncate};
 
 const SERVICES_MAX: usize = 64;
+const NETWORKS_MAX: usize = 32;
 /// Limit of the serialized form, because every node keeps it in memory.
 const BYTES_MAX: usize = 256 << 10;
 const NAME_RULE: &str =
@@ -28,6 +29,20 @@ pub fn is_service_name(name: &str) -> bool {
 pub fn is_volume_path(path: &str) -> bool {
     let is_part = |part: &str| !["", ".", ".."].contains(&part) && part.len() <= 255;
     path.len() <= 1024 && !path.chars().any(char::is_control) && path.split('/').all(is_part)
+}
+
+/// Returns whether a text can be an entry of the `options` of a mount.
+#[must_use]
+pub fn is_tmpfs_option(option: &str) -> bool {
+    let is_number = |text: &str, radix| {
+        text.bytes().all(|it| it.is_ascii_digit()) && u32::from_str_radix(text, radix).is_ok()
+    };
+    match option.split_once('=') {
+        Some(("mode", mode)) => is_number(mode, 8),
+        Some(("uid" | "gid", id)) => is_number(id, 10),
+        Some(_) => false,
+        None => option == "noexec",
+    }
 }
 
 fn fault(at: &str, detail: String, hint: &str) -> FieldError {
@@ -61,6 +76,7 @@ impl Validate for App {
             }
             faults.extend(prefix_pointers(&format!("/services/{name}"), own));
         }
+        faults.extend(self.network_faults());
         if let Some(after) = &self.other_architectures.after
             && (after.command.is_empty() || !self.services.contains_key(&after.service))
         {
@@ -125,6 +141,44 @@ impl App {
             let detail = format!("{address} is not in the `subnet` of the application");
             faults.push(fault("/network/address", detail, "set `subnet`, or remove the address"));
         }
+        for (name, attachment) in &service.network.networks {
+            let Some(network) = self.networks.get(name) else {
+                let detail = format!("there is no network `{}`", truncate(name));
+                faults.push(fault("/network/networks", detail, "add it to `networks` of `app`"));
+                continue;
+            };
+            if let Some(address) = attachment.address
+                && !network.subnet.is_some_and(|subnet| subnet.contains(address.into()))
+            {
+                let detail = format!("{address} is not in the `subnet` of network `{name}`");
+                let hint = "set its `subnet`, or remove the address";
+                faults.push(fault("/network/networks", detail, hint));
+            }
+        }
+        faults
+    }
+
+    fn network_faults(&self) -> Vec<FieldError> {
+        let mut faults = Vec::new();
+        if self.networks.len() > NETWORKS_MAX {
+            let detail = format!("an application has at most {NETWORKS_MAX} networks");
+            faults.push(fault("/networks", detail, "let services share a network"));
+        }
+        let mut subnets = Vec::from_iter(self.subnet);
+        for (name, network) in &self.networks {
+            if !is_service_name(name) {
+                let detail = format!("`{}` is not a name for a network", truncate(name));
+                faults.push(fault("/networks", detail, NAME_RULE));
+            }
+            let Some(subnet) = network.subnet else { continue };
+            let overlaps =
+                |other: &Cidr| other.contains(subnet.address()) || subnet.contains(other.address());
+            if !subnet.address().is_ipv4() || subnets.iter().any(overlaps) {
+                let detail = format!("{subnet} is not an IPv4 subnet, or overlaps another one");
+                faults.push(fault("/networks", detail, "choose another `subnet`, or remove it"));
+            }
+            subnets.push(subnet);
+        }
         faults
     }
 }
@@ -156,6 +210,7 @@ impl Validate for Service {
         }
         let network = &self.network;
         let names = network.hostname.iter().chain(&network.aliases).chain(network.hosts.keys());
+        let names = names.chain(network.networks.values().flat_map(|it| &it.aliases));
         for name in names.filter(|name| !is_service_name(name)) {
             faults.push(fault(
                 "/network",
@@ -200,6 +255,11 @@ impl Validate for ServiceMount {
                 detail,
                 "write a relative path without `..`, such as `data`",
             ));
+        }
+        for option in self.options.iter().filter(|it| !is_tmpfs_option(it)) {
+            let detail = format!("`{}` is not an option of a `tmpfs`", truncate(option));
+            let hint = "write `noexec`, `mode=OCTAL`, `uid=NUMBER` or `gid=NUMBER`";
+            faults.push(fault("/options", detail, hint));
         }
         faults
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, Service};
+use super::{App, AppNetwork, Service};
 use crate::api::ImageView;
 use crate::id::Name;
 use crate::image::ImageReference;
@@ -19,6 +19,9 @@ pub struct Version {
     pub secret: Option<Name>,
     /// Their network.
     pub subnet: Option<Cidr>,
+    /// Their separate networks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub networks: BTreeMap<String, AppNetwork>,
     /// The rules for its ports. They replace those of a version that publishes other ports.
     pub ingress: Vec<Ingress>,
     /// Its health check, under the same condition.
@@ -29,9 +32,9 @@ impl Version {
     /// Returns the version in a spec, if it is that of an application.
     #[must_use]
     pub fn of(spec: &GrainSpec) -> Option<Self> {
-        let App { services, secret, subnet, .. } = spec.app.clone()?;
+        let App { services, secret, subnet, networks, .. } = spec.app.clone()?;
         let (ingress, health) = (spec.ingress.clone(), spec.health.clone());
-        Some(Self { services, secret, subnet, ingress, health })
+        Some(Self { services, secret, subnet, networks, ingress, health })
     }
 
     /// Returns whether a spec runs this version.
@@ -39,6 +42,7 @@ impl Version {
     pub fn is_in(&self, spec: &GrainSpec) -> bool {
         spec.app.as_ref().is_some_and(|app| {
             (&app.services, &app.secret, app.subnet) == (&self.services, &self.secret, self.subnet)
+                && app.networks == self.networks
         })
     }
 
@@ -58,6 +62,7 @@ impl Version {
             spec.secrets.extend(self.secret.clone());
         }
         app.services.clone_from(&self.services);
+        app.networks.clone_from(&self.networks);
         (app.secret, app.subnet) = (self.secret.clone(), self.subnet);
         spec
     }

@@ -181,6 +181,10 @@ fn quorum_report_shows_different_versions() {
             `keepMac` and `discovery`
             volumes
             devices
+
+          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.7:
+            separate networks, devices and secrets for the services of an application
+            `start_interval`, options of `tmpfs` and `name` of volumes in compose files
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

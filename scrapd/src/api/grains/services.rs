@@ -26,7 +26,8 @@ pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> 
     let reported = api.daemon.host.runtime.services(grain).await;
     let reported = reported.map_err(|error| from_runtime(&error, &name))?;
     let reported = reported.into_iter().filter(|service| service.name != ALL_SERVICES);
-    Ok(Json(ServicesView { services: reported.map(service_view).collect() }).into_response())
+    let services = reported.map(service_view).collect();
+    Ok(Json(ServicesView { services, writable_layers: None }).into_response())
 }
 
 /// Restarts one service inside a grain.

@@ -214,7 +214,7 @@ impl<'a> Bundle<'a> {
 
     /// Returns a mount of the spec. `spare` is a path in memory for its files.
     fn own_mount(&self, it: &ServiceMount, spare: &Path) -> Result<Option<Value>> {
-        let ServiceMount { kind, source, target, read_only, size } = it;
+        let ServiceMount { kind, source, target, read_only, size, .. } = it;
         Ok(match kind {
             MountKind::Volume | MountKind::Folder => {
                 self.image.clear_mount_point(target, true);

@@ -124,7 +124,7 @@ impl Image {
             let target = format!("/{path}");
             if is_volume_path(&path) && !mounts.iter().any(|mount| mount.target == target) {
                 let (kind, source) = (MountKind::Volume, format!(".image/{name}/{path}"));
-                mounts.push(ServiceMount { kind, source, target, read_only: false, size: None });
+                mounts.push(ServiceMount::new(kind, source, target));
             }
         }
         mounts.sort_by(|one, other| one.target.cmp(&other.target));
