@@ -170,6 +170,19 @@ impl GrainSpec {
         self.resources.pids.unwrap_or(if self.template.is_isolated() { PIDS_OF_SYSTEM } else { 0 })
     }
 
+    /// Returns the time between the request to stop the grain and its kill. Unless `stop.timeout` is set, an application
+    /// gets the time that its services need.
+    #[must_use]
+    pub fn stop_timeout(&self) -> Span {
+        let is_default = self.stop.timeout == Stop::default_for(&self.template).timeout;
+        let needed = self
+            .app
+            .as_ref()
+            .filter(|_| is_default)
+            .map(|it| it.stop_duration() + Span::from_secs(10));
+        self.stop.timeout.max(needed.unwrap_or(Span::ZERO))
+    }
+
     /// Returns the processor architecture of an application.
     #[must_use]
     pub fn architecture(&self) -> Option<&str> {
@@ -296,7 +309,8 @@ impl Placement {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Stop {
-    /// Time between the request to stop and the kill. The default for a container is 90s.
+    /// Time between the request to stop and the kill. The default for a container is 90s, and for an application at
+    /// least the time that its services need.
     pub timeout: Span,
     /// Position in the sequence of stops after a power failure and at the shutdown of a node. The default is 0.
     /// Grains with a lower number stop first. After a power failure, they start last.

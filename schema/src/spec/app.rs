@@ -357,3 +357,28 @@ pub struct ServiceProcess {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<Span>,
 }
+
+impl ServiceProcess {
+    /// Returns the time between the signal that asks the service to end, and its kill.
+    #[must_use]
+    pub fn stop_timeout(&self) -> Span {
+        self.stop_timeout.unwrap_or(Span::from_secs(10))
+    }
+}
+
+impl App {
+    /// Returns the longest time that the services need to stop. A service stops after those that depend on it.
+    #[must_use]
+    pub fn stop_duration(&self) -> Span {
+        let mut chains: BTreeMap<&str, Span> = BTreeMap::new();
+        for name in self.start_order() {
+            let Some(service) = self.services.get(name) else { continue };
+            let below = service.depends_on.keys().filter_map(|it| chains.get(it.as_str())).max();
+            chains.insert(
+                name,
+                below.copied().unwrap_or(Span::ZERO) + service.process.stop_timeout(),
+            );
+        }
+        chains.into_values().max().unwrap_or(Span::ZERO)
+    }
+}

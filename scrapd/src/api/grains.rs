@@ -323,7 +323,7 @@ pub(super) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
         move_to_trash(&api, &request, grain.id, wanted).await?;
         return show_id(&api, grain.id);
     }
-    let timeout = Duration::from_millis(grain.spec.stop.timeout.ms());
+    let timeout = Duration::from_millis(grain.spec.stop_timeout().ms());
     let wait = request.wait(&query)?.unwrap_or(timeout + STOP_WAIT);
     // This needs several log entries with a wait between them. It must continue if the client disconnects.
     let work = tokio::spawn(async move {

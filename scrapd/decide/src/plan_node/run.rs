@@ -123,7 +123,7 @@ fn is_of_old_epoch(context: GrainContext<'_>) -> bool {
 }
 
 fn stop(context: GrainContext<'_>, why: StopReason, actions: &mut Vec<HostAction>) {
-    let timeout = context.grain.spec.stop.timeout;
+    let timeout = context.grain.spec.stop_timeout();
     let grace = match why {
         // Not longer than the rest of the lease, because then the keeper kills the grain.
         StopReason::LeaseEnds => {

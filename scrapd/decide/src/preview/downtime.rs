@@ -31,7 +31,7 @@ impl DowntimeForecast {
         let stop = match self.stop {
             Some(last) => format!(" (the last stop took {})", last.rounded()),
             None => {
-                let limit = grain.spec.stop.timeout.rounded();
+                let limit = grain.spec.stop_timeout().rounded();
                 format!(" (no stop was measured yet: at most {limit})")
             }
         };

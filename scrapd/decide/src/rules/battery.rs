@@ -37,7 +37,7 @@ pub fn stop_duration<'a>(grains: impl Iterator<Item = &'a Grain>) -> Span {
     let mut timeouts: BTreeMap<i32, Span> = BTreeMap::new();
     for grain in grains {
         let longest = timeouts.entry(grain.spec.stop.order).or_insert(Span::ZERO);
-        *longest = grain.spec.stop.timeout.max(*longest);
+        *longest = grain.spec.stop_timeout().max(*longest);
     }
     timeouts.into_values().fold(Span::ZERO, |sum, longest| sum + longest)
 }

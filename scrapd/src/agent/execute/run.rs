@@ -123,7 +123,7 @@ pub(super) async fn start(
         cpu,
         pids,
         deadline,
-        grace: desired.spec.stop.timeout,
+        grace: desired.spec.stop_timeout(),
         system,
     };
     local.agent.gates().reset(grain, true);
