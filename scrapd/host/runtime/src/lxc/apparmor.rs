@@ -14,13 +14,16 @@ use scrap_host_os::run;
 /// Name of the profile. The profile of `lxc-start` only allows a change to names that begin with `lxc-`.
 const PROFILE: &str = "lxc-container-scrap";
 /// The rules of LXC, and permission for all mounts. systemd makes mounts for each service with a setting such as
-/// `PrivateTmp=`. The kernel limits them to what is safe in a user namespace.
+/// `PrivateTmp=`. The kernel limits them to what is safe in a user namespace. The two families of sockets are also
+/// denied here, because seccomp cannot see the family in the `socketcall` of 32-bit programs.
 const TEXT: &str = "\
 #include <tunables/global>
 profile lxc-container-scrap flags=(attach_disconnected,mediate_deleted) {
   #include <abstractions/lxc/container-base>
   mount,
   pivot_root,
+  deny network alg,
+  deny network vsock,
 }
 ";
 /// Profile that LXC loads. It denies the mounts of such services.

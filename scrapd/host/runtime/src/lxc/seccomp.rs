@@ -2,7 +2,7 @@
 //! from containers. Inits, package managers and servers do not need them, or handle the error.
 
 /// The profile in LXC's format. Forbidden calls return an error. With error 38 (`ENOSYS`), programs use their fallback
-/// for kernels without the call.
+/// for kernels without the call. The families of sockets are `AF_ALG` and `AF_VSOCK`.
 pub(super) const PROFILE: &str = "\
 2
 denylist
@@ -30,6 +30,8 @@ io_uring_setup errno 38
 io_uring_enter errno 38
 io_uring_register errno 38
 clone3 errno 38
+socket errno 97 [0,38,SCMP_CMP_MASKED_EQ,0xffffffff]
+socket errno 97 [0,40,SCMP_CMP_MASKED_EQ,0xffffffff]
 clone errno 1 [0,0x10000000,SCMP_CMP_MASKED_EQ,0x10000000]
 unshare errno 1 [0,0x10000000,SCMP_CMP_MASKED_EQ,0x10000000]
 ";
