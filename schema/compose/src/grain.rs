@@ -110,13 +110,14 @@ pub fn secret_name(grain: &Name, values: &PrivateValues) -> Option<Name> {
     format!("{}-{:016x}", start.trim_end_matches('-'), u64::from_be_bytes(hash)).parse().ok()
 }
 
-/// Returns the values that determine the name of the secret. A bound folder is only copied at its first use, so a change
-/// of its files is no new version.
+/// Returns the values that determine the name of the secret. A bound folder that services write to is only copied at its
+/// first use, so a change of its files is no new version.
 fn identity(project: &Project) -> PrivateValues {
     let mounts = || project.app.services.values().flat_map(|service| &service.mounts);
     let mut values = project.private.clone();
     values.files.retain(|path, _| {
         mounts().any(|it| it.kind == MountKind::Project && Path::new(path).starts_with(&it.source))
+            || project.private.followed.iter().any(|it| Path::new(path).starts_with(it))
     });
     if values.files.len() < project.private.files.len() {
         let folders = mounts().filter(|it| it.kind == MountKind::Folder);

@@ -168,8 +168,10 @@ struct State {
     folders: BTreeMap<String, (String, yaml::Node)>,
     /// The services with 0 replicas. Others start without them.
     idle: BTreeSet<String>,
-    /// The networks that services use.
-    networks: BTreeSet<String>,
+    /// The networks that services use, each with its name in the application.
+    networks: BTreeMap<String, String>,
+    /// The devices and the secrets of the cluster that the service names that is being translated.
+    named: (Vec<String>, Vec<Name>),
     volumes: Vec<shared::Mapping>,
     devices: Vec<GrainDevice>,
     /// How many of the first `devices` are from `x-scrap`.

@@ -7,10 +7,12 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
-use scrap_schema::spec::app::{MountKind, ServiceMount, is_service_name, is_volume_path};
-use scrap_schema::unit::Bytes;
+use scrap_schema::spec::app::{
+    MountKind, ServiceMount, is_service_name, is_tmpfs_option, is_volume_path,
+};
 
 use crate::load::join;
+use crate::private::{EXCHANGE, NOT_SHARED};
 use crate::service::{NO_DOCKER, RUN_DOCKER};
 use crate::shared::SHARE;
 use crate::values::{is_among, locate, size};
@@ -32,6 +34,8 @@ const SYSTEM_FOLDERS: &str = "/ /etc /lib /run /usr /usr/lib /var /var/lib /var/
 const FILE_ENDINGS: &str = "cer cfg cnf conf config crt css db env exs hcl htaccess html htpasswd \
     ico ini jar jpg js json key log lua pem php png properties pub py rb sh sql sqlite sqlite3 svg \
     template toml ts txt xml yaml yml";
+/// The default of Docker for a `tmpfs` of a service.
+const NO_PROGRAMS: &str = "noexec";
 /// Options of the short syntax that change nothing in a grain.
 const NEUTRAL_OPTIONS: &str = "rw z Z cached delegated consistent private rprivate";
 
@@ -85,8 +89,7 @@ impl Reader<'_> {
         }
         for (text, at) in self.strings(node, "tmpfs") {
             let (target, options) = text.split_once(':').unwrap_or((&text, ""));
-            let size = self.tmpfs_size(options, at);
-            mounts.push(ServiceMount { size, ..mount(MountKind::Tmpfs, "", target) });
+            mounts.push(self.tmpfs(target, &format!("{NO_PROGRAMS},{options}"), at));
         }
         for section in ["configs", "secrets"] {
             let items = self.items(node, section).iter();
@@ -144,7 +147,7 @@ impl Reader<'_> {
         self.check_keys(item, "type source target read_only bind volume tmpfs image consistency");
         self.block(item, "bind", "create_host_path selinux", "propagation recursive");
         let volume = self.block(item, "volume", "subpath", "labels nocopy");
-        let tmpfs = self.block(item, "tmpfs", "size", "mode");
+        let tmpfs = self.block(item, "tmpfs", "size mode", "");
         let (Some(kind), Some(target)) = (item.get("type"), item.get("target")) else {
             self.refuse(item, "a mount needs `type` and `target`", "add the missing key");
             return None;
@@ -167,7 +170,10 @@ impl Reader<'_> {
         {
             source = Some(format!("{name}{}", join("/", &below).trim_end_matches('/')));
         }
+        let mode = tmpfs.and_then(|it| self.mode(it)).map(|mode| format!("mode={mode:o}"));
+        let options = [NO_PROGRAMS.to_owned()].into_iter().chain(mode);
         let mount = ServiceMount {
+            options: options.filter(|_| kind == MountKind::Tmpfs).collect(),
             read_only: self.is_on(item, "read_only"),
             size: tmpfs.and_then(|tmpfs| self.size(tmpfs, "size")),
             ..mount(kind, &source.unwrap_or_default(), &self.text(target)?.plain())
@@ -179,15 +185,20 @@ impl Reader<'_> {
         Some((mount, at))
     }
 
-    fn tmpfs_size(&mut self, options: &str, at: &Node) -> Option<Bytes> {
-        let mut limit = None;
-        for option in options.split(',').filter(|it| !["", "rw"].contains(it)) {
-            match option.strip_prefix("size=").and_then(size) {
-                Some(size) => limit = Some(size).filter(|size| size.0 > 0),
-                None => self.unused_option(at, option),
+    /// Returns a `tmpfs` with the options of `mount`. A later option replaces an earlier one.
+    fn tmpfs(&mut self, target: &str, options: &str, at: &Node) -> ServiceMount {
+        let mut mount = mount(MountKind::Tmpfs, "", target);
+        for option in options.split(',').filter(|it| !["", "nosuid", "nodev"].contains(it)) {
+            match (option, option.strip_prefix("size=").and_then(size)) {
+                (_, Some(size)) => mount.size = Some(size).filter(|size| size.0 > 0),
+                ("ro" | "rw", _) => mount.read_only = option == "ro",
+                ("exec", _) => mount.options.retain(|it| it != NO_PROGRAMS),
+                _ if mount.options.iter().any(|it| it == option) => (),
+                _ if is_tmpfs_option(option) => mount.options.push(option.to_owned()),
+                _ => self.unused_option(at, option),
             }
         }
-        limit
+        mount
     }
 
     fn volume(&mut self, root: &Node, mut mount: ServiceMount, at: &Node) -> Option<ServiceMount> {
@@ -208,16 +219,23 @@ impl Reader<'_> {
             let hint = "use at most 63 letters, digits, `_`, `.` and `-`, and begin with a letter";
             self.refuse(definition, &format!("`{name}` is not a name for a volume"), hint);
         }
-        self.unused(definition, "volumes.", "labels name");
+        self.unused(definition, "volumes.", "labels");
         let push =
             &format!("copy existing data with `scrapctl push DIR/. GRAIN:/volumes/NAME`; {SHARE}");
-        if self.is_external(definition) {
-            self.note_item(
-                definition,
-                "these external volumes are created in the grain",
-                name,
-                push,
-            );
+        let given = self.string(definition, "name");
+        let folder = given
+            .as_ref()
+            .and_then(|it| self.folder_of_volume(root, it))
+            .unwrap_or(name.to_owned());
+        let given = given.filter(|it| *it != self.default_volume_name(&folder));
+        let is_memory = definition
+            .get("driver_opts")
+            .and_then(|it| self.string(it, "type"))
+            .is_some_and(|it| it == "tmpfs");
+        if !self.has_volume(&folder) && !is_memory {
+            let message =
+                "these volumes are created in the grain, without the data that they have in Docker";
+            self.note_item(definition, message, name, push);
         }
         let options = definition.get("driver_opts").unwrap_or(definition);
         let [kind, device, flags] =
@@ -230,13 +248,8 @@ impl Reader<'_> {
                 name,
                 "",
             );
-            let size = self.tmpfs_size(&flags, options);
-            return Some(ServiceMount {
-                kind: MountKind::Tmpfs,
-                source: String::new(),
-                size,
-                ..mount
-            });
+            let tmpfs = self.tmpfs(&mount.target, &flags, options);
+            return Some(ServiceMount { read_only: mount.read_only, ..tmpfs });
         } else if !is_local || !(device.is_empty() || flags.contains("bind")) {
             let message =
                 format!("the volume `{name}` is on other storage, which a grain cannot mount");
@@ -255,7 +268,7 @@ impl Reader<'_> {
                 push,
             );
         }
-        Some(mount)
+        Some(ServiceMount { source: mount.source.replacen(name, &folder, 1), name: given, ..mount })
     }
 
     fn bind(&mut self, mut mount: ServiceMount, at: &Node) -> Option<ServiceMount> {
@@ -313,16 +326,8 @@ impl Reader<'_> {
             Ok(Entry::File { mode, content }) => {
                 self.add_file(at, &mount.source, mode, &content);
                 if !mount.read_only {
-                    let message = "what a service writes to these files is lost at its next start";
-                    self.note_item(at, message, path, "add `:ro`, or bind the folder of the file");
-                }
-                if mode & 0o004 == 0 {
-                    self.note_item(
-                        at,
-                        "only root can read these files",
-                        path,
-                        "run `chmod o+r` on them",
-                    );
+                    let message = "these files are copied to the grain, and follow your edits until a service writes to them";
+                    self.note_item(at, message, path, "add `:ro` to a file that only you edit");
                 }
             }
             Err(error) if is_like_file => self.lack(at, path, &error),
@@ -330,6 +335,8 @@ impl Reader<'_> {
                 if mount.read_only && !self.has_volume(&mount.source) {
                     let message = "these paths do not exist, so they become empty folders";
                     self.note_item(at, message, path, "if one is a file, add it to the project");
+                } else if !mount.read_only {
+                    self.note_item(at, NOT_SHARED, path, EXCHANGE);
                 }
                 return Some(mount);
             }

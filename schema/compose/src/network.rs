@@ -1,11 +1,13 @@
-//! Translates the networks of a project to the one network inside its grain.
+//! Translates the networks of a project to those inside its grain.
 //!
-//! **Invariant:** each isolation that the single network removes has a notice.
+//! **Invariant:** two services share a network if and only if they do in the compose file.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use scrap_schema::spec::Cidr;
-use scrap_schema::spec::app::{Service, ServiceNetwork, is_service_name};
+use scrap_schema::spec::app::{
+    App, AppNetwork, NetworkAttachment, ServiceNetwork, is_service_name,
+};
 
 use crate::Reader;
 use crate::project::Services;
@@ -27,7 +29,9 @@ impl Reader<'_> {
         network.aliases.extend(network.hostname.clone());
         let joined = self.entries(node, "networks");
         if joined.is_empty() && network.mode.is_none() {
-            self.state.networks.insert("default".to_owned());
+            network
+                .networks
+                .insert(self.use_network(root, "default"), NetworkAttachment::default());
         }
         for (name, entry) in joined {
             self.join_network(root, name, entry, &mut network);
@@ -52,9 +56,8 @@ impl Reader<'_> {
         }
         for item in self.items(node, "dns") {
             let server = self.parsed(Some(item), ("an address", "192.0.2.1"), |it| it.parse().ok());
-            if server == Some(IpAddr::from([127, 0, 0, 11])) {
-                self.note(item, "the DNS server of Docker is left out", "");
-            } else {
+            // The DNS server at this address asks the others.
+            if server != Some(IpAddr::from([127, 0, 0, 11])) {
                 network.dns.extend(server.filter(|server| !network.dns.contains(server)));
             }
         }
@@ -88,8 +91,9 @@ impl Reader<'_> {
             return other.map(|(name, _)| format!("service:{name}"));
         }
         if mode == "host" {
-            let message = "the host network is that of the grain, where broadcasts arrive only with `discovery` in its `network`";
-            self.note(at, message, "open its ports with `ingress` in `x-scrap`");
+            let message = "the host network is that of the grain: it has an address of its own, with all ports open";
+            let hint = "`ingress` in `x-scrap` restricts the ports, and `discovery` in its `network` lets broadcasts arrive";
+            self.note(at, message, hint);
             return Some("grain".to_owned());
         }
         if mode != "none" && !mode.starts_with("service:") {
@@ -112,27 +116,54 @@ impl Reader<'_> {
         if name != "default" && self.declared(root, "networks", name, entry).is_none() {
             return;
         }
-        self.state.networks.insert(name.to_owned());
+        let key = self.use_network(root, name);
         let aliases = self.items(entry, "aliases").iter();
-        network.aliases.extend(aliases.filter_map(|alias| self.host_name(alias)));
-        let at = entry.get("ipv4_address");
+        let aliases = aliases.filter_map(|alias| self.host_name(alias)).collect();
         let address =
-            self.parsed(at, ("an address", "172.20.0.5"), |it| it.parse::<Ipv4Addr>().ok());
-        let Some((address, at)) = address.zip(at) else { return };
+            entry.get("ipv4_address").and_then(|at| self.fixed_address(root, (name, &key), at));
+        network.networks.insert(key, NetworkAttachment { aliases, address });
+    }
+
+    /// Adds a network to the application. Returns its name there.
+    fn use_network(&mut self, root: &Node, name: &str) -> String {
+        let number = self.state.networks.len();
+        let new = if is_service_name(name) { name.to_owned() } else { format!("network-{number}") };
+        let key = self.state.networks.entry(name.to_owned()).or_insert(new).clone();
+        let definition = root.get("networks").and_then(|all| all.get(name));
+        let internal = definition.is_some_and(|it| self.is_on(it, "internal"));
+        self.state.app.networks.entry(key.clone()).or_insert(AppNetwork { internal, subnet: None });
+        key
+    }
+
+    fn fixed_address(
+        &mut self,
+        root: &Node,
+        (name, key): (&str, &str),
+        at: &Node,
+    ) -> Option<Ipv4Addr> {
+        let address =
+            self.parsed(Some(at), ("an address", "172.20.0.5"), |it| it.parse::<Ipv4Addr>().ok())?;
         let definition = root.get("networks").and_then(|all| all.get(name));
         let subnets = definition.map(|it| self.subnets(it)).unwrap_or_default();
         let subnet = subnets.into_iter().find(|subnet| subnet.contains(address.into()));
-        self.state.app.subnet = self.state.app.subnet.or(subnet);
-        let is_taken = |it: &Service| it.network.address == Some(address);
-        if self.state.app.services.values().any(is_taken) {
+        let network = self.state.app.networks.get_mut(key)?;
+        network.subnet = network.subnet.or(subnet);
+        let is_usable = subnet.is_some() && subnet == network.subnet;
+        let mut others =
+            self.state.app.services.values().flat_map(|it| it.network.networks.values());
+        if others.any(|it| it.address == Some(address)) {
             self.refuse(at, &format!("{address} is used twice"), "choose another address");
-        } else if subnet.is_some() && subnet == self.state.app.subnet && network.address.is_none() {
-            network.address = Some(address);
-        } else {
-            let message =
-                "these addresses are outside of the one `subnet` of the grain, and are not used";
+        } else if !is_usable {
+            let message = "these addresses are outside of the one `subnet` of their network, and are not used";
             self.note_item(at, message, &address.to_string(), "use the names of the services");
         }
+        is_usable.then_some(address)
+    }
+
+    /// Returns whether a service has only internal networks.
+    pub(crate) fn is_internal(&self, network: &ServiceNetwork) -> bool {
+        let mut joined = network.networks.keys().filter_map(|it| self.state.app.networks.get(it));
+        !network.networks.is_empty() && joined.all(|it| it.internal)
     }
 
     /// Returns the IPv4 subnets of a network.
@@ -159,30 +190,17 @@ impl Reader<'_> {
     pub(crate) fn check_networks(&mut self, root: &Node) {
         let used = std::mem::take(&mut self.state.networks);
         let definitions = self.entries(root, "networks").into_iter();
-        for (name, definition) in definitions.filter(|(name, _)| used.contains(*name)) {
+        for (name, definition) in definitions {
+            let Some(key) = used.get(name) else { continue };
             let unused = "attachable driver_opts enable_ipv4 enable_ipv6 labels name";
             self.unused(definition, "networks.", unused);
             let first = self.subnets(definition).first().copied();
-            self.state.app.subnet = self.state.app.subnet.or(first);
-            if used.len() > 1 {
-                self.note(
-                    definition,
-                    "the networks become one, so all services reach each other",
-                    "",
-                );
+            if let Some(network) = self.state.app.networks.get_mut(key) {
+                network.subnet = network.subnet.or(first);
             }
             if self.is_external(definition) {
                 let message = "these external networks connect only the services of this project";
                 self.note_item(definition, message, name, "publish the ports that others need");
-            }
-            if self.is_on(definition, "internal") {
-                let hint = "limit the connections of the whole grain with `egress` in `x-scrap`";
-                self.note_item(
-                    definition,
-                    "these internal networks can reach the outside",
-                    name,
-                    hint,
-                );
             }
             if self.string(definition, "driver").is_some_and(|it| it != "bridge" && it != "overlay")
             {
@@ -196,10 +214,35 @@ impl Reader<'_> {
                 );
             }
         }
+        let networks = &self.state.app.networks;
+        if networks.len() == 1 && networks.values().all(|it| !it.internal) {
+            merge_networks(&mut self.state.app);
+        }
     }
 
     /// Returns whether a definition refers to something outside of the project.
     pub(crate) fn is_external(&mut self, definition: &Node) -> bool {
         definition.get("external").is_some_and(Node::is_map) || self.is_on(definition, "external")
+    }
+}
+
+/// Puts all services into the one network that an application without `networks` has.
+pub(crate) fn merge_networks(app: &mut App) {
+    let subnet = std::mem::take(&mut app.networks).into_values().find_map(|it| it.subnet);
+    app.subnet = app.subnet.or(subnet);
+    for (name, service) in &mut app.services {
+        let network = &mut service.network;
+        for NetworkAttachment { aliases, address } in
+            std::mem::take(&mut network.networks).into_values()
+        {
+            let address =
+                address.filter(|it| app.subnet.is_some_and(|subnet| subnet.contains((*it).into())));
+            network.address = network.address.or(address);
+            network
+                .aliases
+                .extend(aliases.into_iter().filter(|it| it != name && it != "localhost"));
+        }
+        network.aliases.sort();
+        network.aliases.dedup();
     }
 }

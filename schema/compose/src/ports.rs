@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use scrap_schema::spec::Protocol;
-use scrap_schema::spec::app::PublishedPort;
+use scrap_schema::spec::app::{PublishedPort, ServiceNetwork};
 
 use crate::Reader;
 use crate::yaml::Node;
@@ -61,16 +61,26 @@ fn parse(text: &str) -> Option<Mapping> {
 }
 
 impl Reader<'_> {
-    pub(crate) fn request_ports(&mut self, node: &Node, has_own_network: bool) {
+    pub(crate) fn request_ports(&mut self, node: &Node, network: &ServiceNetwork) {
         for item in self.items(node, "ports") {
             let Some((text, mapping)) = self.mapping(item) else { continue };
             let Mapping { address, published, targets, protocol } = mapping;
-            if !has_own_network {
+            if network.mode.is_some() {
                 self.note(item, "`ports` has no effect with this `network_mode`, as in Docker", "");
                 continue;
             }
-            let is_local = address.is_some_and(|address| address.to_canonical().is_loopback());
-            if is_local {
+            let is_internal = self.is_internal(network);
+            let is_local =
+                is_internal || address.is_some_and(|address| address.to_canonical().is_loopback());
+            if is_internal {
+                let message = "other machines cannot connect to these ports of internal networks, as in Docker";
+                self.note_item(
+                    item,
+                    message,
+                    &text,
+                    "let the service also join a network that is not internal",
+                );
+            } else if is_local {
                 let message = "other machines cannot connect to these ports";
                 let hint = "use `scrapctl forward GRAIN PORT`, or remove the address";
                 self.note_item(item, message, &text, hint);

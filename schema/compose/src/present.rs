@@ -2,7 +2,9 @@
 //!
 //! **Invariant:** a project without `.env` is incomplete if one of its variables would lose its value.
 
-use scrap_schema::spec::app::{Service, ServiceMount};
+use std::path::Path;
+
+use scrap_schema::spec::app::{MountKind, Service, ServiceMount};
 
 use crate::Reader;
 use crate::yaml::{Node, Source};
@@ -16,7 +18,24 @@ impl Reader<'_> {
     /// Returns whether the grain has a volume already, so that it needs no content for it.
     pub(crate) fn has_volume(&self, source: &str) -> bool {
         let services = self.present.into_iter().flat_map(|app| app.services.values());
-        services.flat_map(|it| &it.mounts).any(|it| it.source == source)
+        services.flat_map(|it| &it.mounts).any(|it| Path::new(&it.source).starts_with(source))
+    }
+
+    /// Returns the name that Docker gives to a volume without `name`.
+    pub(crate) fn default_volume_name(&self, key: &str) -> String {
+        let project = self.state.variables.get("COMPOSE_PROJECT_NAME");
+        format!("{}_{key}", project.map_or("", String::as_str))
+    }
+
+    /// Returns the directory that the grain has for the volume with this `name`, unless it is the key of another one.
+    pub(crate) fn folder_of_volume(&self, root: &Node, name: &str) -> Option<String> {
+        let mounts = self.present?.services.values().flat_map(|it| &it.mounts);
+        let folder = mounts.filter(|it| it.kind == MountKind::Volume).find_map(|mount| {
+            let folder = mount.source.split('/').next()?;
+            let known = mount.name.clone().unwrap_or_else(|| self.default_volume_name(folder));
+            (known == name).then_some(folder)
+        })?;
+        root.get("volumes")?.get(folder).is_none().then(|| folder.to_owned())
     }
 
     /// Records that each variable of the service can have come from an optional `.env` that does not exist.
@@ -25,11 +44,24 @@ impl Reader<'_> {
         self.unset.borrow_mut().extend(names);
     }
 
-    /// Records the variable of a mount if the service would get another volume because it is not set.
+    /// Records that a service would get another volume, and the variable that causes this by not being set.
     pub(crate) fn compare_mount(&mut self, mount: &ServiceMount, at: &Node) {
         let mut before = self.present_service().into_iter().flat_map(|it| &it.mounts);
-        if before.any(|it| it.target == mount.target && it.source != mount.source) {
-            self.state.emptied.extend(at.gap.iter().map(|gap| gap.name.clone()));
+        let Some(before) =
+            before.find(|it| it.target == mount.target && it.source != mount.source).cloned()
+        else {
+            return;
+        };
+        self.state.emptied.extend(at.gap.iter().map(|gap| gap.name.clone()));
+        if before.kind == MountKind::Volume
+            && mount.kind == MountKind::Volume
+            && !self.has_volume(&mount.source)
+        {
+            let message = format!(
+                "gets a new volume at `{}`, and its data stay in `/volumes/{}`",
+                mount.target, before.source
+            );
+            self.note(at, &message, "to keep using them, give the volume its previous key");
         }
     }
 

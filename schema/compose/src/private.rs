@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +22,12 @@ const FILE_OVERHEAD_BYTES: usize = 32;
 const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
 const USE_VOLUME: &str = "mount a named volume at the folder of a large file instead, run `apply` with \
     `--no-wait`, and then `scrapctl push FILE GRAIN:/volumes/NAME`";
+
+pub(crate) const NOT_SHARED: &str =
+    "these folders are in the grain, and are not shared with this machine";
+const COPIED_ONCE: &str = "these folders are copied to the grain only at their first use, and are not shared with this machine";
+pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR` and \
+    `scrapctl pull`; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
 fn file(mode: u32, content: &[u8]) -> ProjectFile {
     ProjectFile { mode: mode & 0o777, base64: STANDARD.encode(content) }
@@ -94,16 +101,18 @@ impl Reader<'_> {
         let at = item.get("source").unwrap_or(item);
         let name = self.scalar(at)?;
         let definition = self.declared(root, section, &name, at)?;
+        let folder = if section == "secrets" { "/run/secrets" } else { "/" };
+        let target = join(folder, &self.string(item, "target").unwrap_or(name.clone()));
+        if section == "secrets" && self.is_external(definition) {
+            self.cluster_secret(&name, &target, definition);
+            return None;
+        }
         self.unused(
             definition,
             &format!("{section}."),
             "name labels driver driver_opts template_driver",
         );
-        let is_quoted = item.get("mode").is_some_and(|mode| mode.quoted);
-        let mode = self.parsed(item.get("mode"), ("a mode", "0444"), |text| {
-            let radix = if is_quoted || text.starts_with('0') { 8 } else { 10 };
-            u32::from_str_radix(text.trim_start_matches("0o"), radix).ok()
-        });
+        let mode = self.mode(item);
         // The file belongs to root, so the user for which `uid` or `gid` is meant reads it as any other.
         let has_owner = item.get("uid").or(item.get("gid")).is_some();
         let mode = mode.map(|mode| if has_owner { mode | 0o444 } else { mode });
@@ -112,9 +121,40 @@ impl Reader<'_> {
         if let Some((executable, content)) = self.content(&name, definition) {
             self.add_file(definition, &source, mode.unwrap_or(0o444 | executable), &content);
         }
-        let folder = if section == "secrets" { "/run/secrets" } else { "/" };
-        let target = join(folder, &self.string(item, "target").unwrap_or(name));
         Some(ServiceMount { read_only: true, ..mount(MountKind::Project, &source, &target) })
+    }
+
+    /// Reads the key `mode` of a block.
+    pub(crate) fn mode(&mut self, block: &Node) -> Option<u32> {
+        let is_quoted = block.get("mode").is_some_and(|mode| mode.quoted);
+        self.parsed(block.get("mode"), ("a mode", "0444"), |text| {
+            let radix = if is_quoted || text.starts_with('0') { 8 } else { 10 };
+            u32::from_str_radix(text.trim_start_matches("0o"), radix).ok()
+        })
+    }
+
+    /// Gives the present service a secret of the cluster, which is always at `/run/secrets/NAME`.
+    fn cluster_secret(&mut self, key: &str, target: &str, definition: &Node) {
+        let name = self.string(definition, "name").unwrap_or_else(|| key.to_owned());
+        match name.parse().ok().filter(|_| target == format!("/run/secrets/{name}")) {
+            Some(secret) => {
+                self.state.named.1.push(secret);
+                let hint = "store each one with `scrapctl secret set NAME`";
+                self.note_item(
+                    definition,
+                    "these external secrets are secrets of the cluster",
+                    &name,
+                    hint,
+                );
+            }
+            None => {
+                let message = format!(
+                    "the external secret `{name}` has another name than its file, or one that a secret of the cluster cannot have"
+                );
+                let hint = "use only a-z, 0-9 and `-`, without `name` and `target`; or give it `file` instead of `external`";
+                self.invalid(definition, &message, hint);
+            }
+        }
     }
 
     /// Returns the permissions to execute a secret or a config, and its content.
@@ -152,16 +192,25 @@ impl Reader<'_> {
             return self.refuse(&Node::at(&root.source, 0), message, USE_VOLUME);
         };
         for (source, (path, at)) in std::mem::take(&mut self.state.folders) {
-            let later = "these folders are copied to the grain only at their first use";
-            let push = "copy later changes with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR`";
-            match self.read_folder(&path, &source, room) {
-                Ok((files, _)) if files.is_empty() => (),
-                Ok((files, left)) => {
+            let needed = source.len() + FILE_OVERHEAD_BYTES;
+            let read = self.read_folder(&path, &source, room.saturating_sub(needed));
+            match read {
+                Ok((files, left)) if !files.is_empty() && self.is_only_read(&source) => {
                     room = left;
                     self.state.private.files.extend(files);
-                    self.note_item(&at, later, &path, push);
+                    self.state.private.followed.push(source);
+                    let message = "these folders are copied to the grain by each `apply`";
+                    self.note_item(&at, message, &path, "");
                 }
-                Err(_) if self.has_volume(&source) => self.note_item(&at, later, &path, push),
+                Ok((files, left)) => {
+                    room = left;
+                    let message = if files.is_empty() { NOT_SHARED } else { COPIED_ONCE };
+                    self.state.private.files.extend(files);
+                    self.note_item(&at, message, &path, EXCHANGE);
+                }
+                Err(_) if self.has_volume(&source) => {
+                    self.note_item(&at, COPIED_ONCE, &path, EXCHANGE)
+                }
                 Err(reason) => {
                     let message =
                         format!("cannot copy the folder `{path}` with the project: {reason}");
@@ -173,6 +222,15 @@ impl Reader<'_> {
                 }
             }
         }
+    }
+
+    /// Returns whether no service can write to a bound folder, or to a part of it.
+    fn is_only_read(&self, source: &str) -> bool {
+        let mounts = self.state.app.services.values().flat_map(|it| &it.mounts);
+        let mut written = mounts.filter(|it| it.kind == MountKind::Folder && !it.read_only);
+        !written.any(|it| {
+            Path::new(source).starts_with(&it.source) || Path::new(&it.source).starts_with(source)
+        })
     }
 
     /// Returns the files below a folder, and the room that they leave. Stops reading when the room is used up.

@@ -27,12 +27,13 @@ const SECTIONS: [(&str, &str); 4] = [
     ("configs", FILE_KEYS),
 ];
 /// Parts of pointers into a service, with the keys from which they come.
-const ORIGINS: [(&str, &str); 7] = [
+const ORIGINS: [(&str, &str); 8] = [
     ("dependsOn", "depends_on"),
     ("env", "environment"),
     ("mounts", "volumes"),
     ("network/hosts", "extra_hosts"),
     ("network/mode", "network_mode"),
+    ("network/networks", "networks"),
     ("network/sysctls", "sysctls"),
     ("ports", "ports"),
 ];
@@ -75,7 +76,7 @@ impl Reader<'_> {
         self.fill_folders(root);
         self.require_variables();
         self.validate(root, &services);
-        let lost = "what a service writes outside of its volumes is lost at a move or an update";
+        let lost = "what a service writes outside of its volumes is also lost when the grain moves";
         self.note(&Node::at(&root.source, 0), lost, "");
         self.check_discovery(root);
         let extension = self
@@ -225,6 +226,16 @@ impl Reader<'_> {
                 RestartPolicy::OnFailure
             }
         };
+        let own = self.own();
+        let has_check = own.health.iter().flat_map(|it| &it.command).any(|it| !it.is_empty());
+        if has_check && own.restart != RestartPolicy::Never {
+            let at = node.get("healthcheck").unwrap_or(node);
+            self.note(
+                at,
+                "restarts if it has been healthy and becomes unhealthy",
+                "raise `retries` to delay this",
+            );
+        }
     }
 
     fn validate(&mut self, root: &Node, services: &Services) {

@@ -41,6 +41,7 @@ pub(crate) const WITHOUT_DRIVER: &str =
     "remove this; for a GPU of Intel or AMD, write `devices: [/dev/dri]`";
 pub(crate) const NO_DOCKER: &str = "there is no Docker socket in an application";
 pub(crate) const RUN_DOCKER: &str = "remove this if the application also works without it, or run Docker in an ordinary grain: docs/containers.md#docker-in-a-grain";
+const TUNNEL: &str = "/dev/net/tun";
 /// Stands for an image that is wrong or lacks a variable, so that the rest of the service can be validated.
 const UNKNOWN_IMAGE: &str = "image.invalid/unknown";
 
@@ -70,8 +71,8 @@ impl Reader<'_> {
         self.devices(node);
         self.platform(node);
         let network = self.network(root, node, services);
-        self.request_ports(node, network.mode.is_none());
-        Service {
+        self.request_ports(node, &network);
+        let service = Service {
             image: self.image(node).unwrap_or_else(|| UNKNOWN_IMAGE.to_owned()),
             env: self.environment(node),
             entrypoint: self.command(node, "entrypoint"),
@@ -84,6 +85,30 @@ impl Reader<'_> {
             network,
             process: self.process(node),
             ..Service::default()
+        };
+        let (devices, secrets) = std::mem::take(&mut self.state.named);
+        let has_tunnel = devices.iter().any(|it| it == TUNNEL)
+            || self
+                .state
+                .devices
+                .iter()
+                .take(self.state.own_devices)
+                .any(|it| it.target() == TUNNEL);
+        if let Some(at) = node
+            .get("cap_add")
+            .filter(|_| !has_tunnel && service.process.cap_add.iter().any(|it| it == "NET_ADMIN"))
+        {
+            self.note(
+                at,
+                "cannot create `/dev/net/tun` itself",
+                "if it runs a VPN, add `devices: [/dev/net/tun]`",
+            );
+        }
+        // The only service gets all devices anyway.
+        Service {
+            devices: if services.len() > 1 { devices } else { Vec::new() },
+            secrets,
+            ..service
         }
     }
 

@@ -89,6 +89,37 @@ impl Reader<'_> {
             let hint = "write the bound path, or the name of the project's volume, as `replaces` in its entry";
             self.invalid(at, &format!("`x-scrap`: no service mounts `{name}`"), hint);
         }
+        if let Some(block) = root.get("x-scrap").filter(|_| self.state.app.services.len() > 1) {
+            self.note_unnamed(block);
+        }
+    }
+
+    /// Records the devices and the secrets in `x-scrap` that all services get, because none names them.
+    fn note_unnamed(&mut self, block: &Node) {
+        let services = self.state.app.services.clone();
+        let devices =
+            self.state.devices.iter().take(self.state.own_devices).map(GrainDevice::target);
+        for path in devices.collect::<Vec<_>>() {
+            if !services
+                .values()
+                .flat_map(|it| &it.devices)
+                .any(|it| Path::new(it).starts_with(&path))
+            {
+                let hint = "write the path in `devices` of the service that needs it";
+                self.note_item(
+                    block.get("devices").unwrap_or(block),
+                    "all services get these devices",
+                    &path,
+                    hint,
+                );
+            }
+        }
+        for (name, at) in self.strings(block, "secrets") {
+            if !services.values().flat_map(|it| &it.secrets).any(|it| it.as_str() == name) {
+                let hint = "declare it with `external: true`, and write it in `secrets` of the service that needs it";
+                self.note_item(at, "all services get these secrets", &name, hint);
+            }
+        }
     }
 
     /// Reads `devices` of a service: `SOURCE[:TARGET[:PERMISSIONS]]`, or a block with these keys.
@@ -126,6 +157,8 @@ impl Reader<'_> {
         };
         let is_same =
             |it: &GrainDevice| is_above(it) && Path::new(source).starts_with(it.source.to_string());
+        let buses = own.iter().filter(|it| is_usb(it)).map(GrainDevice::target);
+        self.state.named.0.extend(buses.chain([target.clone()]));
         if own.iter().any(|it| is_above(it) || is_usb(it)) || known.iter().any(is_same) {
             return;
         }
@@ -170,7 +203,7 @@ impl Reader<'_> {
             "`optional: true` in `x-scrap` allows other nodes: docs/devices.md#compose-files";
         self.note_item(
             at,
-            "all services get these devices, and run only on a node that has them",
+            "the grain runs only on a node that has these devices",
             &device.target(),
             hint,
         );

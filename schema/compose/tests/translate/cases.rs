@@ -59,7 +59,26 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         r#""v/b""#,
     ),
     ("volumes_from: [b:ro]\n|  b: {image: x, volumes: [./b:/b]}", "/mounts/0/readOnly", "true"),
-    ("tmpfs: /tmp:size=1m", "/mounts", r#"[{"kind":"tmpfs","target":"/tmp","size":"1MiB"}]"#),
+    (
+        "tmpfs: /tmp:size=1m",
+        "/mounts",
+        r#"[{"kind":"tmpfs","target":"/tmp","size":"1MiB","options":["noexec"]}]"#,
+    ),
+    ("tmpfs: '/run:exec,uid=7,mode=700'", "/mounts/0/options", r#"["uid=7","mode=700"]"#),
+    (
+        "volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 0750}}]",
+        "/mounts/0/options",
+        r#"["noexec","mode=750"]"#,
+    ),
+    ("healthcheck: {start_interval: 2s}", "/health", r#"{"startEvery":"2s"}"#),
+    ("devices: [/dev/net/tun]\n|  b: {image: x}", "/devices", r#"["/dev/net/tun"]"#),
+    ("secrets: [key]\n|secrets: {key: {external: true}}", "/secrets", r#"["key"]"#),
+    (
+        "networks: {n: {aliases: [x]}, default: }\n|networks: {n: }",
+        "/network",
+        r#"{"networks":{"default":{},"n":{"aliases":["x"]}}}"#,
+    ),
+    ("networks: [n]\n|networks: {n: {internal: true}}", "/network/networks", r#"{"n":{}}"#),
     (
         "depends_on: {b: {condition: service_healthy}}\n|  b: {image: x}",
         "/dependsOn",

@@ -116,14 +116,51 @@ fn differences_from_docker_have_a_notice() {
         ("user: $A", "not set, and count as empty: `A`"),
         ("volumes: [/srv/a:/a]", "become empty volumes: `/srv/a`"),
         ("ports: [127.0.0.1:1:1]", "cannot connect to these ports: `127.0.0.1:1:1`"),
-        ("networks: [n]\n|networks: {n: {internal: true}}", "can reach the outside: `n`"),
-        ("networks: [n, default]\n|networks: {n: }", "the networks become one"),
+        (
+            "networks: [n]\nports: ['1:1']\n|networks: {n: {internal: true}}",
+            "ports of internal networks",
+        ),
+        ("cap_add: [NET_ADMIN]", "cannot create `/dev/net/tun` itself"),
+        ("healthcheck: {test: a}", "restarts if it has been healthy"),
+        ("volumes: [./inbox:/inbox]", "not shared with this machine: `inbox`"),
+        ("volumes: [v:/v]\n|volumes: {v: }", "without the data that they have in Docker: `v`"),
+        ("\n|  b: {image: x}\nx-scrap: {secrets: [key]}", "all services get these secrets: `key`"),
         ("command: a && b", "ends before `&`"),
         ("labels: [traefik.tcp.routers.a.rule=x]", "labels for TCP"),
         ("\n|  b: {image: x, profiles: [p]}", "service `b`: left out"),
     ] {
         let found = text(&accepted(run(with(keys), &[])).notices);
         assert_eq!(found.matches(expected).count(), 1, "{found}");
+    }
+}
+
+#[test]
+fn volume_keeps_its_data_under_a_new_key_if_its_name_stays() {
+    let project = |key: &str, name: &str| {
+        with(&format!("volumes: [{key}:/data]\n|volumes: {{{key}: {{{name}}}}}"))
+    };
+    for (before, after, source) in [
+        ("name: photos", "name: photos", "old"),
+        ("", "name: my_photos_old", "old"),
+        ("name: photos", "name: other", "new"),
+    ] {
+        let present = accepted(run(project("old", before), &[])).app;
+        let changed = accepted(replace(Some(&present), project("new", after), &[]));
+        assert_eq!(field(&changed, "/mounts/0/source"), source, "{after}");
+        assert_eq!(
+            text(&changed.notices).contains("its data stay in `/volumes/old`"),
+            source == "new"
+        );
+    }
+}
+
+#[test]
+fn edit_changes_the_manifest_only_for_a_folder_that_no_service_writes_to() {
+    for (options, is_change) in [(":ro", true), ("", false)] {
+        let compose = with(&format!("volumes: [./html:/html{options}]"));
+        let manifest =
+            |page| accepted(run(&compose, &[("html/index.html", page)])).document(None, None);
+        assert_eq!(manifest("first") != manifest("second"), is_change, "{options}");
     }
 }
 

@@ -12,6 +12,9 @@ pub struct PrivateValues {
     pub variables: BTreeMap<String, String>,
     /// Files by their relative path.
     pub files: BTreeMap<String, ProjectFile>,
+    /// The directories among `files` that no service writes to. Their files in the grain follow those of the project.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub followed: Vec<String>,
 }
 
 /// A file that services read.
