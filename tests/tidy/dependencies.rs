@@ -174,7 +174,7 @@ const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-host-app",
         workspace: &["scrap-schema", "scrap-host-os"],
-        external: &["base64", "nix", "rustix", "serde", "serde_json"],
+        external: &["base64", "blake3", "nix", "rustix", "serde", "serde_json"],
         forbidden: &[],
     },
     DependencyRule {

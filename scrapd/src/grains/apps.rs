@@ -1,19 +1,19 @@
-//! The files of applications on this node: one unpacked root for each service of the grains that it owns or keeps a copy
-//! of. They are outside of the datasets, and can be made again from the images at any time.
+//! The files of applications on this node: the unpacked images of the grains that it owns or keeps a copy of, and the
+//! writable layers of those that it owns. They are outside of the datasets.
 //!
-//! **Invariant:** a service starts in a new epoch with an unused root, so it never finds what it wrote during an
-//! earlier stay on this node.
+//! **Invariant:** a service gets a new writable layer in each epoch and after each restore, so it never finds what it
+//! wrote beside other data.
 //!
-//! **Never:** remove a root while a process of its grain may be alive.
+//! **Never:** remove a root or a layer while a process of its grain may be alive.
 
 pub(crate) mod databases;
 pub(crate) mod images;
+mod roots;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,9 @@ use std::time::Duration;
 use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::ActionLock;
-use scrap_host::app::{self, Plan, PlannedImage};
-use scrap_host::image::root;
+use scrap_host::app::{self, Plan};
 use scrap_host::os::ids::IdRange;
-use scrap_host::runtime::{Device, Mount, device_links};
+use scrap_host::runtime::{Device, Mount};
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::app::{App, Service, Version};
@@ -33,15 +32,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::local::LocalNode;
 use crate::local::datasets::id_range;
 use crate::local::host_alerts::report_problem;
-use crate::local::{LocalNode, facts};
 use crate::logging::{BoxError, chain};
 
 /// Pause before a preparation is repeated that has failed or had to wait.
 const RETRY: Duration = Duration::from_secs(15);
-/// Ending of the file beside a root that contains the epoch in which a service has used it.
-const USED: &str = ".used";
+/// The directory in the folder of a grain that stores its writable layers.
+const LAYERS: &str = "layers";
+/// Begins the names of the roots that version 0.1.6 has unpacked for each service.
+const OLD_ROOTS: &str = "root.";
 
 type Services = BTreeMap<String, Service>;
 
@@ -96,9 +97,7 @@ pub(crate) async fn unpack(
 ) -> Result<(), BoxError> {
     let _lock = local.host.apps.lock(grain).await;
     let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
-    create_roots(local, &local.host.apps.folder(grain), &version.services, wanted.ids)
-        .await
-        .map(drop)
+    roots::create(local, grain, &version.services, wanted.ids).await.map(drop)
 }
 
 /// Prepares the start of an application. Returns the command and the mounts of its container.
@@ -115,97 +114,69 @@ pub(crate) async fn stage(
     let is_alive =
         local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|it| it.alive));
     if !is_alive {
-        remove_outdated(&folder, Some(&wanted)).await?;
+        release_outdated(local, grain, Some(&wanted)).await?;
     }
-    let images = create_roots(local, &folder, &wanted.app.services, wanted.ids).await?;
-    let (volumes, devices) = (desired.spec.volumes.clone(), Vec::from_iter(device_links(devices)));
+    let images = roots::create(local, grain, &wanted.app.services, wanted.ids).await?;
+    let mut mounts = roots::mounts(apps, &images, wanted.ids).await;
+    let restored = local.agent.with(|state| state.facts.data.get(&grain)?.restored);
     // The secret of the application has the variables of all its services.
     let private = desired.spec.app.iter().chain([&wanted.app]).flat_map(|app| &app.secret);
     let private: Vec<_> = private.collect();
     let secrets = desired.spec.secrets.iter().filter(|name| !private.contains(name));
     let secrets = secrets.map(ToString::to_string).collect();
-    let (shared, guarded) = (Vec::new(), Vec::new());
-    let mut plan = Plan { app: wanted.app, images, shared, guarded, volumes, devices, secrets };
+    let mut plan = Plan {
+        app: wanted.app,
+        images,
+        generation: format!("{epoch} {}", restored.map(|it| it.to_string()).unwrap_or_default()),
+        is_on_trial: desired.app.present.on_trial,
+        volumes: desired.spec.volumes.clone(),
+        devices: devices.iter().map(|it| it.name.clone()).collect(),
+        secrets,
+        ..Plan::default()
+    };
     super::proxy::prepare(local, grain, &mut plan)
         .map_err(|error| format!("cannot write the routes of the proxy: {error}"))?;
     let (data, keeper, inside) =
         (local.host.datasets.path(grain), apps.keeper.clone(), folder.clone());
-    let staged = spawn_blocking(move || {
-        for image in plan.images.values() {
-            fs::write(inside.join(format!("{}{USED}", image.root)), epoch.to_string())?;
-        }
-        app::stage(&inside, &data, &keeper, &plan, wanted.ids.base)
-    });
+    let staged =
+        spawn_blocking(move || app::stage(&inside, &data, &keeper, &plan, wanted.ids.base));
     staged.await?.map_err(|error| format!("cannot prepare the files of the services: {error}"))?;
-    let roots = Mount { is_writable: true, ..Mount::read_only(&folder, app::INSIDE) };
-    let command = [app::PROGRAM, "supervise"].map(str::to_owned).to_vec();
-    Ok((command, vec![roots, Mount::read_only(Path::new("/usr"), "/usr")]))
+    let scratch = Some(desired.spec.resources.disk);
+    mounts.extend([
+        Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::LAYERS) },
+        Mount::read_only(&folder, app::INSIDE),
+        Mount::read_only(Path::new("/usr"), "/usr"),
+    ]);
+    Ok(([app::PROGRAM, "supervise"].map(str::to_owned).to_vec(), mounts))
 }
 
-/// Returns the name of the root of each service.
-fn root_names(services: &Services) -> BTreeMap<&String, String> {
-    let short =
-        |digest: &str| digest.trim_start_matches("sha256:").chars().take(16).collect::<String>();
-    let name =
-        |name, digest: Option<&str>| format!("root.{name}.{}", short(digest.unwrap_or_default()));
-    services.iter().map(|(it, service)| (it, name(it, service.digest.as_deref()))).collect()
-}
-
-/// Gets the images, and unpacks those that have no root yet.
-async fn create_roots(
+/// Releases the roots of other images, and removes the layers of a grain that this node does not own. Without `wanted`,
+/// removes all files of the grain.
+async fn release_outdated(
     local: &LocalNode,
-    folder: &Path,
-    services: &Services,
-    ids: IdRange,
-) -> Result<BTreeMap<String, PlannedImage>, BoxError> {
-    if let Some(why) = app::missing_programs() {
-        return Err(why.into());
+    grain: GrainId,
+    wanted: Option<&Wanted>,
+) -> Result<(), BoxError> {
+    let (folder, mut kept) = (local.host.apps.folder(grain), None);
+    if let Some(Wanted { app, next, ids, owned, is_running }) = wanted {
+        let ids = roots::ids_on_disk(&local.host.apps, *ids).await;
+        let names =
+            app.services.values().chain(next.values()).filter_map(|it| roots::name_of(it, ids));
+        kept = Some((names.collect::<BTreeSet<_>>(), owned.is_some(), *is_running));
     }
-    let (apps, IdRange { base, count }) = (&local.host.apps, ids);
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let mut planned = BTreeMap::new();
-    for ((name, root), service) in root_names(services).into_iter().zip(services.values()) {
-        let failed = |error| images::one_sentence(&format!("image {}", service.image), error);
-        let image = images::get(local, service, &facts::architecture()).await.map_err(failed)?;
-        if !folder.join(&root).exists() {
-            let (keeper, path) = (&apps.keeper, folder.join(&root));
-            root::create(keeper, &apps.store, &image, &path, base, count).await.map_err(failed)?;
-        }
-        planned.insert(name.clone(), PlannedImage { root, config: image.config });
-    }
-    Ok(planned)
-}
-
-/// Removes the roots of other images and those that another epoch has used, or all files of the grain.
-async fn remove_outdated(folder: &Path, wanted: Option<&Wanted>) -> Result<(), BoxError> {
-    let names = |it: &Wanted| {
-        let both = [&it.app.services, &it.next].map(root_names);
-        both.into_iter().flat_map(BTreeMap::into_values).collect::<BTreeSet<_>>()
-    };
-    let (folder, kept) = (folder.to_owned(), wanted.map(|it| (names(it), it.owned)));
     let removed = spawn_blocking(move || -> io::Result<()> {
-        let Some((names, owned)) = kept else { return app::remove_tree(&folder) };
-        let trash = folder.join("trash");
+        let Some((names, is_owned, is_running)) = kept else { return app::remove_tree(&folder) };
         for entry in fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !name.starts_with("root.") || !entry.file_type()?.is_dir() {
-                continue;
-            }
-            let marker = folder.join(format!("{name}{USED}"));
-            let used = fs::read_to_string(&marker).ok();
-            if !names.contains(&name) || used.is_some() && used != owned.map(|it| it.to_string()) {
-                // A root that is removed in part must not keep its name.
-                app::remove_tree(&trash)?;
-                fs::rename(entry.path(), &trash)?;
-                let _ = fs::remove_file(marker);
-                app::remove_tree(&trash)?;
+            if name == LAYERS && !is_owned || name.starts_with(OLD_ROOTS) && !is_running {
+                app::remove_tree(&entry.path())?;
             }
         }
-        Ok(())
+        roots::release(&folder, &names)
     });
     match removed.await? {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(format!("cannot remove old roots: {error}").into())
+            Err(format!("cannot remove old files of its services: {error}").into())
         }
         Ok(()) | Err(_) => Ok(()),
     }
@@ -257,7 +228,7 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
 /// Prepares or removes the roots of a grain. Returns whether nothing is left to do.
 async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let lock = local.host.apps.lock(grain).await;
-    let (wanted, folder) = (Wanted::read(local, grain), local.host.apps.folder(grain));
+    let wanted = Wanted::read(local, grain);
     let may_run = local.agent.with(|state| {
         let is_alive = state.facts.runs.get(&grain).is_some_and(|run| run.alive);
         is_alive || state.facts.busy.contains(&ActionLock::Run(grain))
@@ -266,21 +237,24 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let awaits_backup =
         local.consensus.read(|it| it.grains.get(&grain).and_then(awaited_backup).is_some());
     let work = async {
-        // Unpacking runs with the ids of the grain, so a start or a stop of the grain would end it.
+        // Unpacking can run with the ids of the grain, so a start or a stop of the grain would end it.
         if may_run {
             let running = wanted.as_ref().filter(|it| it.is_running);
             return if running.is_some() {
-                remove_outdated(&folder, running).await
+                release_outdated(local, grain, running).await
             } else {
                 Ok(())
             };
         }
-        remove_outdated(&folder, wanted.as_ref()).await?;
+        release_outdated(local, grain, wanted.as_ref()).await?;
         let Some(wanted) = &wanted else { return Ok(()) };
-        create_roots(local, &folder, &wanted.app.services, wanted.ids).await.map(drop)
+        roots::create(local, grain, &wanted.app.services, wanted.ids).await.map(drop)
     };
     let result: Result<(), BoxError> = work.await;
     drop(lock);
+    if let Err(error) = roots::remove_unclaimed(&local.host.apps).await {
+        tracing::warn!(%error, "cannot remove unused roots of images");
+    }
     if let Err(error) = &result
         && !awaits_backup
     {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use scrap_decide::apply::NodeDevices;
 use scrap_decide::cluster::Grain;
 use scrap_decide::plan_node::may_mount_volumes;
+use scrap_host::app::OWN_DEVICES;
 use scrap_host::os::clock;
 use scrap_host::runtime::{Device, Mount, Runtime as _, SharedOwners};
 use scrap_host::storage::datasets::Datasets as _;
@@ -20,6 +21,7 @@ use scrap_schema::command::{Command, Proposal};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
+use scrap_schema::spec::app::{App, Service};
 use scrap_schema::spec::{DeviceSource, GPUS, GrainDevice, VolumeMount};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -54,8 +56,12 @@ pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Atta
         let target =
             own.unwrap_or_else(|| format!("{}/{}", scrap_host::app::SHARED, mount.source()));
         let (user, group) = (mount.user, mount.group.or(mount.user));
-        let shared = Some(SharedOwners { is_required: mount.needs_idmap(), user, group });
-        attached.mounts.push(Mount { source, target, is_writable: !mount.read_only, shared });
+        let shared = Some(SharedOwners { is_required: mount.needs_idmap(), user, group, root: 0 });
+        attached.mounts.push(Mount {
+            is_writable: !mount.read_only,
+            shared,
+            ..Mount::read_only(source, &target)
+        });
     }
     if !grain.spec.devices.is_empty() {
         let missing;
@@ -114,11 +120,31 @@ fn devices(local: &LocalNode, grain: &Grain, offer: &NodeOffer) -> (Vec<Device>,
         let (mut files, mut missing) = (Vec::new(), None);
         for wanted in &grain.spec.devices {
             let found = NodeDevices { cluster, node: local.me, offer }.find(Some(grain), wanted);
-            files.extend(device_files(wanted, found.as_ref().ok().copied()));
+            let own = device_files(wanted, found.as_ref().ok().copied());
+            files
+                .extend(grain.spec.app.iter().flat_map(|app| files_of_services(app, wanted, &own)));
+            files.extend(own);
             missing = missing.or(found.err().filter(|_| !wanted.optional));
         }
         (files, missing)
     })
+}
+
+/// Returns a copy of the files of a device for each service that gets it. Returns none if no service names a device.
+fn files_of_services(app: &App, device: &GrainDevice, files: &[Device]) -> Vec<Device> {
+    if app.services.values().all(|it| it.devices.is_empty()) {
+        return Vec::new();
+    }
+    let target = device.target();
+    let names =
+        |service: &Service| service.devices.iter().any(|it| Path::new(it).starts_with(&target));
+    let is_for_all = !app.services.values().any(names);
+    let services = app.services.iter().filter(|(_, it)| is_for_all || names(it));
+    let copy = |service: &String, file: &Device| Device {
+        name: format!("{OWN_DEVICES}/{service}/{}", file.name),
+        source: file.source.clone(),
+    };
+    services.flat_map(|(service, _)| files.iter().map(move |file| copy(service, file))).collect()
 }
 
 fn device_files(wanted: &GrainDevice, found: Option<&NodeDevice>) -> Vec<Device> {

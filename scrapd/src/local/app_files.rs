@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -14,6 +14,7 @@ use tokio::sync::OwnedMutexGuard;
 /// The default folder, in the data folder.
 pub(crate) const FOLDER: &str = "images";
 const GRAINS: &str = "grains";
+const ROOTS: &str = "roots";
 
 /// The base URLs that replace each of some registries.
 pub type Registries = BTreeMap<String, Vec<String>>;
@@ -25,6 +26,10 @@ pub struct AppFiles {
     /// The program `scrap-keeper`, which also unpacks images and supervises services.
     pub(crate) keeper: PathBuf,
     pub(crate) registries: Registries,
+    /// Whether grains can share the unpacked images. It is found out at the first use.
+    pub(crate) shares_roots: tokio::sync::OnceCell<bool>,
+    /// Held while a grain claims a root, and while the unclaimed ones are selected for removal.
+    pub(crate) claims: Arc<Mutex<()>>,
     folder: PathBuf,
     locks: Mutex<BTreeMap<GrainId, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -36,12 +41,15 @@ impl AppFiles {
     /// Returns the error of the file system.
     pub fn open(folder: &Path, keeper: PathBuf, registries: Registries) -> io::Result<Self> {
         fs::create_dir_all(folder.join(GRAINS))?;
+        // Images contain set-user-id programs, which users of the node must not reach.
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder.join(ROOTS))?;
         // The root users of grains must reach their folders.
         for path in [folder, &folder.join(GRAINS)] {
             fs::set_permissions(path, Permissions::from_mode(0o711))?;
         }
         let (store, folder) = (Store::open(&folder.join("store"))?, folder.to_owned());
-        Ok(Self { store, keeper, registries, folder, locks: Mutex::default() })
+        let (shares_roots, claims, locks) = Default::default();
+        Ok(Self { store, keeper, registries, shares_roots, claims, folder, locks })
     }
 
     /// Returns the parent of the folders of all grains.
@@ -49,7 +57,12 @@ impl AppFiles {
         self.folder.join(GRAINS)
     }
 
-    /// Returns the folder with the roots of a grain.
+    /// Returns the parent of the unpacked images.
+    pub(crate) fn roots(&self) -> PathBuf {
+        self.folder.join(ROOTS)
+    }
+
+    /// Returns the folder with the plan, the writable layers and the claims of a grain.
     pub(crate) fn folder(&self, grain: GrainId) -> PathBuf {
         self.grains().join(grain.to_string())
     }

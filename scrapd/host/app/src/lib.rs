@@ -6,10 +6,11 @@
 //!
 //! | command | task |
 //! |---|---|
-//! | `supervise` | sets up volumes, network and cgroups; starts, checks, restarts and stops the services |
+//! | `supervise` | sets up roots, volumes, networks and cgroups; starts, checks, restarts and stops the services |
 //! | `service exec [--user USER] [--env K=V]… NAME -- COMMAND…` | runs a program in a service |
-//! | `service restart NAME` | restarts a service, and waits until it has started |
-//! | `service run NAME`, `service check NAME`, `service init` | started by the supervisor |
+//! | `service start NAME`, `service stop NAME`, `service restart NAME` | changes one service, and waits for the result |
+//! | `service run NAME`, `service check NAME` | started by the supervisor |
+//! | `service init COMMAND…`, `service link DEV NAME…` | started by crun |
 //!
 //! **Invariant:** the files of images and volumes are only read with the rights of the grain.
 //!
@@ -29,6 +30,14 @@ mod linux;
 
 /// Where the container has the folder of [`stage`].
 pub const INSIDE: &str = "/run/app";
+/// Where the container has the unpacked images, read-only.
+pub const IMAGES: &str = "/run/images";
+/// Where the container has the file system for the writable layers of its services.
+pub const LAYERS: &str = "/run/layers";
+/// Where the container has its devices. A service has its own at the same path.
+pub const DEVICES: &str = "/dev/.node";
+/// The directory in [`DEVICES`] with a directory for each service. Without it, all services get all devices.
+pub const OWN_DEVICES: &str = ".services";
 /// Where the container has the volumes and directories that it shares with other grains, by their names.
 pub const SHARED: &str = "/run/shared";
 /// The path of `scrap-keeper` in the container.
@@ -40,12 +49,18 @@ pub const NAMES: &str = "names";
 const NEEDS_LINUX: &str = "applications from OCI images run only on Linux";
 
 /// What the supervisor runs.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     /// The application.
     pub app: App,
     /// The image of each service, by the name of the service.
     pub images: BTreeMap<String, PlannedImage>,
+    /// Changes when the data of the grain are replaced, or come from another node. This discards the writable layers.
+    #[serde(default)]
+    pub generation: String,
+    /// Whether this is the first start of a new version, in which all ports must open.
+    #[serde(default)]
+    pub is_on_trial: bool,
     /// Folders of the container that the services can read at the same path.
     #[serde(default)]
     pub shared: Vec<String>,
@@ -55,10 +70,10 @@ pub struct Plan {
     /// The volumes of the grain, which the container has below [`SHARED`].
     #[serde(default)]
     pub volumes: Vec<VolumeMount>,
-    /// The targets of the links in `/dev` of the container that lead to devices. They are in one folder.
+    /// The paths of the devices in [`DEVICES`].
     #[serde(default)]
     pub devices: Vec<String>,
-    /// Secrets of the grain that each service gets as files of its user.
+    /// Secrets of the grain that services get as files of their user.
     #[serde(default)]
     pub secrets: Vec<String>,
 }
@@ -66,7 +81,7 @@ pub struct Plan {
 /// An unpacked image.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlannedImage {
-    /// The name of its root in the folder of [`stage`]. Its files have the ids of the grain, and are writable.
+    /// The name of its directory in [`IMAGES`].
     pub root: String,
     /// The OCI image configuration.
     pub config: serde_json::Value,

@@ -2,13 +2,14 @@
 //!
 //! **Invariant:** a program that is started here inherits no variable of the grain's environment.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use scrap_schema::spec::app::{PrivateValues, Service};
+use scrap_schema::spec::app::{MountKind, PrivateValues, Service, ServiceMount};
 use serde::de::DeserializeOwned;
 
 use crate::{INSIDE, Plan};
@@ -17,9 +18,13 @@ mod bundle;
 mod commands;
 mod guarded;
 mod image;
+mod init;
+mod layers;
 mod limits;
 mod network;
 mod output;
+mod project_files;
+mod record;
 mod service;
 mod stage;
 mod status;
@@ -42,6 +47,9 @@ const SOCKET: &str = "/run/supervisor/socket";
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin";
 /// Exit status for an error of this program, as opposed to one of a program in a service.
 const OWN_ERROR: u8 = 125;
+/// The exit statuses that a shell has for a program that it cannot start.
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;
 
 /// The error is a message for the log or for the user.
 type Result<T> = std::result::Result<T, String>;
@@ -65,10 +73,11 @@ pub(crate) fn main() -> Option<ExitCode> {
     let result = match words.as_slice() {
         ["supervise"] => return Some(supervisor::main()),
         ["service", "exec", rest @ ..] => commands::exec(rest),
-        ["service", "restart", name] => commands::restart(name),
+        ["service", verb @ ("start" | "stop" | "restart"), name] => commands::change(verb, name),
         ["service", "run", name] => commands::run(name),
         ["service", "check", name] => commands::check(name),
-        ["service", "init"] => commands::init(),
+        ["service", "init", program, args @ ..] => init::run(program, args),
+        ["service", "link", dev, names @ ..] => commands::link_devices(dev, names),
         _ => Err(commands::USAGE.to_owned()),
     };
     Some(result.unwrap_or_else(report))
@@ -87,7 +96,21 @@ impl Plan {
     fn service(&self, name: &str) -> Result<(&Service, Image)> {
         let found = self.app.services.get(name).zip(self.images.get(name));
         let (service, image) = found.ok_or_else(|| format!("service `{name}` has no image"))?;
-        Ok((service, Image::new(image).cannot(format!("read the image of service `{name}`"))?))
+        Ok((
+            service,
+            Image::new(name, image).cannot(format!("read the image of service `{name}`"))?,
+        ))
+    }
+
+    /// Returns the mounts of a service, outer ones first. Its own replace the shared volumes of the grain, and both
+    /// replace the volumes that its image declares.
+    fn mounts(&self, name: &str, service: &Service, image: &Image) -> Vec<ServiceMount> {
+        let shared = self.volumes.iter().filter_map(|it| {
+            Some(ServiceMount::new(MountKind::Shared, it.source().to_owned(), it.path.clone()?))
+        });
+        let all = image.declared_volumes(name).chain(shared).chain(service.mounts.iter().cloned());
+        let by_target = all.map(|mount| (PathBuf::from(&mount.target), mount));
+        by_target.collect::<BTreeMap<_, _>>().into_values().collect()
     }
 
     fn private_values(&self) -> Result<PrivateValues> {

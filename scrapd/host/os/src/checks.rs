@@ -18,13 +18,14 @@ use crate::sys::advice::ENABLE_ZFS;
 /// A firewall that drops packets lets a connection hang.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// Programs for containers with their Debian packages, and what lacks without them. `None`: nothing starts.
-const FOR_CONTAINERS: [(&str, &str, Option<&str>); 7] = [
+const FOR_CONTAINERS: [(&str, &str, Option<&str>); 8] = [
     ("lxc-start", "lxc", None),
     ("lxcfs", "lxcfs", Some("containers see the memory of the whole machine")),
     ("newuidmap", "uidmap", None),
     ("nft", "nftables", None),
     ("ip", "iproute2", None),
     ("crun", "crun", Some("applications from images cannot run here")),
+    ("mkfs.ext4", "e2fsprogs", Some("services can fill the disk of the node")),
     ("iptables", "iptables", Some("synchronous replication does not work here")),
 ];
 

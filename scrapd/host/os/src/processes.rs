@@ -32,6 +32,8 @@ pub use kernel::{
 };
 #[cfg(target_os = "linux")]
 use linux as kernel;
+#[cfg(target_os = "linux")]
+pub use linux::listening_ports;
 pub use search::{ProcessSelector, ScopeSelector, Search};
 pub use sockets::{SOCKSTAT, parse_sockstat};
 pub use usage::{ProcessTable, Usage};

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::pass_on;
 use scrap_host_os::processes::Usage;
+use scrap_schema::api::LayerUsage;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
@@ -64,6 +65,16 @@ impl AnyRuntime {
             #[cfg(target_os = "linux")]
             Self::Lxc(runtime) => runtime.problem(),
             Self::Jail(runtime) => runtime.problem(),
+        }
+    }
+
+    /// Returns the size of the scratch space of a running container, if it has a limit. Blocks.
+    #[must_use]
+    pub fn scratch_usage(&self, grain: GrainId) -> Option<LayerUsage> {
+        match (self, grain) {
+            #[cfg(target_os = "linux")]
+            (Self::Lxc(runtime), grain) => runtime.0.scratch_usage(grain),
+            (Self::Process(_) | Self::Jail(_) | Self::Mem(_), _) => None,
         }
     }
 

@@ -47,7 +47,7 @@ mod terminal;
 
 pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
-pub use mounts::{DEVICE_FOLDER, Device, Mount, SharedOwners, device_links};
+pub use mounts::{DEVICE_FOLDER, Device, Mount, SharedOwners, can_map_owners, device_links};
 
 /// Parameters of a start.
 #[derive(Debug, Clone, PartialEq, Eq)]

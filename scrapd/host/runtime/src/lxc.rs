@@ -32,6 +32,7 @@ use crate::supervised::Supervised;
 pub use crate::keepers::OpenError;
 pub(crate) use copy::enter;
 pub use services::parse_output;
+pub(crate) use stage::can_map_owners;
 
 mod apparmor;
 mod config;

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use scrap_schema::unit::Bytes;
+
 use crate::{CauseResult, RuntimeCause, System};
 
 /// A directory of the node that is visible in a grain.
@@ -21,12 +23,22 @@ pub struct Mount {
     pub is_writable: bool,
     /// Set for files that do not belong to the grain. A container gets them with its own ids, if their file system can.
     pub shared: Option<SharedOwners>,
+    /// Set for scratch space. A container gets a file system of at most this size, which is stored in `source`. Its
+    /// files survive a restart, and are lost if the file system is damaged.
+    pub scratch: Option<Bytes>,
 }
 
 impl Mount {
     /// Returns a mount whose files the grain cannot change.
     pub fn read_only(source: impl Into<PathBuf>, target: &str) -> Self {
-        Self { source: source.into(), target: target.to_owned(), is_writable: false, shared: None }
+        let (source, target) = (source.into(), target.to_owned());
+        Self { source, target, is_writable: false, shared: None, scratch: None }
+    }
+
+    /// Returns whether the node mounts it first, with options that a container cannot change.
+    #[must_use]
+    pub fn is_staged(&self) -> bool {
+        self.shared.is_some() || self.scratch.is_some()
     }
 }
 
@@ -39,6 +51,20 @@ pub struct SharedOwners {
     pub user: Option<u32>,
     /// The same for its group.
     pub group: Option<u32>,
+    /// The id on the disk that is root in the container.
+    pub root: u32,
+}
+
+/// Returns whether containers can get the files of a directory with their own ids, also as the lower layer of an overlay.
+#[must_use]
+pub fn can_map_owners(folder: &Path) -> bool {
+    cfg_select! {
+        target_os = "linux" => crate::lxc::can_map_owners(folder),
+        _ => {
+            let _ = folder;
+            false
+        }
+    }
 }
 
 /// The folder of a container with the devices of [`System::devices`]. Links in `/dev` lead to it.

@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
-use scrap_host::app::{INSIDE, PROGRAM, Plan, PlannedImage, stage};
+use scrap_host::app::{
+    DEVICES, IMAGES, INSIDE, LAYERS, OWN_DEVICES, PROGRAM, Plan, PlannedImage, stage,
+};
 use scrap_host::net::{GATEWAY4, Interface};
 use scrap_host::runtime::{
-    Activity, Exec, Listener, Mount, Runtime, ServiceState, Start, StopOutcome, System, Window,
+    Activity, Device, Exec, Listener, Mount, Runtime, ServiceState, Start, StopOutcome, System,
+    Window,
 };
-use scrap_schema::spec::app::{ALL_SERVICES, App};
+use scrap_schema::spec::app::{ALL_SERVICES, App, Service};
 use scrap_schema::unit::{Bytes, Span};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -20,6 +23,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::bench::{Bench as _, WEB, start, wait_until};
 use crate::container::{LxcBench, contained, exec};
+
+mod confinement;
+mod files;
+mod health;
+mod networks;
 
 /// A program that runs until it gets SIGTERM.
 const IDLE: &str = "trap 'exit 0' TERM; sleep 1000 & wait";
@@ -42,6 +50,8 @@ struct AppBench {
     lxc: LxcBench,
     plan: Plan,
     interface: Option<Interface>,
+    mounts: Vec<Mount>,
+    devices: Vec<Device>,
 }
 
 fn script(text: &str) -> Value {
@@ -69,27 +79,16 @@ impl AppBench {
             let config = json!({"config": service.as_object_mut().unwrap().remove("config")});
             service["image"] = json!("busybox");
             images.insert(name.clone(), PlannedImage { root: format!("root-{name}"), config });
-            let bin = lxc.root.path().join(format!("app/root-{name}/bin"));
+            let bin = lxc.root.path().join(format!("images/root-{name}/bin"));
             fs::create_dir_all(&bin).unwrap();
             fs::copy("/bin/busybox", bin.join("busybox")).unwrap();
-            let tools = "sh sleep cat echo id grep httpd wget nc touch test ps stty true";
+            let tools = "sh sleep cat echo id grep httpd wget nc touch test ps stty true ip nslookup dd rm ls mv stat";
             tools.split(' ').for_each(|tool| symlink("busybox", bin.join(tool)).unwrap());
         }
         let app: App =
             serde_json::from_value(json!({"services": services, "secret": "values"})).unwrap();
-        let bench = Self {
-            lxc,
-            plan: Plan {
-                app,
-                images,
-                shared: Vec::new(),
-                guarded: Vec::new(),
-                volumes: Vec::new(),
-                devices: Vec::new(),
-                secrets: Vec::new(),
-            },
-            interface: None,
-        };
+        let plan = Plan { app, images, ..Plan::default() };
+        let bench = Self { lxc, plan, interface: None, mounts: Vec::new(), devices: Vec::new() };
         fs::create_dir(bench.path("secrets")).unwrap();
         bench.set_secret(&json!({}));
         bench
@@ -105,7 +104,7 @@ impl AppBench {
 
     /// Adds a file to the image of a service.
     fn add_file(&self, service: &str, path: &str, text: &str) -> PathBuf {
-        let path = self.path(&format!("app/root-{service}{path}"));
+        let path = self.path(&format!("images/root-{service}{path}"));
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, text).unwrap();
         path
@@ -113,18 +112,20 @@ impl AppBench {
 
     async fn start(&self, epoch: u64) {
         let (folder, data, ids) = (self.path("app"), self.lxc.data(), self.lxc.ids);
-        self.plan
-            .images
-            .values()
-            .for_each(|image| shift_owners(&folder.join(&image.root), ids.base));
+        shift_owners(&self.path("images"), ids.base);
         stage(&folder, &data, &crate::program("scrap-keeper"), &self.plan, ids.base).unwrap();
         self.lxc.runtime.prepare(WEB, &data, ids).await.unwrap();
-        let mounts = vec![
-            Mount { source: folder, target: INSIDE.to_owned(), is_writable: true, shared: None },
+        let scratch = Some(Bytes(64 << 20));
+        let mut mounts = vec![
+            Mount::read_only(self.path("images"), IMAGES),
+            Mount { is_writable: true, scratch, ..Mount::read_only(self.path("layers"), LAYERS) },
+            Mount::read_only(folder, INSIDE),
             Mount::read_only("/usr", "/usr"),
             Mount::read_only(self.path("secrets"), "/run/secrets"),
         ];
-        let system = System { mounts, interface: self.interface.clone(), ..self.lxc.system() };
+        mounts.extend(self.mounts.iter().cloned());
+        let (interface, devices) = (self.interface.clone(), self.devices.clone());
+        let system = System { mounts, interface, devices, ..self.lxc.system() };
         let order = start(&[PROGRAM, "supervise"], &data, epoch);
         let order = Start { system: Some(system), memory: Bytes(512 << 20), ..order };
         self.lxc.runtime.start(order).await.unwrap();
@@ -161,6 +162,37 @@ impl AppBench {
         output
     }
 
+    /// Gives the grain an interface. Returns its address.
+    fn connect(&mut self) -> Ipv4Addr {
+        let address = Ipv4Addr::new(10, 99, 45, 2);
+        self.interface = Some(Interface {
+            host: "scr00000000a991".to_owned(),
+            guest: "eth0".to_owned(),
+            mac: [2, 0, 0, 0, 0xa9, 0x91],
+            v4: Some((address, 32)),
+            v6: None,
+            second: Vec::new(),
+            gateway4: Some(GATEWAY4),
+            gateway6: None,
+            name_servers: Vec::new(),
+        });
+        address
+    }
+
+    /// Starts, stops or restarts a service.
+    async fn change(&self, verb: &str, service: &str) {
+        let (output, code) = self.lxc.run_inside(&[PROGRAM, "service", verb, service]).await;
+        assert_eq!(code, Some(0), "{verb} {service}: {output}");
+    }
+
+    async fn starts(&self, service: &str) -> usize {
+        self.log().await.matches(&format!("scrap | started {service}\n")).count()
+    }
+
+    fn service(&mut self, name: &str) -> &mut Service {
+        self.plan.app.services.get_mut(name).unwrap()
+    }
+
     async fn stop(&self) {
         let outcome = self.lxc.runtime.stop(WEB, Span::from_secs(20)).await.unwrap();
         assert_eq!(outcome, StopOutcome::Ended);
@@ -181,7 +213,7 @@ fn web_server(port: u16) -> Value {
 }
 
 async fn services_start_in_order_and_stop_in_reverse() {
-    let check = json!({"Test": ["CMD-SHELL", "test -e /ready || { echo not yet; exit 1; }"]});
+    let check = json!({"Test": ["CMD-SHELL", "test -e /ready || { echo not yet; exit 1; }"], "Interval": 100_000_000, "Retries": 1_000_000});
     let bench = AppBench::new(json!({
         "db": {"config": {
             "Entrypoint": ["sh", "-c"], "Cmd": ["trap 'echo bye; exit' USR1; sleep 1000 & wait"],
@@ -221,7 +253,7 @@ async fn services_reach_each_other_and_publish_ports() {
         "side": {"command": script(IDLE), "network": {"mode": "service:a"}},
         "off": {"command": script(IDLE), "network": {"mode": "none"}},
     });
-    services["a"]["network"] = json!({"hosts": {"grain": "host-gateway"}, "dns": ["127.0.0.9"]});
+    services["a"]["network"] = json!({"hosts": {"grain": "host-gateway"}});
     services["b"]["network"] =
         json!({"aliases": ["second"], "sysctls": {"net.core.somaxconn": "77"}});
     services["own"]["network"] = json!({"mode": "grain"});
@@ -245,10 +277,11 @@ async fn services_reach_each_other_and_publish_ports() {
     ] {
         assert_eq!(bench.shell(from, &format!("wget -qO- http://{to}/")).await, name);
     }
-    assert_eq!(
-        bench.shell("a", "cat /etc/hostname /etc/resolv.conf").await,
-        "a\nnameserver 127.0.0.9\n"
-    );
+    for service in ["a", "side"] {
+        let text =
+            bench.shell(service, "cat /etc/hostname; grep nameserver /etc/resolv.conf").await;
+        assert_eq!(text, "a\nnameserver 127.0.0.11\n");
+    }
     assert_eq!(bench.shell("b", "cat /proc/sys/net/core/somaxconn").await, "77\n");
     bench.shell("off", "! grep eth0 /proc/net/dev").await;
     bench.stop().await;
@@ -256,18 +289,7 @@ async fn services_reach_each_other_and_publish_ports() {
 
 async fn published_port_shows_the_address_of_the_client() {
     let mut bench = AppBench::new(json!({"web": web_server(8080)})).await;
-    let address = Ipv4Addr::new(10, 99, 45, 2);
-    bench.interface = Some(Interface {
-        host: "scr00000000a991".to_owned(),
-        guest: "eth0".to_owned(),
-        mac: [2, 0, 0, 0, 0xa9, 0x91],
-        v4: Some((address, 32)),
-        v6: None,
-        second: Vec::new(),
-        gateway4: Some(GATEWAY4),
-        gateway6: None,
-        name_servers: Vec::new(),
-    });
+    let address = bench.connect();
     bench.add_file("web", "/www/index.html", "hello");
     bench.start_and_wait(1).await;
     let connection = TcpStream::connect((address, 8080)).await.unwrap();
@@ -292,7 +314,7 @@ async fn volumes_are_filled_once() {
     let mounts = [
         mount("volume", "data", "/data"),
         mount("folder", "site", "/site"),
-        mount("project", "site/page", "/etc/page"),
+        json!({"kind": "project", "source": "site/page", "target": "/etc/page", "readOnly": true}),
         mount("tmpfs", "", "/tmp"),
         mount("time-zone", "", "/etc/localtime"),
     ];
@@ -311,7 +333,7 @@ async fn volumes_are_filled_once() {
     }
     let users = bench.add_file("b", "/etc/users", "www:x:33:34::/home/www:/bin/sh\n");
     symlink("/etc/users", users.with_file_name("passwd")).unwrap();
-    symlink("/real", bench.path("app/root-b/data")).unwrap();
+    symlink("/real", bench.path("images/root-b/data")).unwrap();
     let secret = |page: &str| {
         let file = json!({"mode": 0o600, "base64": base64::engine::general_purpose::STANDARD.encode(page)});
         json!({"variables": {"KEY": "hidden"}, "files": {"site/page": file}})
@@ -345,8 +367,7 @@ async fn failed_service_restarts_alone() {
     }))
     .await;
     bench.start(1).await;
-    let starts =
-        async |name| bench.log().await.matches(&format!("scrap | started {name}\n")).count();
+    let starts = async |name| bench.starts(name).await;
     bench.wait_for("sick", Activity::Active, "healthy").await;
     bench.shell("sick", "touch /dev/shm/sick").await;
     wait_until(async || starts("sick").await == 2).await;
@@ -357,8 +378,6 @@ async fn failed_service_restarts_alone() {
             "crash is failing (3 ends in a row, the last: exit status 3)",
         )
         .await;
-    bench.lxc.runtime.restart_service(WEB, ALL_SERVICES).await.unwrap();
-    wait_until(async || starts("crash").await > 3).await;
     assert_eq!(starts("calm").await, 1);
     bench.lxc.runtime.restart_service(WEB, "calm").await.unwrap();
     wait_until(async || starts("calm").await == 2).await;
@@ -372,7 +391,7 @@ async fn service_that_cannot_start_fails_the_application() {
         "absent": {"command": ["/bin/absent"]},
         "stranger": {"command": ["true"], "user": "stranger"},
         "once": {"command": script("exit 4"), "restart": "never"},
-        "slow": {"command": script(IDLE), "health": {"command": ["sleep", "1000"], "timeout": "200ms"}},
+        "slow": {"command": script(IDLE), "health": {"command": ["sleep", "1000"], "every": "100ms", "timeout": "200ms"}},
     }))
     .await;
     bench.start(1).await;

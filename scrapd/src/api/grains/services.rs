@@ -27,7 +27,8 @@ pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> 
     let reported = reported.map_err(|error| from_runtime(&error, &name))?;
     let reported = reported.into_iter().filter(|service| service.name != ALL_SERVICES);
     let services = reported.map(service_view).collect();
-    Ok(Json(ServicesView { services, writable_layers: None }).into_response())
+    let writable_layers = api.daemon.host.runtime.scratch_usage(grain);
+    Ok(Json(ServicesView { services, writable_layers }).into_response())
 }
 
 /// Restarts one service inside a grain.

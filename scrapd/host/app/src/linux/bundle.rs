@@ -1,25 +1,30 @@
 //! Writes the configuration of a service for crun.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capability_is_in_bounding_set};
-use scrap_schema::spec::app::{MountKind, PrivateValues, Service, ServiceMount, ServiceProcess};
+use scrap_schema::spec::app::{PrivateValues, Service, ServiceProcess};
 use serde_json::{Value, json};
 
 use super::image::{Account, Image};
-use super::network::{hostname, namespace_owner};
-use super::{Context as _, Result, SECRETS, folder_of, remove, volumes, write};
-use crate::{INSIDE, Plan};
+use super::init::Init;
+use super::network::{hostname, namespace_file, namespace_owner};
+use super::{Result, folder_of, write};
+use crate::{PROGRAM, Plan};
+
+mod mounts;
+mod seccomp;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The capabilities that Docker grants.
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW \
     SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 /// A service has its own `/proc`, which lacks the mounts with which the container hides the node.
-const MASKED: &str =
-    "/proc/acpi /proc/kcore /proc/keys /proc/sched_debug /proc/scsi /proc/timer_list /sys/firmware";
+const MASKED: &str = "/proc/acpi /proc/asound /proc/interrupts /proc/kcore /proc/keys /proc/latency_stats \
+    /proc/sched_debug /proc/scsi /proc/timer_list /proc/timer_stats /sys/devices/virtual/powercap /sys/firmware";
+const CPUS: &str = "/sys/devices/system/cpu";
 const READ_ONLY: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 const RESOURCES: [(&str, Resource); 16] = [
@@ -42,6 +47,8 @@ const RESOURCES: [(&str, Resource); 16] = [
 ];
 /// Upper end of the default limit of open files. Some programs allocate memory for each possible one.
 const FILES_MAX: u64 = 1 << 20;
+/// The memory that a service without `IPC_LOCK` can lock by default.
+const LOCKED_MAX: u64 = 8 << 20;
 
 /// A service with all that its programs are made of.
 pub(super) struct Bundle<'a> {
@@ -60,33 +67,47 @@ impl<'a> Bundle<'a> {
 
     /// Writes `config.json`, and the files of the project that the service mounts.
     pub(super) fn write(&self) -> Result<()> {
-        let (service, folder) = (self.service, folder_of(self.name));
+        let service = self.service;
         let mut namespaces =
-            ["mount", "ipc", "uts", "cgroup"].map(|it| json!({"type": it})).to_vec();
-        namespaces.push(match service.process.init {
-            true => json!({"type": "pid", "path": folder.join("init")}),
-            false => json!({"type": "pid"}),
-        });
-        let network = namespace_owner(self.name, service).map(|it| folder_of(it).join("net"));
+            ["mount", "ipc", "uts", "cgroup", "pid"].map(|it| json!({"type": it})).to_vec();
+        let network = namespace_owner(self.name, service).map(namespace_file);
         namespaces.extend(network.map(|path| json!({"type": "network", "path": path})));
-        let masked: Vec<_> = MASKED.split(' ').collect();
-        let link = |it: &String| json!({"path": "/bin/ln", "args": ["ln", "-s", it, self.image.root.join("dev")]});
+        let (mut command, mut mounts) = (self.command()?, self.mounts()?);
+        if service.process.init {
+            let Init { files, words } = Init::find()?;
+            mounts.extend(files.iter().map(|(source, target)| mounts::bind(source, target, true)));
+            command = [words, command].concat();
+        }
+        let (devices, dev) = (self.devices().1, self.image.root.join("dev"));
+        let link = [&[PROGRAM, "service", "link", &dev.to_string_lossy()], &devices[..]]
+            .concat()
+            .into_iter()
+            .map(str::to_owned)
+            .collect::<Vec<_>>();
+        let hook = devices.first().map(|_| json!({"path": PROGRAM, "args": link}));
+        let mut linux = json!({
+            "namespaces": namespaces,
+            "maskedPaths": masked_paths(),
+            "readonlyPaths": READ_ONLY,
+            // A device can be mounted while the service runs.
+            "rootfsPropagation": if devices.is_empty() { "rprivate" } else { "rslave" },
+        });
+        // Such a service is `privileged`, and has only the filter of the grain.
+        if !service.process.cap_add.iter().any(|it| it == "ALL")
+            && let Some(linux) = linux.as_object_mut()
+        {
+            linux.insert("seccomp".to_owned(), seccomp::filter(&capabilities(&service.process).0));
+        }
         let config = json!({
-            "hooks": {"createContainer": self.plan.devices.iter().map(link).collect::<Vec<_>>()},
+            "hooks": {"createContainer": Vec::from_iter(hook)},
             "ociVersion": "1.0.2",
             "root": {"path": self.image.root, "readonly": service.process.read_only},
-            "hostname": hostname(self.name, service),
-            "process": self.process(&self.command()?, None, &[], false)?,
-            "mounts": self.mounts()?,
-            "linux": {
-                "namespaces": namespaces,
-                "maskedPaths": masked,
-                "readonlyPaths": READ_ONLY,
-                // A device can be mounted while the service runs.
-                "rootfsPropagation": if self.plan.devices.is_empty() { "rprivate" } else { "rslave" },
-            },
+            "hostname": hostname(&self.plan.app, self.name),
+            "process": self.process(&command, None, &[], false)?,
+            "mounts": mounts,
+            "linux": linux,
         });
-        write(&folder.join("config.json"), config.to_string())
+        write(&folder_of(self.name).join("config.json"), config.to_string())
     }
 
     fn expand(&self, text: &str) -> Result<String> {
@@ -127,7 +148,7 @@ impl<'a> Bundle<'a> {
     ) -> Result<Value> {
         let (service, config) = (self.service, &self.image.config);
         let Account { user, group, groups, home } = self.image.account(service, user)?;
-        let host = hostname(self.name, service).to_owned();
+        let host = hostname(&self.plan.app, self.name).to_owned();
         let mut env =
             BTreeMap::from([("PATH", DEFAULT_PATH.to_owned()), ("HOME", home), ("HOSTNAME", host)]);
         env.extend(terminal.then(|| ("TERM", "xterm".to_owned())));
@@ -151,112 +172,13 @@ impl<'a> Bundle<'a> {
             "noNewPrivileges": service.process.no_new_privileges,
         }))
     }
-
-    fn mounts(&self) -> Result<Vec<Value>> {
-        let shared = self.service.process.shm_size.map_or(64 << 20, |size| size.0);
-        let mut all = vec![
-            mount("proc", "proc", "/proc", "nosuid,nodev,noexec"),
-            mount("tmpfs", "tmpfs", "/dev", "nosuid,mode=755,size=65536k"),
-            mount(
-                "devpts",
-                "devpts",
-                "/dev/pts",
-                "nosuid,noexec,newinstance,ptmxmode=0666,mode=0620,gid=5",
-            ),
-            mount("tmpfs", "shm", "/dev/shm", &format!("nosuid,nodev,mode=1777,size={shared}")),
-            mount("sysfs", "sysfs", "/sys", "nosuid,nodev,noexec,ro"),
-        ];
-        if std::fs::read_to_string("/proc/filesystems").is_ok_and(|text| text.contains("mqueue")) {
-            all.push(mount("mqueue", "mqueue", "/dev/mqueue", "nosuid,nodev,noexec"));
-        }
-        // Runtimes such as Java read their limits there.
-        all.push(mount("cgroup", "cgroup", "/sys/fs/cgroup", "nosuid,nodev,noexec,ro"));
-        let devices = self.plan.devices.first().and_then(|link| link.rsplit_once('/'));
-        all.extend(devices.map(|(folder, _)| mount("bind", folder, folder, "rbind,rslave")));
-        let (folder, own) = (folder_of(self.name), self.image.mounts(self.name, self.service));
-        remove(&folder.join("files"))?;
-        let names = ["hosts", "hostname", "resolv.conf"].map(|name| (name, format!("/etc/{name}")));
-        let mut binds = BTreeMap::new();
-        for (name, target) in &names {
-            binds.insert(
-                target,
-                Some(bind(&folder.join(name), target, self.service.process.read_only)),
-            );
-        }
-        binds.extend(self.plan.shared.iter().map(|it| (it, Some(bind(Path::new(it), it, true)))));
-        for (it, target) in self.plan.volumes.iter().filter_map(|it| Some((it, it.path.as_ref()?)))
-        {
-            binds.insert(target, Some(self.shared_mount(it.source(), target, false)?));
-        }
-        let secrets = self.plan.secrets.iter().map(|name| (name, format!("{SECRETS}/{name}")));
-        let secrets: Vec<_> = secrets.collect();
-        for (name, path) in &secrets {
-            let Account { user, group, .. } = self.image.account(self.service, None)?;
-            let copy = folder.join("files/secrets").join(name);
-            volumes::copy_secret(Path::new(path), &copy, (user, group))
-                .cannot(format_args!("copy the secret `{name}`"))?;
-            binds.insert(path, Some(bind(&copy, path, true)));
-        }
-        for (number, it) in own.iter().enumerate() {
-            binds.insert(&it.target, self.own_mount(it, &folder.join(format!("files/{number}")))?);
-        }
-        all.extend(binds.into_values().flatten());
-        Ok(all)
-    }
-
-    fn shared_mount(&self, source: &str, target: &str, read_only: bool) -> Result<Value> {
-        let path = volumes::shared_path(source)?;
-        self.image.clear_mount_point(target, path.is_dir());
-        // The container cannot remove these options from the mount that it has.
-        let options = if read_only { "rbind,ro,nosuid,nodev" } else { "rbind" };
-        Ok(mount("bind", &path.to_string_lossy(), target, options))
-    }
-
-    /// Returns a mount of the spec. `spare` is a path in memory for its files.
-    fn own_mount(&self, it: &ServiceMount, spare: &Path) -> Result<Option<Value>> {
-        let ServiceMount { kind, source, target, read_only, size, .. } = it;
-        Ok(match kind {
-            MountKind::Volume | MountKind::Folder => {
-                self.image.clear_mount_point(target, true);
-                Some(bind(&volumes::path_of(source)?, target, *read_only))
-            }
-            MountKind::Shared => Some(self.shared_mount(source, target, *read_only)?),
-            MountKind::Project => {
-                if !volumes::has_files(&self.values, source) {
-                    return Err(format!("the secret has no file `{source}`: apply the file again"));
-                }
-                let Account { user, group, .. } = self.image.account(self.service, None)?;
-                let written = volumes::write_files(&self.values, source, spare, (user, group));
-                written.cannot(format_args!("write the file `{source}`"))?;
-                self.image.clear_mount_point(target, spare.is_dir());
-                Some(bind(spare, target, *read_only))
-            }
-            MountKind::Tmpfs => {
-                let size = size.map_or("50%".to_owned(), |size| size.0.to_string());
-                let mode = if *read_only { "ro" } else { "rw" };
-                Some(mount(
-                    "tmpfs",
-                    "tmpfs",
-                    target,
-                    &format!("{mode},nosuid,nodev,mode=1777,size={size}"),
-                ))
-            }
-            MountKind::TimeZone => {
-                let name = if target.ends_with("/timezone") { "timezone" } else { "localtime" };
-                let path = Path::new(INSIDE).join(name);
-                path.exists().then(|| bind(&path, target, true))
-            }
-        })
-    }
 }
 
-fn mount(kind: &str, source: &str, target: &str, options: &str) -> Value {
-    let options: Vec<_> = options.split(',').collect();
-    json!({"type": kind, "source": source, "destination": target, "options": options})
-}
-
-fn bind(source: &Path, target: &str, read_only: bool) -> Value {
-    mount("bind", &source.to_string_lossy(), target, if read_only { "rbind,ro" } else { "rbind" })
+fn masked_paths() -> Vec<PathBuf> {
+    // The counters of throttling are a side channel.
+    let cpus = std::fs::read_dir(CPUS).into_iter().flatten().flatten();
+    let counters = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|it| it.exists());
+    MASKED.split_whitespace().map(PathBuf::from).chain(counters).collect()
 }
 
 /// Returns the settings of a service that exceed what the grain has.
@@ -290,11 +212,15 @@ fn capabilities(process: &ServiceProcess) -> (Vec<String>, Vec<String>) {
 /// Returns the resource limits of a service, and a notice for each one that was reduced.
 fn resource_limits(process: &ServiceProcess) -> (Vec<Value>, Vec<String>) {
     let (mut limits, mut notices) = (Vec::new(), Vec::new());
+    let may_lock = capabilities(process).0.iter().any(|it| it == "CAP_IPC_LOCK");
     for (name, resource) in RESOURCES {
         let highest = getrlimit(resource).maximum.unwrap_or(u64::MAX);
         let [soft, hard] = match process.ulimits.get(name) {
             Some(pair) => pair.map(|value| u64::try_from(value).unwrap_or(u64::MAX)),
             None if name == "nofile" => [highest.min(FILES_MAX); 2],
+            // In a user namespace, the capability does not lift the limit.
+            None if name == "memlock" && may_lock => [highest; 2],
+            None if name == "memlock" => [highest.min(LOCKED_MAX); 2],
             None => continue,
         };
         if hard > highest {

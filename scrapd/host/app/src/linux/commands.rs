@@ -8,9 +8,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal};
 use rustix::fs::{Mode, OFlags};
-use rustix::process::WaitOptions;
 use rustix::termios::{tcgetwinsize, tcsetwinsize};
 use scrap_host_os::sys::Mounts;
 use scrap_host_os::sys::files::open_in_root;
@@ -18,18 +17,14 @@ use serde_json::{Value, json};
 
 use super::bundle::Bundle;
 use super::{
-    Context as _, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of, guarded, limits, read_pid,
-    remove, volumes, write,
+    Context as _, NOT_EXECUTABLE, NOT_FOUND, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of,
+    guarded, limits, network, read_pid, remove, volumes, write,
 };
-use crate::Plan;
+use crate::{DEVICES, Plan};
 
-pub(super) const USAGE: &str =
-    "usage: service exec [--user USER] [--env K=V]... NAME -- COMMAND... | service restart NAME";
-/// The answer of the supervisor to a restart that has succeeded.
-pub(super) const STARTED: &str = "started";
-/// The exit statuses that a shell has for a program that it cannot start.
-const NOT_EXECUTABLE: u8 = 126;
-const NOT_FOUND: u8 = 127;
+pub(super) const USAGE: &str = "usage: service exec [--user USER] [--env K=V]... NAME -- COMMAND... | service start|stop|restart NAME";
+/// The response of the supervisor to a start, a stop or a restart that has succeeded.
+pub(super) const DONE: &str = "done";
 
 /// Returns the file with the description (`json`) or the pid (`pid`) of the process that `client` runs in a service.
 pub(super) fn exec_file(client: u32, extension: &str) -> PathBuf {
@@ -48,6 +43,9 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
         }
     }
     Bundle::new(&plan, name)?.write()?;
+    if plan.app.services.get(name).and_then(|it| network::namespace_owner(name, it)) == Some(name) {
+        network::connect(&plan.app, name)?;
+    }
     remove(&Path::new(RUN).join("crun").join(name))?;
     let (mut crun, folder) = (crun(), folder_of(name));
     crun.args(["run", "--detach", "--no-new-keyring", "--pid-file"]).arg(folder.join("pid"));
@@ -167,31 +165,27 @@ fn enter(name: &str) -> Result<()> {
     SigSet::all().thread_unblock().cannot("unblock signals")
 }
 
-pub(super) fn restart(name: &str) -> Result<ExitCode> {
+/// Lets the supervisor start, stop or restart a service, and waits for the result.
+pub(super) fn change(verb: &str, name: &str) -> Result<ExitCode> {
     let mut answer = String::new();
-    request(&format!("restart {name}"))?.read_to_string(&mut answer).cannot("read the answer")?;
-    if answer == STARTED {
+    request(&format!("{verb} {name}"))?.read_to_string(&mut answer).cannot("read the answer")?;
+    if answer == DONE {
         return Ok(ExitCode::SUCCESS);
     }
     // The runtime of the node reads only stdout.
     let _ =
         writeln!(io::stdout(), "{}", if answer.is_empty() { "the grain stops" } else { &answer });
-    Err("the service was not restarted".to_owned())
+    Err(format!("cannot {verb} the service"))
 }
 
-/// Runs as the first process in the namespace of a service with `init`. It has the files of the grain, because the
-/// image may lack the libraries of this program.
-pub(super) fn init() -> Result<ExitCode> {
-    let signals = SigSet::all();
-    signals.thread_block().cannot("block signals")?;
-    loop {
-        match signals.wait() {
-            Ok(Signal::SIGCHLD) => {
-                while let Ok(Some(_)) = rustix::process::wait(WaitOptions::NOHANG) {}
-            }
-            // The program of the service is the second process.
-            Ok(signal) => _ = kill(nix::unistd::Pid::from_raw(2), signal),
-            Err(_) => (),
-        }
+/// Creates the links in `/dev` of a service that lead to its devices. crun runs this as a hook.
+pub(super) fn link_devices(dev: &str, names: &[&str]) -> Result<ExitCode> {
+    // crun fails if a hook ends before it has read the state of the container.
+    io::copy(&mut io::stdin(), &mut io::sink()).cannot("read the state of the service")?;
+    for name in names {
+        let linked =
+            std::os::unix::fs::symlink(format!("{DEVICES}/{name}"), Path::new(dev).join(name));
+        linked.cannot(format_args!("create /dev/{name}"))?;
     }
+    Ok(ExitCode::SUCCESS)
 }

@@ -1,6 +1,6 @@
 //! Combines the configuration and the users of an image with the settings of its service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::os::fd::AsRawFd as _;
@@ -15,13 +15,16 @@ use scrap_schema::unit::Span;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Result;
-use crate::{INSIDE, PlannedImage};
+use super::{Result, layers};
+use crate::{IMAGES, PlannedImage};
 
 /// Maximum number of bytes that are read of `passwd` and `group`.
 const TABLE_MAX: u64 = 4 << 20;
 
 pub(super) struct Image {
+    /// The read-only files of the image.
+    pub(super) files: PathBuf,
+    /// The root of the service, which includes its writable layer.
     pub(super) root: PathBuf,
     pub(super) config: Config,
 }
@@ -37,6 +40,7 @@ pub(super) struct Config {
     pub(super) working_dir: Option<String>,
     pub(super) stop_signal: Option<String>,
     volumes: Option<BTreeMap<String, Value>>,
+    exposed_ports: Option<BTreeMap<String, Value>>,
     healthcheck: Option<ImageCheck>,
     shell: Option<Vec<String>>,
 }
@@ -49,6 +53,7 @@ struct ImageCheck {
     interval: Option<u64>,
     timeout: Option<u64>,
     start_period: Option<u64>,
+    start_interval: Option<u64>,
     retries: Option<u32>,
 }
 
@@ -56,6 +61,8 @@ struct ImageCheck {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
     pub(super) every: Duration,
+    /// The interval during `grace`, until a check passes.
+    pub(super) start_every: Duration,
     pub(super) timeout: Duration,
     pub(super) grace: Duration,
     pub(super) retries: u32,
@@ -75,21 +82,32 @@ pub(super) fn duration(span: Span) -> Duration {
 }
 
 impl Image {
-    pub(super) fn new(image: &PlannedImage) -> serde_json::Result<Self> {
+    pub(super) fn new(service: &str, image: &PlannedImage) -> serde_json::Result<Self> {
         let config = Option::deserialize(image.config.get("config").unwrap_or(&Value::Null))?;
-        Ok(Self { root: Path::new(INSIDE).join(&image.root), config: config.unwrap_or_default() })
+        let (files, root) = (Path::new(IMAGES).join(&image.root), layers::root_of(service));
+        Ok(Self { files, root, config: config.unwrap_or_default() })
     }
 
     /// Returns the place of a file of the image. Resolves links as the service does.
     pub(super) fn resolve(&self, path: &str) -> Option<PathBuf> {
-        let (root, flags) = (File::open(&self.root).ok()?, OFlags::PATH | OFlags::CLOEXEC);
-        let file = open_in_root(root, path, flags, Mode::empty(), Mounts::Reject).ok()?;
-        fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
+        resolve(&self.files, path)
     }
 
-    /// Removes an empty file where a folder is to be mounted, or the reverse. The mount of an earlier spec leaves one.
-    pub(super) fn clear_mount_point(&self, target: &str, is_folder: bool) {
-        let Some(path) = self.resolve(target) else { return };
+    /// Returns the place of a file in the root of the service.
+    pub(super) fn resolve_in_root(&self, path: &str) -> Option<PathBuf> {
+        resolve(&self.root, path)
+    }
+
+    /// Creates the directories above a mount point, to which crun would give the sticky bit. Removes an empty file where
+    /// a directory is to be mounted, or the reverse. An earlier mount leaves one.
+    pub(super) fn prepare_mount_point(&self, target: &str, is_folder: bool) {
+        for (end, _) in target.match_indices('/').skip(1) {
+            let (parent, name) =
+                target.get(..end).and_then(|it| it.rsplit_once('/')).unwrap_or_default();
+            let _exists =
+                self.resolve_in_root(&format!("{parent}/")).map(|it| fs::create_dir(it.join(name)));
+        }
+        let Some(path) = self.resolve_in_root(target) else { return };
         let is_empty_file = path.metadata().is_ok_and(|it| it.is_file() && it.len() == 0);
         // Ignored: crun reports a mount point that it cannot use.
         drop(match is_folder {
@@ -102,7 +120,9 @@ impl Image {
     /// Returns the text of a regular file. Any other file is empty.
     fn table(&self, path: &str) -> String {
         let mut text = Vec::new();
-        if let Some(Ok(file)) = self.resolve(path).filter(|path| path.is_file()).map(File::open) {
+        if let Some(Ok(file)) =
+            self.resolve_in_root(path).filter(|path| path.is_file()).map(File::open)
+        {
             let _ = file.take(TABLE_MAX).read_to_end(&mut text);
         }
         String::from_utf8_lossy(&text).into_owned()
@@ -112,23 +132,36 @@ impl Image {
     pub(super) fn account(&self, service: &Service, user: Option<&str>) -> Result<Account> {
         let user = user.or(service.user.as_deref()).or(self.config.user.as_deref());
         let (users, groups) = (self.table("/etc/passwd"), self.table("/etc/group"));
-        find_account(&users, &groups, user.unwrap_or_default(), &service.groups)
+        let account = find_account(&users, &groups, user.unwrap_or_default(), &service.groups)?;
+        let highest = account.groups.iter().fold(account.user, |one, other| one.max(*other));
+        if highest >= id_count() {
+            let most = scrap_schema::spec::IDS_MAX;
+            return Err(format!(
+                "the grain has no user or group {highest}: set `user` to an id below {}, or create the grain with \
+                 more `resources.ids` (at most {most})",
+                id_count()
+            ));
+        }
+        Ok(account)
     }
 
-    /// Returns the mounts of a service and the volumes that only its image declares, outer ones first.
-    pub(super) fn mounts(&self, name: &str, service: &Service) -> Vec<ServiceMount> {
-        let mut mounts = service.mounts.clone();
-        for path in self.config.volumes.iter().flat_map(BTreeMap::keys) {
+    /// Returns the volumes that the image declares for the service `name`.
+    pub(super) fn declared_volumes(&self, name: &str) -> impl Iterator<Item = ServiceMount> {
+        self.config.volumes.iter().flat_map(BTreeMap::keys).filter_map(move |path| {
             let parts: Vec<_> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
-            let path = parts.join("/");
-            let target = format!("/{path}");
-            if is_volume_path(&path) && !mounts.iter().any(|mount| mount.target == target) {
-                let (kind, source) = (MountKind::Volume, format!(".image/{name}/{path}"));
-                mounts.push(ServiceMount::new(kind, source, target));
-            }
-        }
-        mounts.sort_by(|one, other| one.target.cmp(&other.target));
-        mounts
+            let path = Some(parts.join("/")).filter(|path| is_volume_path(path))?;
+            Some(ServiceMount::new(
+                MountKind::Volume,
+                format!(".image/{name}/{path}"),
+                format!("/{path}"),
+            ))
+        })
+    }
+
+    /// Returns the TCP ports that the image declares.
+    pub(super) fn declared_ports(&self) -> BTreeSet<u16> {
+        let all = self.config.exposed_ports.iter().flat_map(BTreeMap::keys);
+        all.filter_map(|port| port.trim_end_matches("/tcp").parse().ok()).collect()
     }
 
     /// Returns the command of the image's own health check. It is empty if there is none.
@@ -155,11 +188,24 @@ impl Image {
         };
         (!own.command.unwrap_or_else(|| self.check_command()).is_empty()).then(|| Timing {
             every: time(own.every, image.interval, 30),
+            start_every: time(own.start_every, image.start_interval, 5),
             timeout: time(own.timeout, image.timeout, 30),
             grace: time(own.grace, image.start_period, 0),
             retries: own.retries.into_iter().chain(image.retries).find(|it| *it > 0).unwrap_or(3),
         })
     }
+}
+
+fn resolve(root: &Path, path: &str) -> Option<PathBuf> {
+    let (root, flags) = (File::open(root).ok()?, OFlags::PATH | OFlags::CLOEXEC);
+    let file = open_in_root(root, path, flags, Mode::empty(), Mounts::Reject).ok()?;
+    fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
+}
+
+/// Returns the number of user and group ids of the grain.
+pub(super) fn id_count() -> u32 {
+    let map = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
+    map.split_whitespace().nth(2).and_then(|count| count.parse().ok()).unwrap_or(1)
 }
 
 /// Returns the name, the id and the further fields of each line of `passwd` or `group`.

@@ -1,4 +1,4 @@
-//! Gives each service that has limits a cgroup below that of the grain.
+//! Gives services cgroups below that of the grain: all of them with cgroup v2, and with v1 those that have a limit.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -26,15 +26,43 @@ pub(super) fn create(service: &str, process: &ServiceProcess) {
         ("pids", process.pids.map(|pids| Limits { pids, ..none })),
     ];
     for (controller, limits) in all {
+        // With cgroup v2, a cgroup has either processes or children with controllers.
+        if limits.is_none() && hierarchy_of(controller).is_ok_and(|it| it.unified) {
+            let _stays_in_the_grain = limit(service, controller, none);
+        }
         if let Some(Err(error)) = limits.map(|limits| limit(service, controller, limits)) {
             log(format_args!("{service} has only the {controller} limit of the grain: {error}"));
         }
     }
 }
 
-fn limit(service: &str, controller: &str, limits: Limits) -> io::Result<()> {
+fn hierarchy_of(controller: &str) -> io::Result<Hierarchy> {
     let found = hierarchies()?.into_iter().find(|it| it.controllers.contains(controller));
-    let hierarchy = found.ok_or_else(|| io::Error::other("the grain has no such controller"))?;
+    found.ok_or_else(|| io::Error::other("the grain has no such controller"))
+}
+
+/// Returns the files of cgroup v2 in which the grain has a lower limit than a service. The service gets them in place of
+/// its own, because it cannot see the cgroups above. They also show later changes of the grain's limits.
+pub(super) fn files_of_grain(service: &str) -> Vec<String> {
+    let Some(hierarchy) = hierarchy_of("memory").ok().filter(|it| it.unified) else {
+        return Vec::new();
+    };
+    let limit_in = |folder: &Path, name: &str| {
+        let text = fs::read_to_string(folder.join(name)).ok()?;
+        Some(text.split_whitespace().next()?.parse().unwrap_or(u64::MAX))
+    };
+    let own = cgroup_of(&hierarchy, service);
+    let is_lower = |name: &&str| {
+        limit_in(&hierarchy.base, name)
+            .zip(limit_in(&own, name))
+            .is_some_and(|(grain, own)| grain < own || own == u64::MAX)
+    };
+    let names = ["memory.max", "cpu.max", "pids.max"].into_iter().filter(is_lower);
+    names.map(|name| hierarchy.base.join(name).to_string_lossy().into_owned()).collect()
+}
+
+fn limit(service: &str, controller: &str, limits: Limits) -> io::Result<()> {
+    let hierarchy = hierarchy_of(controller)?;
     if hierarchy.unified {
         delegate(&hierarchy.base, controller)?;
     }
@@ -61,8 +89,8 @@ fn delegate(base: &Path, controller: &str) -> io::Result<()> {
     fs::write(base.join("cgroup.subtree_control"), format!("+{controller}"))
 }
 
-/// Returns how many processes the kernel has killed for lack of memory in the cgroup of a service. A service without
-/// limits is in that of the grain.
+/// Returns how many processes the kernel has killed for lack of memory in the cgroup of a service. With cgroup v1, a
+/// service without limits is in that of the grain.
 pub(super) fn oom_kills(service: &str) -> u64 {
     let all = hierarchies().unwrap_or_default().into_iter();
     let group = |it: Hierarchy| {

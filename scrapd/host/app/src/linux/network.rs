@@ -1,268 +1,204 @@
-//! Sets up the network of the services: a namespace for each of them on a bridge, their names, and the rules that
-//! publish ports and masquerade connections to the outside.
+//! Sets up the networks of the services: a bridge for each network, and a new namespace for each start of a service.
+//! The supervisor creates the namespace, and the process that launches the service connects it.
 //!
-//! The bridge has IPv6 if the grain has. A client that uses IPv6 reaches only services that listen on IPv6, because a
+//! The bridges have IPv6 if the grain has. A client that uses IPv6 reaches only services that listen on IPv6, because a
 //! proxy would hide its address.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io::Write as _;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::io::{self, Write as _};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
-use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{App, Service};
 
-use super::output::{log, summary};
-use super::{Context as _, Result, command, folder_of, write};
+use super::output::summary;
+use super::{Context as _, RUN, Result, command, folder_of, read_json, remove, write};
 
-const BRIDGE: &str = "services";
-/// Networks with 256 addresses. The first one applies that contains no address and no name server of the grain.
-const SUBNETS: [Ipv4Addr; 2] = [Ipv4Addr::new(172, 29, 213, 0), Ipv4Addr::new(10, 213, 29, 0)];
-/// A private network of 96 bits. The other bits of an address are the IPv4 address.
-const SUBNET6: Ipv6Addr = Ipv6Addr::new(0xfd5c, 0x7a90, 0xa995, 0, 0, 0, 0, 0);
-const OWN_NAMESPACE: &str = "/proc/self/ns/net";
+mod dns;
+mod layout;
+mod names;
+mod rules;
 
-pub(super) struct Network {
-    subnet: Ipv4Addr,
-    prefix: u8,
-    gateway: Ipv4Addr,
-    has_ipv6: bool,
-    /// The addresses of the services that have their own.
-    addresses: BTreeMap<String, Ipv4Addr>,
-    /// These keep the namespaces while a service restarts.
-    namespaces: Vec<File>,
+use layout::{Interface, ipv6};
+pub(super) use layout::{Layout, namespace_owner};
+pub(super) use names::hostname;
+
+const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
+
+fn layout_file() -> PathBuf {
+    Path::new(RUN).join("network.json")
 }
 
-fn ipv6(address: Ipv4Addr) -> Ipv6Addr {
-    Ipv6Addr::from_bits(SUBNET6.to_bits() | u128::from(address.to_bits()))
+/// Returns the path of the namespace that a service has for itself.
+pub(super) fn namespace_file(service: &str) -> PathBuf {
+    folder_of(service).join("net")
 }
 
-/// Returns the service whose namespace a service uses, or `None` for that of the grain.
-pub(super) fn namespace_owner<'a>(name: &'a str, service: &'a Service) -> Option<&'a str> {
-    match service.network.mode.as_deref() {
-        Some("grain") => None,
-        mode => Some(mode.and_then(|mode| mode.strip_prefix("service:")).unwrap_or(name)),
-    }
+/// Returns where sysfs is mounted for the namespace of a service, or for that of the grain.
+pub(super) fn sysfs_of(owner: Option<&str>) -> PathBuf {
+    owner.map_or_else(|| PathBuf::from(RUN), folder_of).join("sys")
 }
 
-pub(super) fn hostname<'a>(name: &'a str, service: &'a Service) -> &'a str {
-    service.network.hostname.as_deref().unwrap_or(name)
+/// Mounts a sysfs with the interfaces of this thread's namespace. crun tries a writable one first, which the kernel
+/// refuses in a grain, and then binds that of the grain.
+fn mount_sysfs(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    let _was_mounted = umount2(path, MntFlags::MNT_DETACH);
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    Ok(mount(Some("sysfs"), path, Some("sysfs"), flags, None::<&str>)?)
 }
 
-impl Network {
-    pub(super) fn create(app: &App) -> Result<Self> {
-        let resolver = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let interfaces = nix::ifaddrs::getifaddrs().cannot("read the addresses of the grain")?;
-        let own = interfaces.filter_map(|it| {
-            let address = it.address?;
-            let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
-            v4.or(address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
-        });
-        let servers = resolver.split_whitespace().filter_map(|word| word.parse().ok());
-        let mut network = Self::plan(app, &own.chain(servers).collect::<Vec<_>>())?;
-        let grain = File::open(OWN_NAMESPACE).cannot("open the network of the grain")?;
-        set_defaults();
-        if !network.addresses.is_empty() {
-            run("ip", &["-batch", "-"], &network.bridge_commands())?;
-            set("net.ipv4.ip_forward", "1");
-            set(&format!("net.ipv4.conf.{BRIDGE}.route_localnet"), "1");
-        }
-        if network.has_ipv6 {
-            set("net.ipv6.conf.all.forwarding", "1");
-        }
-        for (name, service) in &app.services {
-            if namespace_owner(name, service) == Some(name) {
-                let created = network.create_namespace(app, name);
-                setns(&grain, CloneFlags::CLONE_NEWNET).cannot("return to the grain's network")?;
-                created.cannot(format_args!("create the network of `{name}`"))?;
-            }
-            write(&folder_of(name).join("hosts"), network.hosts(app, name, service))?;
-            write(&folder_of(name).join("hostname"), format!("{}\n", hostname(name, service)))?;
-            let servers = service.network.dns.iter().map(|it| format!("nameserver {it}\n"));
-            let servers = Some(servers.collect::<String>()).filter(|text| !text.is_empty());
-            write(&folder_of(name).join("resolv.conf"), servers.as_ref().unwrap_or(&resolver))?;
-        }
-        set_sysctls(app, None);
-        let ports = (0..network.addresses.len()).map(|number| {
-            // With the hairpin mode, a service reaches its own published ports.
-            format!("link set v{number} master {BRIDGE} up\nlink set v{number} type bridge_slave hairpin on\n")
-        });
-        run("ip", &["-batch", "-"], &ports.collect::<String>())?;
-        run("nft", &["-f", "-"], &network.rules(app))?;
-        Ok(network)
-    }
+fn grain_resolv_conf() -> String {
+    fs::read_to_string("/etc/resolv.conf").unwrap_or_default()
+}
 
-    /// Assigns the addresses. `used` are the addresses and the name servers of the grain.
-    fn plan(app: &App, used: &[IpAddr]) -> Result<Self> {
-        let is_free = |subnet: &Ipv4Addr| {
-            let is_inside = |it: &Ipv4Addr| it.to_bits() >> 8 == subnet.to_bits() >> 8;
-            !used.iter().any(|it| matches!(it, IpAddr::V4(it) if is_inside(it)))
-        };
-        let (subnet, prefix) = match app.subnet.map(|it| (it.address(), it.prefix())) {
-            Some((IpAddr::V4(subnet), prefix)) => (subnet, prefix),
-            Some((IpAddr::V6(_), _)) => return Err("`subnet` must be an IPv4 network".to_owned()),
-            None => {
-                (SUBNETS.into_iter().find(is_free).ok_or("set `subnet` to a free network")?, 24)
-            }
-        };
-        let last = subnet.to_bits() | u32::MAX.checked_shr(prefix.into()).unwrap_or(0);
-        let fixed: Vec<_> = app.services.values().filter_map(|it| it.network.address).collect();
-        let all = (subnet.to_bits()..last).skip(1).map(Ipv4Addr::from_bits);
-        let mut free = all.filter(|address| !fixed.contains(address));
-        let mut next = || free.next().ok_or("`subnet` has too few addresses: use a larger one");
-        let (gateway, mut addresses) = (next()?, BTreeMap::new());
-        for (name, service) in app.services.iter().filter(|(_, it)| it.network.mode.is_none()) {
-            let address = service.network.address.map_or_else(&mut next, Ok)?;
-            if addresses.values().any(|other| *other == address) {
-                return Err(format!("two services have the address {address}: change one"));
-            }
-            addresses.insert(name.clone(), address);
-        }
-        let is_routed = |it: &Ipv6Addr| !it.is_loopback() && !it.is_unicast_link_local();
-        let has_ipv6 = used.iter().any(|it| matches!(it, IpAddr::V6(it) if is_routed(it)));
-        Ok(Self { subnet, prefix, gateway, has_ipv6, addresses, namespaces: Vec::new() })
-    }
-
-    /// Returns the address at which the grain and the other services reach a service.
-    pub(super) fn address(&self, name: &str, service: &Service) -> Option<Ipv4Addr> {
-        let Some(owner) = namespace_owner(name, service) else {
-            return Some(if self.addresses.is_empty() {
-                Ipv4Addr::LOCALHOST
-            } else {
-                self.gateway
-            });
-        };
-        self.addresses.get(owner).copied()
-    }
-
-    fn address_commands(&self, device: &str, address: Ipv4Addr) -> String {
-        let mut text = format!("address add {address}/{} broadcast + dev {device}\n", self.prefix);
-        if self.has_ipv6 {
-            let _ = writeln!(text, "address add {}/96 dev {device} nodad", ipv6(address));
-        }
-        text + &format!("link set {device} up\n")
-    }
-
-    fn bridge_commands(&self) -> String {
+/// Creates the bridges, the rules, and the files with names.
+pub(super) fn create(app: &App) -> Result<Layout> {
+    let resolv_conf = grain_resolv_conf();
+    let interfaces = nix::ifaddrs::getifaddrs().cannot("read the addresses of the grain")?;
+    let own = interfaces.filter_map(|it| {
+        let address = it.address?;
+        let v4 = address.as_sockaddr_in().map(|it| IpAddr::V4(it.ip()));
+        v4.or(address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
+    });
+    let layout = Layout::new(app, &own.chain(names::servers_in(&resolv_conf)).collect::<Vec<_>>())?;
+    write(&layout_file(), serde_json::to_vec(&layout).cannot("encode the networks")?)?;
+    let mut commands = String::new();
+    for bridge in &layout.bridges {
         // Without a fixed address, the bridge would take that of one of its ports.
-        let bridge =
-            format!("link add {BRIDGE} address 02:5c:00:00:00:01 type bridge mcast_snooping 0\n");
-        bridge + &self.address_commands(BRIDGE, self.gateway)
+        let (name, mac) = (&bridge.name, mac_address(bridge.gateway));
+        let _ = writeln!(commands, "link add {name} address {mac} type bridge mcast_snooping 0");
+        commands += &address_commands(name, (bridge.gateway, bridge.prefix), layout.has_ipv6);
+    }
+    run("ip", &["-batch", "-"], &commands)?;
+    for bridge in &layout.bridges {
+        set("net.ipv4.ip_forward", "1");
+        set(&format!("net.ipv4.conf.{}.route_localnet", bridge.name), "1");
+    }
+    if layout.has_ipv6 {
+        set("net.ipv6.conf.all.forwarding", "1");
+    }
+    set_sysctls(app, None);
+    mount_sysfs(&sysfs_of(None)).cannot("mount sysfs")?;
+    run("nft", &["-f", "-"], &rules::of_grain(app, &layout))?;
+    for (name, service) in &app.services {
+        let folder = folder_of(name);
+        write(&folder.join("hosts"), names::hosts(app, &layout, name, service))?;
+        write(&folder.join("hostname"), format!("{}\n", hostname(app, name)))?;
+        write(&folder.join("resolv.conf"), names::resolv_conf(service, &resolv_conf))?;
+    }
+    Ok(layout)
+}
+
+/// The network namespace of a service, which exists until its next start.
+pub(super) struct Namespace {
+    /// `None` for a service without a network.
+    zone: Option<dns::Zone>,
+    present: Option<(File, Option<dns::Server>)>,
+}
+
+impl Namespace {
+    /// Returns `None` for a service that uses the namespace of the grain or of another service.
+    pub(super) fn of(app: &App, layout: &Layout, name: &str, service: &Service) -> Option<Self> {
+        namespace_owner(name, service).filter(|owner| *owner == name)?;
+        let zone = service.network.mode.is_none().then(|| {
+            let mut records = names::records(app, layout, name, service);
+            let grain = std::env::var("SCRAP_GRAIN").unwrap_or_default();
+            records.extend(names::qualified(app, &grain, service, &records));
+            dns::Zone { records, upstream: names::upstream(service, &grain_resolv_conf()) }
+        });
+        Some(Self { zone, present: None })
     }
 
-    /// Creates the namespace of a service, and leaves this process in it.
-    fn create_namespace(&mut self, app: &App, name: &str) -> Result<()> {
-        let grain = File::open(OWN_NAMESPACE).cannot("open the network of the grain")?;
-        unshare(CloneFlags::CLONE_NEWNET).cannot("create a namespace")?;
-        let namespace = File::open(OWN_NAMESPACE).cannot("open the namespace")?;
-        let path = |file: &File| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-        symlink(path(&namespace), folder_of(name).join("net")).cannot("link the namespace")?;
-        self.namespaces.push(namespace);
-        let mut text = "link set lo up\n".to_owned();
-        if let Some((number, (_, address))) =
-            self.addresses.iter().enumerate().find(|it| it.1.0 == name)
-        {
-            let _ = writeln!(
-                text,
-                "link add eth0 type veth peer name v{number} netns {}",
-                path(&grain)
-            );
-            text += &self.address_commands("eth0", *address);
-            let _ = writeln!(text, "route add default via {}", self.gateway);
-            if self.has_ipv6 {
-                let _ = writeln!(text, "route add default via {}", ipv6(self.gateway));
-            }
-        }
-        run("ip", &["-batch", "-"], &text)?;
-        set_defaults();
-        set_sysctls(app, Some(name));
-        Ok(())
+    /// Replaces the namespace by an empty one with a DNS server.
+    pub(super) fn renew(&mut self, service: &str) -> Result<()> {
+        let (zone, sysfs) = (self.zone.clone(), sysfs_of(Some(service)));
+        // Only this thread, and those that it starts, are in the new namespace.
+        let thread = std::thread::Builder::new().spawn(move || -> io::Result<_> {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            run("ip", &["link", "set", "lo", "up"], "").map_err(io::Error::other)?;
+            mount_sysfs(&sysfs)?;
+            Ok((File::open(OWN_NAMESPACE)?, zone.map(dns::Server::start).transpose()?))
+        });
+        let created = thread.and_then(|it| it.join().unwrap_or(Err(io::ErrorKind::Other.into())));
+        let (file, _) = self.present.insert(created.cannot("create a network namespace")?);
+        let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+        remove(&namespace_file(service))?;
+        symlink(path, namespace_file(service)).cannot("link the network namespace")
     }
+}
 
-    fn hosts(&self, app: &App, name: &str, service: &Service) -> String {
-        let mut text =
-            "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
-        for (host, address) in &service.network.hosts {
-            let _ =
-                writeln!(text, "{}\t{host}", address.parse().unwrap_or(IpAddr::V4(self.gateway)));
+/// Gives the new namespace of a service its interfaces and settings.
+pub(super) fn connect(app: &App, name: &str) -> Result<()> {
+    let layout: Layout = read_json(&layout_file())?;
+    let interfaces = layout.interfaces.get(name).map_or(&[][..], Vec::as_slice);
+    let (mut outside, mut inside) = (String::new(), String::new());
+    for (number, Interface { bridge, peer, address, .. }) in interfaces.iter().enumerate() {
+        // The previous namespace can outlive the service.
+        if nix::net::if_::if_nametoindex(peer.as_str()).is_ok() {
+            let _is_gone_meanwhile = run("ip", &["link", "delete", peer], "");
         }
-        let own = self.address(name, service).unwrap_or(Ipv4Addr::LOCALHOST);
-        let _ = writeln!(text, "{own}\t{}", hostname(name, service));
-        for (other, it) in &app.services {
-            let Some(address) = self.address(other, it) else { continue };
-            let names = [other].into_iter().chain(&it.network.hostname).chain(&it.network.aliases);
-            for host in names.filter(|host| *host != hostname(name, service)) {
-                if !service.network.hosts.contains_key(host) {
-                    let _ = writeln!(text, "{address}\t{host}");
-                }
-            }
-        }
-        text
+        // The same MAC address keeps the caches of the neighbours valid. With the hairpin mode, a service reaches its
+        // own published ports.
+        let (device, mac) = (format!("eth{number}"), mac_address(*address));
+        let _ = writeln!(
+            outside,
+            "link add {peer} type veth peer name {device} address {mac} netns {}\n\
+             link set {peer} master {} up\nlink set {peer} type bridge_slave hairpin on",
+            namespace_file(name).display(),
+            bridge.name,
+        );
+        inside += &address_commands(&device, (*address, bridge.prefix), layout.has_ipv6);
     }
+    if let Some(Interface { bridge, .. }) = interfaces.first().filter(|it| !it.bridge.is_internal) {
+        let _ = writeln!(inside, "route add default via {}", bridge.gateway);
+        if layout.has_ipv6 {
+            let _ = writeln!(inside, "route add default via {}", ipv6(bridge.gateway));
+        }
+    }
+    run("ip", &["-batch", "-"], &outside)?;
+    let grain = File::open(OWN_NAMESPACE).cannot("open the network of the grain")?;
+    let own = File::open(namespace_file(name)).cannot("open the network of the service")?;
+    setns(own, CloneFlags::CLONE_NEWNET).cannot("enter the network of the service")?;
+    if !interfaces.is_empty() {
+        run("ip", &["-batch", "-"], &inside)?;
+        run("nft", &["-f", "-"], &rules::of_service())?;
+    }
+    set_sysctls(app, Some(name));
+    setns(grain, CloneFlags::CLONE_NEWNET).cannot("return to the network of the grain")
+}
 
-    fn rules(&self, app: &App) -> String {
-        let mut ports = String::new();
-        for (name, service) in &app.services {
-            let Some(address) = self.address(name, service) else { continue };
-            for it in &service.ports {
-                let protocol = if it.protocol == Protocol::Udp { "udp" } else { "tcp" };
-                let (test, target) = (format!("{protocol} dport {}", it.port), it.target);
-                if namespace_owner(name, service).is_some() {
-                    let _ = writeln!(ports, "{test} dnat ip to {address}:{target}");
-                    if self.has_ipv6 {
-                        let to = format!("[{}]:{target}", ipv6(address));
-                        let _ = writeln!(ports, "ip6 daddr != ::1 {test} dnat ip6 to {to}");
-                    }
-                } else if it.port != target {
-                    let _ = writeln!(ports, "{test} redirect to :{target}");
-                }
-            }
-        }
-        let (v4, v6) = (format!("{}/{}", self.subnet, self.prefix), format!("{SUBNET6}/96"));
-        // Answers to the loopback interface or to a neighbour must pass the grain, which translates them back.
-        // `route_localnet` must not let services reach what only listens on the loopback interface of the grain.
-        format!(
-            r#"table inet services {{
-chain ports {{
-{ports}}}
-chain early {{ type filter hook prerouting priority -300; iifname "{BRIDGE}" ip daddr 127.0.0.0/8 drop; }}
-chain incoming {{ type nat hook prerouting priority -100; fib daddr type local jump ports; }}
-chain own {{ type nat hook output priority -100; fib daddr type local jump ports; }}
-chain outgoing {{ type nat hook postrouting priority 100;
-ip saddr {v4} ip daddr != {{ {v4}, 224.0.0.0/3 }} masquerade
-ip6 saddr {v6} ip6 daddr != {{ {v6}, fe80::/10, ff00::/8 }} masquerade
-ip saddr 127.0.0.0/8 oifname "{BRIDGE}" masquerade
-ip saddr {v4} ct status dnat masquerade
-ip6 saddr {v6} ct status dnat masquerade
-}}
-}}
-"#
-        )
+fn mac_address(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:5c:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
+fn address_commands(device: &str, (address, prefix): (Ipv4Addr, u8), has_ipv6: bool) -> String {
+    let mut text = format!("address add {address}/{prefix} broadcast + dev {device}\n");
+    if has_ipv6 {
+        let _ = writeln!(text, "address add {}/{} dev {device} nodad", ipv6(address), 96 + prefix);
     }
+    text + &format!("link set {device} up\n")
 }
 
 /// Sets a value of the kernel for the namespace of this process. A service can run without it.
 fn set(name: &str, value: &str) {
     if let Err(error) = fs::write(format!("/proc/sys/{}", name.replace('.', "/")), value) {
-        log(format_args!("cannot set {}: {error}", summary(name)));
+        super::output::log(format_args!("cannot set {}: {error}", summary(name)));
     }
 }
 
-/// Allows all users to listen on low ports and to send pings, as images expect.
-fn set_defaults() {
-    set("net.ipv4.ip_unprivileged_port_start", "0");
-    let map = fs::read_to_string("/proc/self/gid_map").unwrap_or_default();
-    let count = map.split_whitespace().nth(2).and_then(|count| count.parse::<u32>().ok());
-    set("net.ipv4.ping_group_range", &format!("0 {}", count.unwrap_or(1).saturating_sub(1)));
-}
-
-/// Applies the settings of the services that use the namespace of `owner`.
+/// Applies the settings of the services that use the namespace of `owner`. Allows all users to listen on low ports and
+/// to send pings, as images expect.
 fn set_sysctls(app: &App, owner: Option<&str>) {
+    set("net.ipv4.ip_unprivileged_port_start", "0");
+    set("net.ipv4.ping_group_range", &format!("0 {}", super::image::id_count().saturating_sub(1)));
     let services = app.services.iter().filter(|(name, it)| namespace_owner(name, it) == owner);
     services.flat_map(|(_, it)| &it.network.sysctls).for_each(|(name, value)| set(name, value));
 }
@@ -279,36 +215,4 @@ fn run(program: &str, args: &[&str], input: &str) -> Result<()> {
         return Ok(());
     }
     Err(format!("`{program}` has failed: {}", summary(&String::from_utf8_lossy(&output.stderr))))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn app(subnet: Option<&str>, fixed: Option<&str>) -> App {
-        let services =
-            json!({"a": {"image": "a"}, "b": {"image": "b", "network": {"address": fixed}}});
-        serde_json::from_value(json!({"services": services, "subnet": subnet})).unwrap()
-    }
-
-    #[test]
-    fn addresses_avoid_fixed_ones_and_those_of_the_grain() {
-        for (app, expected) in [
-            (app(None, None), ["10.213.29.1", "10.213.29.2", "10.213.29.3"]),
-            (app(Some("10.5.0.0/16"), Some("10.5.0.1")), ["10.5.0.2", "10.5.0.3", "10.5.0.1"]),
-        ] {
-            let network = Network::plan(&app, &["172.29.213.9".parse().unwrap()]).unwrap();
-            let all = [network.gateway, network.addresses["a"], network.addresses["b"]];
-            assert_eq!(all.map(|address| address.to_string()), expected);
-        }
-    }
-
-    #[test]
-    fn subnet_without_room_is_rejected() {
-        for subnet in ["10.5.0.0/30", "255.255.255.255/32", "fd00::/64"] {
-            assert!(Network::plan(&app(Some(subnet), None), &[]).is_err(), "{subnet}");
-        }
-    }
 }

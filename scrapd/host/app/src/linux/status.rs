@@ -14,6 +14,8 @@ use super::{RUN, write};
 pub(super) enum Activity {
     Active,
     Changing,
+    /// A user has stopped it.
+    Inactive,
     Failed,
 }
 

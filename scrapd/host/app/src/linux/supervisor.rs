@@ -1,4 +1,4 @@
-//! The first process of the container. Its one thread sleeps until a process ends or writes, a client sends a request,
+//! The first process of the container. Its main thread sleeps until a process ends or writes, a client sends a request,
 //! or a deadline of a service is reached.
 
 use std::fs::{self, DirBuilder};
@@ -13,15 +13,17 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus, getpgid};
-use scrap_schema::spec::app::ALL_SERVICES;
 
-use super::commands::{STARTED, exec_file};
-use super::network::Network;
+use super::commands::{DONE, exec_file};
 use super::output::log;
+use super::record::{self, Records};
 use super::service::Unit;
 use super::status::{self, Activity, State};
 use super::watcher::Watcher;
-use super::{Context as _, RUN, Result, SOCKET, bundle, folder_of, limits, read_pid, volumes};
+use super::{
+    Context as _, RUN, Result, SOCKET, bundle, folder_of, layers, limits, network, project_files,
+    read_pid, volumes,
+};
 use crate::Plan;
 
 /// Time for which a failed setup is reported. Then the supervisor ends, and the keeper starts the container again.
@@ -39,15 +41,16 @@ struct Supervisor {
     published: Vec<State>,
     is_ending: bool,
     watcher: Watcher,
-    _network: Network,
+    /// The records as they were last stored.
+    records: Records,
 }
 
 enum Request {
     Unread,
     /// The client with this pid runs a program in a service.
     Exec(u32),
-    /// The client waits for the restart of this service.
-    Restart(String),
+    /// The client waits until this service has started or stopped.
+    Change(String),
 }
 
 pub(super) fn main() -> ExitCode {
@@ -99,15 +102,15 @@ fn wait<'a>(files: impl Iterator<Item = BorrowedFd<'a>>, deadline: Option<Instan
 impl Supervisor {
     fn new() -> Result<Self> {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o22));
-        // Each service needs five files.
+        // Each service needs seven files.
         let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         DirBuilder::new().mode(0o700).create(RUN).cannot(format_args!("create {RUN}"))?;
         let listener = UnixListener::bind(SOCKET).cannot(format_args!("listen on {SOCKET}"))?;
         listener.set_nonblocking(true).cannot(format_args!("listen on {SOCKET}"))?;
         let plan = Plan::load()?;
+        let values = plan.private_values()?;
         volumes::record_version(&plan)?;
-        volumes::create_missing(&plan)?;
         for (name, service) in &plan.app.services {
             fs::create_dir_all(folder_of(name)).cannot(format_args!("create a folder in {RUN}"))?;
             limits::create(name, &service.process);
@@ -115,10 +118,18 @@ impl Supervisor {
                 log(format_args!("{name} {}", super::output::summary(&notice)));
             }
         }
-        let network = Network::create(&plan.app)?;
+        let renewed = layers::mount_all(&plan, &values)?;
+        volumes::create_missing(&plan, &values, &renewed)?;
+        project_files::update(&plan, &values)?;
+        let (layout, records) =
+            (network::create(&plan.app)?, record::load::<Records>(record::SERVICES));
         let units = plan.app.start_order().into_iter().map(|name| {
-            let (service, image) = plan.service(name)?;
-            Unit::new(name, service, &image, network.address(name, service))
+            Unit::new(
+                name,
+                (&plan, &values),
+                &layout,
+                records.get(name).cloned().unwrap_or_default(),
+            )
         });
         let units = units.collect::<Result<_>>()?;
         let (clients, unclaimed, published) = (Vec::new(), Vec::new(), Vec::new());
@@ -130,7 +141,7 @@ impl Supervisor {
             published,
             is_ending: false,
             watcher: Watcher::new(&plan)?,
-            _network: network,
+            records,
         })
     }
 
@@ -145,9 +156,10 @@ impl Supervisor {
             self.reap();
             self.read_requests();
             self.advance();
+            self.store_records();
             // The status comes first, so that no client sees the state from before its restart.
             self.publish();
-            self.answer_restarts();
+            self.answer_changes();
             if self.is_ending && !self.units.iter().any(Unit::has_processes) {
                 return;
             }
@@ -179,10 +191,10 @@ impl Supervisor {
         let is_met = |name: &str, state| {
             self.units.iter().any(|it| it.name == name && it.has_reached(state))
         };
-        unit.depends_on
-            .iter()
-            .find(|(name, state)| !is_met(name, *state))
-            .map(|(name, _)| name.as_str())
+        let lacks_network =
+            |owner: &&str| self.units.iter().any(|it| it.name == *owner && !it.has_network());
+        let unmet = unit.depends_on.iter().find(|(name, state)| !is_met(name, *state));
+        unmet.map(|(name, _)| name.as_str()).or(unit.network_owner.as_deref().filter(lacks_network))
     }
 
     fn advance(&mut self) {
@@ -194,7 +206,27 @@ impl Supervisor {
             if must_stop {
                 unit.stop();
             }
+            let was_launching = unit.is_launching();
             unit.advance(can_start, self.is_ending);
+            let Some(name) = (unit.is_launching() && !was_launching).then(|| unit.name.clone())
+            else {
+                continue;
+            };
+            self.watcher.write_hosts(&name);
+            // Services that share the network of this one would stay in its old namespace.
+            for other in self.units.iter_mut().filter(|it| it.network_owner.as_ref() == Some(&name))
+            {
+                other.must_restart |= other.has_processes();
+            }
+        }
+    }
+
+    fn store_records(&mut self) {
+        let records = self.units.iter().map(|unit| (unit.name.clone(), unit.record()));
+        let records: Records = records.filter(|(_, it)| *it != record::Record::default()).collect();
+        if records != self.records {
+            record::store(record::SERVICES, &records).unwrap_or_else(log);
+            self.records = records;
         }
     }
 
@@ -237,50 +269,48 @@ impl Supervisor {
                 (Request::Unread, Some(("exec", pid))) => {
                     *request = Request::Exec(pid.parse().unwrap_or(0))
                 }
-                // The agent requests this if the health check of the application fails for too long.
-                (Request::Unread, Some(("restart", ALL_SERVICES))) => {
-                    let is_down = |unit: &&mut Unit| unit.state(None).activity != Activity::Active;
-                    self.units.iter_mut().filter(is_down).for_each(|unit| unit.must_restart = true);
-                    let _ = socket.write_all(STARTED.as_bytes());
-                    return false;
-                }
-                (Request::Unread, Some(("restart", name))) => {
-                    let units = self.units.iter_mut().filter(|unit| unit.name == name);
-                    units.for_each(|unit| unit.must_restart = true);
-                    *request = Request::Restart(name.to_owned());
+                (Request::Unread, Some((verb @ ("start" | "stop" | "restart"), name))) => {
+                    for unit in self.units.iter_mut().filter(|unit| unit.name == name) {
+                        let is_down = unit.is_stopped || !unit.has_processes();
+                        unit.must_restart =
+                            verb == "restart" || verb == "start" && (is_down || unit.must_restart);
+                        unit.is_stopped = verb == "stop";
+                    }
+                    *request = Request::Change(name.to_owned());
                 }
                 (Request::Exec(client), _) => {
                     end_exec(*client);
                     return false;
                 }
-                (Request::Unread | Request::Restart(_), _) => return false,
+                (Request::Unread | Request::Change(_), _) => return false,
             }
             true
         });
     }
 
-    fn answer_restarts(&mut self) {
+    fn answer_changes(&mut self) {
         let mut clients = std::mem::take(&mut self.clients);
         clients.retain_mut(|(socket, request)| {
-            let Request::Restart(name) = request else { return true };
-            let Some(answer) = self.restart_result(name) else { return true };
+            let Request::Change(name) = request else { return true };
+            let Some(answer) = self.change_result(name) else { return true };
             let _ = socket.write_all(answer.as_bytes());
             false
         });
         self.clients = clients;
     }
 
-    /// Returns the answer to a restart, unless it is still in progress.
-    fn restart_result(&self, name: &str) -> Option<String> {
+    /// Returns the response to a start, a stop or a restart, unless it is still in progress.
+    fn change_result(&self, name: &str) -> Option<String> {
         let Some(unit) = self.units.iter().find(|unit| unit.name == name) else {
             let all: Vec<&str> = self.units.iter().map(|unit| unit.name.as_str()).collect();
             return Some(format!("there is no service `{name}`, only: {}", all.join(", ")));
         };
         match (self.awaited(unit).filter(|_| unit.is_waiting()), &unit.start_error) {
+            _ if unit.is_stopped => (!unit.has_processes()).then(|| DONE.to_owned()),
             (Some(other), _) => Some(format!("service `{name}` waits for `{other}`")),
             _ if unit.must_restart || unit.is_launching() => None,
             (None, Some(why)) => Some(format!("cannot start `{name}`: {why}")),
-            (None, None) => Some(STARTED.to_owned()),
+            (None, None) => Some(DONE.to_owned()),
         }
     }
 }

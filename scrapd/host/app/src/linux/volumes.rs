@@ -1,8 +1,9 @@
 //! Creates the data of an application in the root of its grain: the volumes, and the record of its version.
 //!
-//! A volume gets its name when it is complete, so one that exists is never filled again.
+//! A volume gets its name when it is complete. As in Docker, it is filled again only if it is empty when one of its
+//! services gets a new writable layer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, FileTimes, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::thread::{capabilities, set_capabilities};
-use scrap_schema::spec::app::{MountKind, PrivateValues, is_volume_path};
+use scrap_schema::spec::app::{MountKind, PrivateValues, ProjectFile, is_volume_path};
 use serde_json::json;
 
 use super::{Context as _, Result, remove};
@@ -37,8 +38,7 @@ struct Content {
 impl Content {
     /// Of several services that share a volume, the first one with the highest rank fills it.
     fn rank(&self) -> (bool, bool) {
-        let entries = self.original.as_ref().and_then(|path| fs::read_dir(path).ok());
-        (entries.is_some_and(|mut all| all.next().is_some()), self.original.is_some())
+        (self.original.as_deref().is_some_and(has_entries), self.original.is_some())
     }
 }
 
@@ -89,18 +89,27 @@ fn without_links(path: PathBuf) -> Result<PathBuf> {
     }
 }
 
-/// Creates the volumes that do not exist yet, outer ones first. No service may run.
-pub(super) fn create_missing(plan: &Plan) -> Result<()> {
+/// Creates the volumes that do not exist yet, outer ones first. `renewed` are the services with a new layer. No service
+/// may run.
+pub(super) fn create_missing(
+    plan: &Plan,
+    values: &PrivateValues,
+    renewed: &BTreeSet<&str>,
+) -> Result<()> {
     let mut missing: BTreeMap<String, Content> = BTreeMap::new();
     for name in plan.app.start_order() {
         let (service, image) = plan.service(name)?;
-        for mount in image.mounts(name, service) {
-            let is_data = matches!(mount.kind, MountKind::Volume | MountKind::Folder);
-            if !is_data || path_of(&mount.source)?.exists() {
+        for mount in plan.mounts(name, service, &image) {
+            if !matches!(mount.kind, MountKind::Volume | MountKind::Folder) {
                 continue;
             }
             let is_folder_of_project = mount.kind == MountKind::Folder;
             let original = image.resolve(&mount.target).filter(|_| !is_folder_of_project);
+            let may_refill = renewed.contains(name) && original.as_deref().is_some_and(has_entries);
+            let path = path_of(&mount.source)?;
+            if path.exists() && !(may_refill && is_empty_folder(&path)) {
+                continue;
+            }
             let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
             let new =
                 Content { original, is_folder_of_project, owner: (account.user, account.group) };
@@ -109,37 +118,75 @@ pub(super) fn create_missing(plan: &Plan) -> Result<()> {
             }
         }
     }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let values = plan.private_values()?;
     for (source, content) in &missing {
         // An outer volume may have brought it.
         let path = path_of(source)?;
-        if !path.exists() {
-            create(&path, source, content, &values)
+        if !path.exists() || content.rank().0 && is_empty_folder(&path) {
+            create(&path, source, content, values)
                 .cannot(format_args!("create the volume `{source}`"))?;
         }
     }
     Ok(())
 }
 
-fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) -> io::Result<()> {
-    let (parent, new) = (path.parent().unwrap_or(path), path.with_file_name(UNFINISHED));
-    fs::create_dir_all(parent)?;
-    remove(&new).map_err(io::Error::other)?;
+fn has_entries(path: &Path) -> bool {
+    fs::read_dir(path).is_ok_and(|mut all| all.next().is_some())
+}
+
+fn is_empty_folder(path: &Path) -> bool {
+    fs::read_dir(path).is_ok_and(|mut all| all.next().is_none())
+}
+
+/// Runs work in the directory of a path, which is open to all users meanwhile. Creates the directory if it is missing.
+pub(super) fn in_parent<T>(path: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let parent = path.parent().unwrap_or(path);
+    let existing = parent.ancestors().find_map(|it| fs::metadata(it).ok());
+    as_owner(existing.map_or(ROOT, |it| (it.uid(), it.gid())), || fs::create_dir_all(parent))?;
     let about = fs::metadata(parent)?;
     let chmod = |mode| as_owner((about.uid(), about.gid()), || set_mode(parent, mode));
     chmod(about.mode() | 0o777)?;
-    let filled = match &content.original {
+    let result = work();
+    chmod(about.mode())?;
+    result
+}
+
+/// Replaces a file in one step. It can also replace the empty directory that a forgotten file has become.
+pub(super) fn replace_file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
+    let new = path.with_file_name(UNFINISHED);
+    in_parent(path, || {
+        remove(&new).map_err(io::Error::other)?;
+        as_owner(owner, || {
+            let mut file = File::create_new(&new)?;
+            file.write_all(content)?;
+            set_mode(&new, mode & 0o777)?;
+            file.sync_all()
+        })?;
+        if is_empty_folder(path) {
+            fs::remove_dir(path)?;
+        }
+        fs::rename(&new, path)
+    })
+}
+
+pub(super) fn has_mode(path: &Path, mode: u32) -> bool {
+    fs::metadata(path).is_ok_and(|it| it.mode() & 0o777 == mode & 0o777)
+}
+
+pub(super) fn decode(file: &ProjectFile) -> io::Result<Vec<u8>> {
+    let content = base64::engine::general_purpose::STANDARD.decode(&file.base64);
+    content.map_err(|_| io::Error::other("a file of the secret is not Base64"))
+}
+
+fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) -> io::Result<()> {
+    let (parent, new) = (path.parent().unwrap_or(path), path.with_file_name(UNFINISHED));
+    remove(&new).map_err(io::Error::other)?;
+    in_parent(path, || match &content.original {
         Some(original) => copy(original, &new),
         None if content.is_folder_of_project && has_files(values, source) => {
             write_files(values, source, &new, content.owner)
         }
         None => as_owner(content.owner, || fs::create_dir(&new)),
-    };
-    chmod(about.mode())?;
-    filled?;
+    })?;
     let parent = File::open(parent)?;
     if content.rank().0 || content.is_folder_of_project || new.is_file() {
         rustix::fs::syncfs(&parent)?;
@@ -230,8 +277,7 @@ pub(super) fn write_files(
     for (name, file) in values.files.iter().filter(|(name, _)| is_volume_path(name)) {
         let Ok(rest) = Path::new(name).strip_prefix(source) else { continue };
         let path = if name == source { to.to_owned() } else { to.join(rest) };
-        let content = base64::engine::general_purpose::STANDARD.decode(&file.base64);
-        let content = content.map_err(|_| io::Error::other(format!("`{name}` is not Base64")))?;
+        let content = decode(file)?;
         as_owner(owner, || {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::write(&path, content)?;

@@ -15,8 +15,8 @@ use crate::{INSIDE, NAMES, Plan};
 pub(super) struct Watcher {
     /// `None` if the limit of the node is reached. Then names change only at a restart.
     events: Option<Inotify>,
-    /// The `hosts` file of each service, with the lines for the application itself.
-    hosts: BTreeMap<PathBuf, String>,
+    /// For each service, the lines of its `hosts` file for the application itself.
+    hosts: BTreeMap<String, String>,
     names: String,
     guarded: Vec<PathBuf>,
 }
@@ -37,7 +37,7 @@ impl Watcher {
         let events = watch().cannot("watch for new names").inspect_err(|error| log(error)).ok();
         let read = |name: &String| {
             let path = folder_of(name).join("hosts");
-            Ok((path.clone(), fs::read_to_string(path).cannot("read the names of a service")?))
+            Ok((name.clone(), fs::read_to_string(path).cannot("read the names of a service")?))
         };
         let hosts = plan.app.services.keys().map(read).collect::<Result<_>>()?;
         let mut watcher = Self { events, hosts, names: String::new(), guarded };
@@ -67,15 +67,19 @@ impl Watcher {
         if names == self.names {
             return;
         }
-        for (path, own) in &self.hosts {
-            // The service has mounted this file. It keeps its first lines all the time.
-            let text = format!("{own}{names}");
-            let written = File::options().write(true).open(path).and_then(|mut file| {
-                file.write_all(text.as_bytes())?;
-                file.set_len(text.len() as u64)
-            });
-            written.cannot(format_args!("write {}", path.display())).unwrap_or_else(log);
-        }
         self.names = names;
+        self.hosts.keys().for_each(|service| self.write_hosts(service));
+    }
+
+    /// Writes the `hosts` file of a service again, without the lines that the service has added.
+    pub(super) fn write_hosts(&self, service: &str) {
+        let Some(own) = self.hosts.get(service) else { return };
+        // The service has mounted this file. It keeps its first lines all the time.
+        let (path, text) = (folder_of(service).join("hosts"), format!("{own}{}", self.names));
+        let written = File::options().write(true).open(&path).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            file.set_len(text.len() as u64)
+        });
+        written.cannot(format_args!("write {}", path.display())).unwrap_or_else(log);
     }
 }

@@ -18,7 +18,7 @@ mod containers;
 mod sockets;
 
 pub use containers::{container_init, find_namespaced_child};
-pub use sockets::{listening_sockets, open_sockets};
+pub use sockets::{listening_ports, listening_sockets, open_sockets};
 
 /// The signal with which some inits are asked to halt.
 pub const POWER_FAILURE: Option<Signal> = Some(Signal::POWER);

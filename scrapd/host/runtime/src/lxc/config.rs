@@ -189,8 +189,8 @@ fn mount_entry(mount: &Mount) -> Result<String, InvalidValue> {
     let target = checked_path(Path::new(&mount.target))?.trim_start_matches('/');
     let mode = if mount.is_writable { "rw" } else { "ro" };
     let create = if is_in_run(&mount.target) { ",create=dir" } else { "" };
-    // The options of shared files are locked, so a new mount must not change them.
-    let options = if mount.shared.is_some() { "rbind".to_owned() } else { format!("bind,{mode}") };
+    // The options of a staged mount are locked, so a new mount must not change them.
+    let options = if mount.is_staged() { "rbind".to_owned() } else { format!("bind,{mode}") };
     Ok(format!("{source} {target} none {options}{create} 0 0"))
 }
 

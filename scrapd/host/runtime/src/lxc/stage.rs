@@ -1,4 +1,4 @@
-//! Prepares the shared files and the devices of a container in a memory file system of the node, from which LXC binds
+//! Prepares the shared files, the scratch space and the devices of a container in a memory file system of the node, from which LXC binds
 //! them. The kernel locks the options of these mounts for the container, so its root cannot make one writable.
 //!
 //! **Invariant:** only the root of the node and that of the grain can enter the folder, and it is removed when the
@@ -20,12 +20,18 @@ use rustix::mount::{
 };
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_schema::api::LayerUsage;
 
 use crate::keepers::io_cause;
 use crate::{CauseResult, Device, Mount, RuntimeCause, SharedOwners, System};
 
 mod devices;
 mod owners;
+mod scratch;
+
+const TREE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE
+    .union(OpenTreeFlags::OPEN_TREE_CLOEXEC)
+    .union(OpenTreeFlags::AT_RECURSIVE);
 
 /// The folder of one container.
 #[derive(Debug, Clone)]
@@ -41,7 +47,7 @@ impl Stage {
     pub(super) fn create(&self, system: &mut System) -> CauseResult<()> {
         let failed = |error| io_cause(format!("cannot prepare {}", self.0.display()), error);
         self.remove().map_err(failed)?;
-        if system.devices.is_empty() && system.mounts.iter().all(|it| it.shared.is_none()) {
+        if system.devices.is_empty() && !system.mounts.iter().any(Mount::is_staged) {
             return Ok(());
         }
         self.mount_folder(system.ids).map_err(failed)?;
@@ -52,9 +58,21 @@ impl Stage {
                 let path = self.0.join(number.to_string());
                 attach(mount, owners, system.ids, &path)?;
                 mount.source = path;
+            } else if let Some(size) = mount.scratch {
+                scratch::mount(&mount.source, size, system.ids.base, &self.scratch())
+                    .map_err(|error| io_cause(format!("cannot mount {}", mount.target), error))?;
+                mount.source = self.scratch();
             }
         }
         Ok(())
+    }
+
+    fn scratch(&self) -> PathBuf {
+        self.0.join("scratch")
+    }
+
+    pub(super) fn scratch_usage(&self) -> Option<LayerUsage> {
+        scratch::usage(&self.scratch())
     }
 
     fn mount_folder(&self, ids: IdRange) -> io::Result<()> {
@@ -92,15 +110,16 @@ impl Stage {
 /// Mounts shared files at `path`, with all file systems below them.
 fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> CauseResult<()> {
     let failed = |error: io::Error| io_cause(format!("cannot mount {}", shared.target), error);
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE
-        | OpenTreeFlags::OPEN_TREE_CLOEXEC
-        | OpenTreeFlags::AT_RECURSIVE;
     let tree =
-        fs::File::from(open_tree(CWD, &shared.source, flags).map_err(|it| failed(it.into()))?);
+        fs::File::from(open_tree(CWD, &shared.source, TREE).map_err(|it| failed(it.into()))?);
     let top = tree.metadata().map_err(failed)?;
-    let users = owners::namespace(ids, (top.uid(), owners.user), (top.gid(), owners.group))
+    let (user, group) = ((top.uid(), owners.user), (top.gid(), owners.group));
+    let needs_map = owners.root != ids.base;
+    let users = needs_map
+        .then(|| owners::namespace(ids, owners.root, user, group))
+        .transpose()
         .map_err(failed)?;
-    match owners::restrict(&tree, shared.is_writable, Some(&users)) {
+    match owners::restrict(&tree, shared.is_writable, users.as_ref()) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput && owners.is_required => {
             return Err(RuntimeCause::NotReady {
                 what: format!("the file system of {} cannot map the owners of its files", shared.target),
@@ -114,4 +133,17 @@ fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> Ca
     fs::create_dir(path).map_err(failed)?;
     move_mount(&tree, "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
         .map_err(|it| failed(it.into()))
+}
+
+/// See [`crate::can_map_owners`].
+pub(crate) fn can_map_owners(folder: &Path) -> bool {
+    let name = rustix::system::uname();
+    let mut version =
+        name.release().to_str().unwrap_or_default().split(['.', '-']).map(str::parse::<u32>);
+    let has_overlays = matches!((version.next(), version.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (5, 19));
+    let mapped = || {
+        let users = owners::namespace(IdRange { base: 1, count: 1 }, 0, (0, None), (0, None))?;
+        owners::restrict(&open_tree(CWD, folder, TREE)?.into(), false, Some(&users))
+    };
+    has_overlays && mapped().is_ok()
 }

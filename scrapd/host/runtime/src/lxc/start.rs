@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use scrap_host_os::cgroups::Cgroup;
 use scrap_host_os::processes::{ContainerScope, Process, ScopeKind};
+use scrap_schema::api::LayerUsage;
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
@@ -175,6 +176,10 @@ impl Containers {
     /// Returns the folder with the shared files and the devices of a container.
     pub(super) fn stage(&self, grain: GrainId) -> Stage {
         Stage(self.lxc_folder().join(format!("{grain}.node")))
+    }
+
+    pub(crate) fn scratch_usage(&self, grain: GrainId) -> Option<LayerUsage> {
+        self.stage(grain).scratch_usage()
     }
 
     /// Releases the volumes and devices of a container that does not run. The caller must hold the slot of the grain.

@@ -38,6 +38,7 @@ pub(super) fn parse(text: &str) -> Vec<ServiceState> {
     let state = |Entry { name, activity, words, restarts, .. }| {
         let activity = match activity.as_str() {
             "active" => Activity::Active,
+            "inactive" => Activity::Inactive,
             "failed" => Activity::Failed,
             _ => Activity::Changing,
         };

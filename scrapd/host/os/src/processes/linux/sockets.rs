@@ -30,6 +30,22 @@ pub fn listening_sockets(
     Ok(receivers(&sockets, destination))
 }
 
+/// Returns the TCP ports on which connections to an address reach a socket in the network namespace of a process.
+///
+/// # Errors
+/// If the sockets cannot be read.
+pub fn listening_ports(pid: i32, destination: IpAddr) -> io::Result<BTreeSet<u16>> {
+    let mut ports = BTreeSet::new();
+    for table in ["net/tcp", "net/tcp6"] {
+        let text = read(pid, table)?.unwrap_or_default();
+        let sockets = text.lines().skip(1).filter_map(parse_line);
+        let reached =
+            sockets.filter(|(socket, _)| !receivers(&[*socket], Some(destination)).is_empty());
+        ports.extend(reached.map(|(_, port)| port));
+    }
+    Ok(ports)
+}
+
 /// Returns those of the sockets that the processes have open. If the files of a process cannot be read, and no other
 /// process has one of the sockets, returns all of them, because that process may have them.
 pub fn open_sockets(processes: &[Process], sockets: &BTreeSet<u64>) -> BTreeSet<u64> {
@@ -56,20 +72,20 @@ fn socket_inode(link: &str) -> Option<u64> {
 
 /// Returns the sockets in a table that listen on a port.
 fn parse_table(table: &str, port: u16) -> Vec<ListeningSocket> {
-    table.lines().skip(1).filter_map(|line| parse_line(line, port)).collect()
+    table.lines().skip(1).filter_map(parse_line).filter(|it| it.1 == port).map(|it| it.0).collect()
 }
 
 /// Parses a line such as `0: 0100007F:0019 00000000:0000 0A 0:0 0:0 0 1000 0 8412 …`. The fields are number, local
 /// address, remote address, state, queues, timer, retransmissions, user, timeout and inode.
-fn parse_line(line: &str, port: u16) -> Option<ListeningSocket> {
+fn parse_line(line: &str) -> Option<(ListeningSocket, u16)> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let (address, local_port) = fields.next()?.rsplit_once(':')?;
-    let is_listening = fields.nth(1)? == LISTEN;
-    if !is_listening || u16::from_str_radix(local_port, 16).ok()? != port {
+    if fields.nth(1)? != LISTEN {
         return None;
     }
     let id = fields.nth(5)?.parse().ok()?;
-    Some(ListeningSocket { address: parse_address(address)?, id })
+    let port = u16::from_str_radix(local_port, 16).ok()?;
+    Some((ListeningSocket { address: parse_address(address)?, id }, port))
 }
 
 /// Parses an address. Each group of eight digits is a number in the byte order of this machine.

@@ -35,9 +35,12 @@ pub(super) fn set(folder: &Path, wanted: &[Device], root: u32) -> io::Result<()>
             .any(|(at, _, about)| at == path && about.rdev() == file.rdev() && file.nlink() > 0)
     };
     remove_others(folder, &is_current)?;
-    for (path, source, about) in present.iter().filter(|(path, ..)| !path.exists()) {
+    // Also for absent devices, because a service mounts the directory in which its devices appear.
+    for path in wanted.iter().map(|device| folder.join(&device.name)) {
         let missing: Vec<&Path> = path.ancestors().skip(1).take_while(|it| !it.exists()).collect();
         missing.into_iter().rev().try_for_each(create_folder)?;
+    }
+    for (path, source, about) in present.iter().filter(|(path, ..)| !path.exists()) {
         let is_terminal = PSEUDO_TERMINALS.contains(&major(about.rdev()));
         if is_terminal {
             fs::write(path, "")?;

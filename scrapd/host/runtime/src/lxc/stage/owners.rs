@@ -11,14 +11,19 @@ use scrap_host_os::ids::IdRange;
 type Renamed = (u32, Option<u32>);
 
 /// Returns the lines of an id map. Each id keeps its number in the container, except that two can change places.
-fn map(ids: IdRange, (owner, inside): Renamed) -> String {
+/// On the disk, the ids count from `root`.
+fn map(ids: IdRange, root: u32, (owner, inside): Renamed) -> String {
     let inside = inside.filter(|inside| *inside != owner);
     let mut swapped = Vec::from_iter(inside.into_iter().flat_map(|it| [(owner, it), (it, owner)]));
     swapped.sort_unstable();
     let (mut text, mut next) = (String::new(), 0);
     let mut add = |disk: u32, inside: u32, count: u32| {
         if count > 0 && inside < ids.count {
-            text.push_str(&format!("{disk} {} {count}\n", ids.base + inside));
+            text.push_str(&format!(
+                "{} {} {count}\n",
+                root.saturating_add(disk),
+                ids.base + inside
+            ));
         }
     };
     for (disk, inside) in swapped {
@@ -32,7 +37,12 @@ fn map(ids: IdRange, (owner, inside): Renamed) -> String {
 
 /// Creates a user namespace with the maps for a mount.
 #[expect(clippy::disallowed_methods, reason = "a fixed program, which ends with its input")]
-pub(super) fn namespace(ids: IdRange, user: Renamed, group: Renamed) -> io::Result<File> {
+pub(super) fn namespace(
+    ids: IdRange,
+    root: u32,
+    user: Renamed,
+    group: Renamed,
+) -> io::Result<File> {
     let mut command = Command::new("unshare");
     let mut child =
         command.args(["--user", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -43,8 +53,8 @@ pub(super) fn namespace(ids: IdRange, user: Renamed, group: Renamed) -> io::Resu
             // The echo shows that the process is in its namespace.
             input.write_all(b"\n")?;
             output.read_exact(&mut [0])?;
-            fs::write(format!("{folder}/uid_map"), map(ids, user))?;
-            fs::write(format!("{folder}/gid_map"), map(ids, group))?;
+            fs::write(format!("{folder}/uid_map"), map(ids, root, user))?;
+            fs::write(format!("{folder}/gid_map"), map(ids, root, group))?;
             File::open(format!("{folder}/ns/user"))
         });
     child.wait()?;
@@ -97,7 +107,7 @@ mod tests {
             ((0, Some(1)), "0 100001 1\n1 100000 1\n2 100002 1998\n"),
             ((70_000, Some(33)), "0 100000 33\n34 100034 1966\n70000 100033 1\n"),
         ] {
-            assert_eq!(map(ids, renamed), expected);
+            assert_eq!(map(ids, 0, renamed), expected);
         }
     }
 }

@@ -1,0 +1,107 @@
+//! Keeps files of the project in the dataset: the single files that a service can write, and the directories that
+//! services only read. A file is written again when its version in the project has changed.
+//!
+//! **Invariant:** the project never replaces a file that a service has changed. Its version is put beside that file.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use scrap_schema::spec::app::{MountKind, PrivateValues, ProjectFile, is_volume_path};
+
+use super::output::log;
+use super::volumes::{self, Owner};
+use super::{Context as _, Result, record};
+use crate::Plan;
+
+const RECORD: &str = "/app.files.json";
+/// The source of a bind of `/dev/null`, which keeps nothing.
+const NULL_DEVICE: &str = "_host/dev/null";
+
+/// For each file, the hash of the version that the project had when it was last written.
+type Hashes = BTreeMap<String, String>;
+
+/// Returns whether a file of the project is in the dataset, because a service can write to it.
+pub(super) fn is_kept(plan: &Plan, values: &PrivateValues, source: &str) -> bool {
+    let mut mounts = plan.app.services.values().flat_map(|service| &service.mounts);
+    source != NULL_DEVICE
+        && values.files.contains_key(source)
+        && mounts.any(|it| it.kind == MountKind::Project && it.source == source && !it.read_only)
+}
+
+/// Brings the changes of the project into the dataset. The volumes must exist, and no service may run.
+pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
+    let before: Hashes = record::load(RECORD);
+    let mut hashes = before.clone();
+    let is_followed =
+        |source: &str| values.followed.iter().any(|it| Path::new(source).starts_with(it));
+    for (source, hash) in
+        before.iter().filter(|(it, _)| is_followed(it) && !values.files.contains_key(*it))
+    {
+        let path = volumes::path_of(source)?;
+        if hash_of(&path).as_ref() == Some(hash) {
+            volumes::in_parent(&path, || fs::remove_file(&path))
+                .cannot(format_args!("remove `{source}`"))?;
+        }
+        hashes.remove(source);
+    }
+    for (source, file) in values.files.iter().filter(|(it, _)| is_volume_path(it)) {
+        let is_written = is_kept(plan, values, source);
+        if is_written || is_followed(source) {
+            let owner = owner_of(plan, source)?;
+            let hash = update_file(source, file, owner, before.get(source), is_written);
+            hashes.insert(source.clone(), hash.cannot(format_args!("write `{source}`"))?);
+        }
+    }
+    if hashes == before { Ok(()) } else { record::store(RECORD, &hashes) }
+}
+
+/// Returns the user of the first service that mounts a file, preferring one that can write to it.
+fn owner_of(plan: &Plan, source: &str) -> Result<Owner> {
+    let mounts =
+        plan.app.services.iter().flat_map(|(name, it)| it.mounts.iter().map(move |it| (name, it)));
+    let mounts =
+        mounts.filter(|(_, it)| !it.source.is_empty() && Path::new(source).starts_with(&it.source));
+    let Some((name, _)) = mounts.min_by_key(|(_, it)| it.read_only) else { return Ok((0, 0)) };
+    let (service, image) = plan.service(name)?;
+    let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
+    Ok((account.user, account.group))
+}
+
+/// Returns the hash of the project's version. `last` is the one that was written before.
+fn update_file(
+    source: &str,
+    file: &ProjectFile,
+    owner: Owner,
+    last: Option<&String>,
+    is_written: bool,
+) -> io::Result<String> {
+    let (path, content) =
+        (volumes::path_of(source).map_err(io::Error::other)?, volumes::decode(file)?);
+    let hash = blake3::hash(&content).to_hex().to_string();
+    let is_current = |present: &String| *present == hash && volumes::has_mode(&path, file.mode);
+    if last == Some(&hash) && path.is_file() && (is_written || volumes::has_mode(&path, file.mode))
+    {
+        return Ok(hash);
+    }
+    match hash_of(&path) {
+        Some(present) if is_current(&present) => (),
+        Some(present) if is_written && Some(&present) != last && present != hash => {
+            let beside = volumes::path_of(&format!("{source}.new")).map_err(io::Error::other)?;
+            volumes::replace_file(&beside, &content, file.mode, owner)?;
+            log(format_args!(
+                "a service has changed {}, so it is kept, and the project's version is {}",
+                path.display(),
+                beside.display()
+            ));
+        }
+        Some(_) | None => volumes::replace_file(&path, &content, file.mode, owner)?,
+    }
+    Ok(hash)
+}
+
+fn hash_of(path: &Path) -> Option<String> {
+    let file = path.is_file().then(|| File::open(path).ok())??;
+    Some(blake3::Hasher::new().update_reader(file).ok()?.finalize().to_hex().to_string())
+}
