@@ -8,6 +8,8 @@
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::NodeId;
 use scrap_schema::operation::{Operation, Phase, Summary};
+use scrap_schema::spec::Protocol;
+use scrap_schema::spec::app::{RestartPolicy, Service};
 use scrap_schema::unit::{Bytes, Span};
 
 use crate::cluster::{Grain, PendingUpdate, Stage};
@@ -112,9 +114,28 @@ fn result(update: &Operation, grain: &Grain) -> Summary {
                 "grain {name} has the new version, which was not checked because of its maintenance"
             )
         }
-        false => format!("grain {name} has the new version"),
+        false => format!("grain {name} has the new version{}", unchecked(grain)),
     };
     let downtime_ms = grain.started.zip(stopped).map(|(started, it)| started.since(it.began).ms());
     let hint = Some(format!("to go back with the data: scrapctl update {name} --undo"));
     Summary { message, downtime_ms, hint, ..Summary::default() }
+}
+
+/// Returns a remark about the services for which the spec has neither a health check nor a TCP port.
+fn unchecked(grain: &Grain) -> String {
+    let is_checked = |service: &Service| {
+        service.restart == RestartPolicy::Never
+            || service.ports.iter().any(|it| it.protocol == Protocol::Tcp)
+            || service.health.iter().flat_map(|it| &it.command).any(|it| !it.is_empty())
+    };
+    let services = grain.spec.app.iter().flat_map(|app| &app.services);
+    let names: Vec<&str> =
+        services.filter(|(_, it)| !is_checked(it)).map(|(name, _)| name.as_str()).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "; not checked beyond their start, unless their image has a health check or declares a port: {}",
+        names.join(", ")
+    )
 }
