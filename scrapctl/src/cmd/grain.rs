@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use scrap_schema::api::{
-    DryRun, FailoverBody, GrainView, MigrateBody, OperationView, PlacementView,
+    DryRun, FailoverBody, GrainView, MigrateBody, OperationView, PlacementView, ServicesView,
 };
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
@@ -22,6 +22,8 @@ use crate::render::{grains, place as placement, plan};
 
 /// Time limit for the restart of a service.
 const SERVICE_LIMIT: Duration = Duration::from_secs(180);
+/// Time limit for details that only the owner of a grain has.
+const OWNER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Lists grains.
 pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
@@ -47,7 +49,20 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> 
     if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
         snapshots::add_automatic(ctx, &mut view).await;
     }
-    show_one(ctx, &view)
+    show_one(ctx, &view)?;
+    if view.spec.app.is_some()
+        && view.status.usage.is_some()
+        && matches!(ctx.settings.output, Output::Table | Output::Wide)
+    {
+        // Only the owner has this figure, and `info` also works without it.
+        let call = ApiCall::get(&["grains", grain.as_str(), "services"])
+            .with_total_limit(OWNER_LIMIT)
+            .with_node_limit(OWNER_LIMIT);
+        let services = ctx.client.send_for_json::<ServicesView>(&call).await.ok();
+        let layers = services.and_then(|it| it.writable_layers);
+        ctx.print.out(&layers.map(crate::render::services::layers_warning).unwrap_or_default())?;
+    }
+    Ok(())
 }
 
 /// Restarts grains, or one service in each of them.
@@ -113,7 +128,7 @@ pub(super) async fn rm(
     let mut call = ApiCall::delete(&["grains", &key], read.etag.as_deref());
     if args.purge {
         // The node answers when the grain has stopped, or 30 s after its stop timeout.
-        let wait = Duration::from_millis(view.spec.stop.timeout.ms()) + Duration::from_secs(30);
+        let wait = Duration::from_millis(view.spec.stop_timeout().ms()) + Duration::from_secs(30);
         call = call.query("purge", true).with_node_wait(wait);
         call = call.with_total_limit(wait + REQUEST_LIMIT);
         if !view.status.orphans.is_empty() {

@@ -1,6 +1,6 @@
 //! Formats the services inside a grain. All text comes from the init system of the grain.
 
-use scrap_schema::api::{ServiceActivity, ServicesView};
+use scrap_schema::api::{LayerUsage, ServiceActivity, ServicesView};
 
 use super::grid::{Cell, Column, Grid};
 use super::text::{LocalClock, Theme, Tone};
@@ -16,6 +16,22 @@ const RESTARTS: &[Column] = &[
     Column::new("LAST", "last_restart"),
     Column::new("REASON", "restart_reason"),
 ];
+
+/// Services that write more than this outside of their volumes may have data there.
+const LAYERS_WARNING: u64 = 64 << 20;
+
+/// Returns a warning if the writable layers of an application are large or nearly full, and nothing otherwise.
+pub(crate) fn layers_warning(LayerUsage { used, limit }: LayerUsage) -> String {
+    if used.0 < LAYERS_WARNING.min(limit.0 / 2) {
+        return String::new();
+    }
+    format!(
+        "\nwarning: the services have written {} of at most {} outside of their volumes. It has no copy and no backup, \
+         and a move loses it\n  hint: mount a volume at each directory with data\n",
+        used.rounded(),
+        limit.rounded()
+    )
+}
 
 /// Returns the table of `services`.
 pub(crate) fn grid(services: &ServicesView, clock: &LocalClock, theme: Theme) -> Grid {
