@@ -129,10 +129,11 @@ impl Unit {
         let (age, was_up) = (self.run.since.elapsed(), self.run.was_up);
         let ports = self.ports.observe(pid, age, self.run.checks.is_some());
         // A service that has just come up can still be opening the ports that its image declares.
-        if ports.is_up && was_up {
+        let is_settled = ports.is_up && !self.ports.is_on_trial;
+        if is_settled && was_up {
             self.ports.remember(pid, &ports.closed);
         }
-        let pause = if ports.is_up { PORTS_EVERY } else { startup_pause(age) };
+        let pause = if is_settled { PORTS_EVERY } else { startup_pause(age) };
         (self.run.was_up, self.run.ports_due) = (was_up || ports.is_up, Instant::now() + pause);
         self.run.ports = Some(ports);
     }

@@ -16,6 +16,8 @@ use crate::linux::record::SeenPorts;
 /// Outside of an update, a service is up after this time although some of its ports are closed. Many compose files
 /// publish ports for functions that are switched off.
 const ALL_WITHIN: Duration = Duration::from_secs(60);
+/// The ports of a new version are watched closely for this time, which includes the trial of the daemon.
+const TRIAL: Duration = Duration::from_secs(15);
 /// A port without a listening socket can be forwarded by rules of the service. So this many are tried with a connection.
 const CONNECTIONS_MAX: usize = 4;
 const CONNECT_WITHIN: Duration = Duration::from_millis(50);
@@ -34,8 +36,10 @@ pub(super) struct Ports {
     image: Option<String>,
     /// What was seen when the service was last up, which can have been in its previous version.
     pub(super) seen: Option<SeenPorts>,
-    /// Whether the service is new in an update, and has not been up yet.
-    is_on_trial: bool,
+    /// Whether the service is new in an update, and has not been up for [`TRIAL`] yet.
+    pub(super) is_on_trial: bool,
+    /// The age at which it came up.
+    up_at: Option<Duration>,
 }
 
 /// The state of the ports at one time.
@@ -55,7 +59,7 @@ impl Ports {
         let tcp = service.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
         let published = tcp.map(|it| (it.port, it.target)).collect();
         let (declared, image) = (image.declared_ports(), service.digest.clone());
-        Self { address, published, declared, image, seen, is_on_trial }
+        Self { address, published, declared, image, seen, is_on_trial, up_at: None }
     }
 
     /// Returns whether this image has been up with these data, so that it has nothing to initialise.
@@ -122,7 +126,8 @@ impl Ports {
         let is_late = !self.is_on_trial && age >= ALL_WITHIN;
         let is_up =
             (awaited.is_empty() || is_late) && (closed.is_empty() || has_open_port || has_check);
-        self.is_on_trial &= !is_up;
+        self.up_at = self.up_at.or(Some(age)).filter(|it| is_up && *it <= age);
+        self.is_on_trial &= self.up_at.is_none_or(|it| age < it + TRIAL);
         Observation { is_up, closed: if is_up || awaited.is_empty() { closed } else { awaited } }
     }
 
