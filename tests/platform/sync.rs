@@ -163,7 +163,10 @@ async fn grain_without_a_copy_is_silent_or_continues_as_its_policy_says() -> any
     let state = lab.api.grain("web").await?.status.sync.map(|sync| sync.state);
     assert_eq!(state, Some(SyncStatus::Suspended), "the log has the suspension before the answer");
     lab.wait_for_output(&["status"], "grain web answers without a synchronous copy").await?;
-    lab.sh("ben", &format!("rm /run/other/filler; zfs destroy -r {other} || true")).await?;
+    lab.sh("ben", "rm /run/other/filler").await?;
+    book.wait_for(SyncStatus::Active).await?;
+    // A slow round must not suspend synchronous replication just before the power cut.
+    lab.apply(&policy("mode: sync, copies: 1, withoutCopy: wait")).await?;
     book.lose_owner().await?;
 
     lab.apply(&policy("copies: 1")).await?;

@@ -1,6 +1,7 @@
 //! Plans the rounds of synchronous replication. A round is one snapshot and its stream, for which all held answers
 //! wait together. Its snapshot gets no hold, and other copies skip it.
 
+use scrap_schema::api::SyncStatus;
 use scrap_schema::id::NodeId;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
@@ -61,9 +62,14 @@ fn after_end<'a>(
     data.snapshots.get(at.saturating_add(1)..)
 }
 
-/// Returns whether a copy gets the newest round: answers wait for it, or the grain moves there.
+/// Returns whether a copy gets the newest round: answers wait for it, or the grain moves there. A copy that has failed
+/// also gets it while the grain needs a synchronous copy, because it can only take this role after a successful stream.
 fn follows_rounds(context: GrainContext<'_>, node: NodeId) -> bool {
-    context.grain.sync.requires(node) || context.grain.stage.next_owner() == Some(node)
+    let GrainContext { cluster, grain, host, .. } = context;
+    let needs_copy = || cluster.sync_status(grain).is_some_and(|it| it != SyncStatus::Active);
+    grain.sync.requires(node)
+        || grain.stage.next_owner() == Some(node)
+        || host.failed.contains_key(&ActionLock::Copy(grain.id, node)) && needs_copy()
 }
 
 /// Returns the snapshots up to the newest one that a copy should have.

@@ -24,6 +24,7 @@ mod leave;
 mod orphans;
 mod prefetch;
 mod recovered;
+mod rounds;
 mod starts;
 mod streams;
 mod systems;
