@@ -1,14 +1,13 @@
 //! Tests of migrations while a client writes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use anyhow::Context;
 use scrap_schema::api::OperationView;
 use scrap_schema::operation::OperationState;
 use scrap_tests::cluster::grain::{GuestbookEntry, policy};
 use scrap_tests::cluster::writer::Writer;
-use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
+use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, now, wait_for};
 use serde_json::json;
 
 /// Returns the epochs of the entries and their nodes. Returns an error if the entries of two epochs are mixed.
@@ -31,24 +30,20 @@ async fn migration_loses_nothing_and_reports_its_downtime() -> anyhow::Result<()
     let book = cluster.create_guestbook("ada", 2).await?;
     let watch = cluster.watch();
     let writer = Writer::start(&book);
-    let mut migrations = Vec::new();
     for to in ["bob", "cy", "ada"] {
         writer.wait_for_writes(100, SOON).await?;
-        let before = writer.report().outages.len();
+        let (before, began) = (writer.report().refusals.len(), now());
         let body = json!({"to": to});
         let operation: OperationView = cluster.api.post("/v1/grains/book/migrate", &body).await?;
         let moved = cluster.api.wait_for_operation(operation.id, SOON).await?;
         assert_eq!(moved.state, OperationState::Succeeded, "{moved:#?}");
+        let whole = now().since(began).ms();
         writer.wait_for_writes(100, SOON).await?;
-        let report = writer.report();
         let reported = moved.summary.downtime_ms.context("the operation reports no downtime")?;
-        let outages = report.outages.get(before..).unwrap_or_default();
-        let measured = outages.iter().max().context("the client has measured no outage")?;
-        let difference = Duration::from_millis(reported).abs_diff(*measured);
-        eprintln!(
-            "to {to}: reported {reported} ms, measured {measured:?}, difference {difference:?}"
-        );
-        migrations.push((to, reported, *measured, difference));
+        let refused = writer.report().refusals.into_iter().skip(before).max();
+        let refused = u64::try_from(refused.context("no request was refused")?.as_millis())?;
+        // Each of these times lies within the next one.
+        assert!([refused, reported, whole].is_sorted(), "to {to}: {refused}, {reported}, {whole}");
     }
     let report = writer.end().await?;
     let entries = book.entries().await?;
@@ -58,13 +53,6 @@ async fn migration_loses_nothing_and_reports_its_downtime() -> anyhow::Result<()
     let owners: Vec<String> = epochs(&entries)?.into_iter().map(|(_, node)| node).collect();
     assert_eq!(owners, ["ada", "bob", "cy", "ada"]);
     watch.end()?;
-    // Compares two measurements of the same outage. It does not test the speed. The client finds the grain answering for
-    // a part of the stop.
-    for (to, reported, measured, difference) in migrations {
-        let message =
-            format!("migration to {to}: reported downtime {reported} ms, measured {measured:?}");
-        assert!(difference <= Duration::from_secs(1), "{message}");
-    }
     cluster.end().await
 }
 

@@ -85,7 +85,7 @@ async fn moved_address_is_announced_on_lan() -> anyhow::Result<()> {
 
     lab.ctl(&["migrate", "web", "--to", "ben"]).await?;
     let second = recorder.wait_for_announcement(&lab, "ben", 1).await?;
-    assert_eq!(web.front_page().await?, "a grain of the busybox template\n");
+    assert_eq!(web.front_page_within(SOON).await?, "a grain of the busybox template\n");
 
     lab.wait_for_copies("web", 2).await?;
     lab.run_command(&["kill", "ben"]).await?;
@@ -95,7 +95,7 @@ async fn moved_address_is_announced_on_lan() -> anyhow::Result<()> {
     });
     let node = grain.await?.status.node.context("grain web has no owner")?.to_string();
     let third = recorder.wait_for_announcement(&lab, &node, 2).await?;
-    assert_eq!(web.front_page().await?, "a grain of the busybox template\n");
+    assert_eq!(web.front_page_within(SOON).await?, "a grain of the busybox template\n");
     recorder.listen();
     // An owner repeats its announcement for some seconds. It must stop when it does not own the grain any more.
     for address in &recorder.addresses {

@@ -24,7 +24,7 @@ async fn debian_grain_keeps_its_address_and_pages() -> anyhow::Result<()> {
     let lab = start_prepared_lab(spec, WebServer::Nginx, 2).await?;
     let site = WebSite::new("book", WebServer::Nginx, 40)?.prefer_node("ada");
     launch(&lab, &site, 2).await?;
-    assert_eq!(site.front_page().await?, "a grain of Debian\n");
+    assert_eq!(site.front_page_within(SOON).await?, "a grain of Debian\n");
     let services = lab.ctl(&["services", "book"]).await?;
     assert!(services.contains("nginx") && services.contains("active"), "{services}");
     site.fill(DATA).await.context("cannot write the data of grain book")?;

@@ -1,13 +1,12 @@
 //! Manifests of grains for tests, and their clients.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context;
 use reqwest::Client;
 use serde::Deserialize;
 
-use super::program;
+use super::{SOON, program};
 
 /// A policy that replicates every second and fails over without a delay.
 pub const POLICY: &str = "\
@@ -64,9 +63,9 @@ impl Guestbook {
     /// # Errors
     /// The HTTP client cannot be created.
     pub fn new(name: &str, port: u16) -> anyhow::Result<Self> {
-        // A client waits for half a second, and opens a new connection for every request.
-        let http = scrap_wire::plain_client().timeout(Duration::from_millis(500));
-        let http = http.pool_max_idle_per_host(0).build()?;
+        // On the loopback interface, a grain that is down refuses or resets a connection at once. A slow response only
+        // shows that the machine is busy, so the client waits for it.
+        let http = scrap_wire::plain_client().timeout(SOON).pool_max_idle_per_host(0).build()?;
         let (name, policy) = (name.to_owned(), "test".to_owned());
         Ok(Self { name, port, prefer: None, policy, http })
     }
@@ -118,7 +117,7 @@ impl Guestbook {
     /// # Errors
     /// The grain does not answer.
     pub async fn entries(&self) -> anyhow::Result<Vec<GuestbookEntry>> {
-        let request = self.http.get(self.url()).timeout(Duration::from_secs(10));
+        let request = self.http.get(self.url());
         let entries: GuestbookEntries = request.send().await?.error_for_status()?.json().await?;
         Ok(entries.entries)
     }

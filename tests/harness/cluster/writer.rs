@@ -22,6 +22,9 @@ pub struct WriterReport {
     pub acknowledged: Vec<(GuestbookEntry, Timestamp)>,
     /// Durations of outages, each from the last acknowledgement before a failure to the first one after it.
     pub outages: Vec<Duration>,
+    /// For each outage, the time from the end of its first failed request to the start of its last one. The grain was
+    /// down for at least this long, however busy the machine was.
+    pub refusals: Vec<Duration>,
     /// Whether the last attempt has failed.
     pub is_failing: bool,
 }
@@ -98,10 +101,12 @@ impl Writer {
 /// Writes entries until the client is stopped, and records the results.
 async fn write(book: Guestbook, report: Arc<Mutex<WriterReport>>, stop: Arc<AtomicBool>) {
     let mut last = Instant::now();
+    let (mut first_failure, mut last_failure) = (last, last);
     for number in 0_u64.. {
         if stop.load(Ordering::Relaxed) {
             return;
         }
+        let began = Instant::now();
         let result = book.add_entry(&format!("write {number}")).await;
         {
             let mut report = report.lock().unwrap_or_else(PoisonError::into_inner);
@@ -109,12 +114,18 @@ async fn write(book: Guestbook, report: Arc<Mutex<WriterReport>>, stop: Arc<Atom
                 Ok(entry) => {
                     if report.is_failing {
                         report.outages.push(last.elapsed());
+                        report.refusals.push(last_failure.saturating_duration_since(first_failure));
                     }
                     report.is_failing = false;
                     report.acknowledged.push((entry, now()));
                     last = Instant::now();
                 }
-                Err(_) => report.is_failing = true,
+                Err(_) => {
+                    if !report.is_failing {
+                        first_failure = Instant::now();
+                    }
+                    (report.is_failing, last_failure) = (true, began);
+                }
             }
         }
         sleep(PAUSE).await;

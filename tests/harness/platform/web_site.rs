@@ -178,12 +178,20 @@ impl WebSite {
         Ok(())
     }
 
+    /// Returns the front page, for clients that poll.
+    ///
+    /// # Errors
+    /// The web site does not answer within half a second.
+    pub async fn front_page(&self) -> anyhow::Result<String> {
+        self.front_page_within(Duration::from_millis(500)).await
+    }
+
     /// Returns the front page.
     ///
     /// # Errors
-    /// The web site does not answer.
-    pub async fn front_page(&self) -> anyhow::Result<String> {
-        let response = self.http.get(self.url("/")).send().await?;
+    /// The web site does not answer within the limit.
+    pub async fn front_page_within(&self, limit: Duration) -> anyhow::Result<String> {
+        let response = self.http.get(self.url("/")).timeout(limit).send().await?;
         Ok(response.error_for_status()?.text().await?)
     }
 
