@@ -33,13 +33,11 @@ LAB_UP ?=
 PLATFORM ?=
 # Number of random histories of a simulated cluster that `make histories` and `make sim` play.
 SEEDS ?= 2000
-# Number of histories in `make test`.
-TEST_SEEDS = 500
-# First seed of `make sim`, `make sim-night` and `make accept`. With `new`, each run uses a new seed and prints it.
-# `make sim SEED=1000000` repeats a run.
+# First seed of `make sim`, `make sim-night`, `make accept` and `make test-all`. With `new`, each run uses a new seed and
+# prints it. `make sim SEED=1000000` repeats a run. `make test` always uses the same seeds.
 SEED ?= new
 # Runs parts of the tests and prints a summary.
-RUN_TESTS = CARGO="$(CARGO)" MAKE="$(SUBMAKE)" SEED="$(SEED)" tests/run
+RUN_TESTS = CARGO="$(CARGO)" MAKE="$(SUBMAKE)" tests/run
 LINT_PARTS = format shell clippy
 # Duration of `make sim-night`.
 HOURS ?= 8
@@ -122,7 +120,7 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
-	@SEEDS=$(TEST_SEEDS) $(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
+	@$(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
 		playbooks docs histories recipes installer freebsd-package freebsd-check
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
@@ -132,8 +130,9 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
-	@$(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients login upgrade host ui cluster \
-		docs guides sim freebsd-package freebsd-check freebsd-vm recipes packages roles
+	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
+		PROPTEST_RNG_SEED=$$seed $(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients \
+		login upgrade host ui cluster docs guides histories sim freebsd-package freebsd-check freebsd-vm recipes packages roles
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
 	@ARCHES="$(ARCHES)" tests/packages/run

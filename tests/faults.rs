@@ -1,4 +1,4 @@
-//! Plays random clusters with random faults. Checks safety after every step, and liveness after the end of all faults.
+//! Plays random histories of which `scrap-sim` has few or none: power failures, updates, and one history twice.
 //! A failing case prints a complete scenario. Use `PROPTEST_CASES=5000` for a long run.
 //!
 //! Also plays each way to lose a node with every preset and every built-in policy.
@@ -9,13 +9,13 @@ use proptest::test_runner::FileFailurePersistence;
 use scrap_schema::spec::Policy;
 use scrap_schema::timing::Preset;
 use scrap_tests::sim::initial_cluster::{GrainSetting, InitialCluster};
-use scrap_tests::sim::random::{HistoryKind, case, orphan_case};
+use scrap_tests::sim::random::{HistoryKind, case};
 use scrap_tests::sim::script::Script;
 
-fn config() -> ProptestConfig {
+fn config(default_cases: u32) -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
     ProptestConfig {
-        cases: cases.unwrap_or(24),
+        cases: cases.unwrap_or(default_cases),
         max_shrink_iters: 150,
         // In milliseconds. The runner would otherwise end the test before it has printed the history that fails.
         max_shrink_time: 60_000,
@@ -25,17 +25,17 @@ fn config() -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(config())]
+    #![proptest_config(config(6))]
 
     #[test]
-    fn random_histories_violate_no_invariant(case in case()) {
+    fn history_depends_only_on_its_seed(case in case()) {
         let fail = |error| TestCaseError::fail(format!("{error:#}"));
-        let report = case.play().map_err(fail)?;
-        // Playing a case again gives the same result, because it depends on the seed only.
-        if case.seed.is_multiple_of(4) {
-            prop_assert_eq!(case.play().map_err(fail)?, report);
-        }
+        prop_assert_eq!(case.play().map_err(fail)?, case.play().map_err(fail)?);
     }
+}
+
+proptest! {
+    #![proptest_config(config(24))]
 
     #[test]
     fn grains_run_again_after_power_failures(case in HistoryKind::Battery.cases()) {
@@ -44,21 +44,6 @@ proptest! {
 
     #[test]
     fn updates_leave_each_version_with_its_own_data(case in HistoryKind::Updates.cases()) {
-        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
-    }
-
-    #[test]
-    fn synchronous_grains_lose_no_acknowledged_write(case in HistoryKind::Sync.cases()) {
-        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
-    }
-
-    #[test]
-    fn volumes_never_have_writers_on_two_nodes(case in HistoryKind::Volumes.cases()) {
-        case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
-    }
-
-    #[test]
-    fn orphan_operations_lose_no_data(case in orphan_case()) {
         case.play().map_err(|error| TestCaseError::fail(format!("{error:#}")))?;
     }
 }

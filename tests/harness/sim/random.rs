@@ -186,11 +186,6 @@ pub fn case() -> impl Strategy<Value = Case> {
     cases(2..6, grains, faults, conditions, rate)
 }
 
-/// Generates a case with operations on orphans.
-pub fn orphan_case() -> impl Strategy<Value = Case> {
-    HistoryKind::Orphans.cases()
-}
-
 /// Generates cases with at least three nodes, in which every grain has a copy.
 fn harder(
     fault: impl Strategy<Value = SimFault> + 'static,
