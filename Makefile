@@ -121,12 +121,12 @@ lab-stop: ## Stop the lab and remove its files
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
 	@$(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
-		playbooks docs histories recipes installer freebsd-package freebsd-check
+		playbooks docs histories recipes installer freebsd-package
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
 	@CARGO="$(CARGO)" tests/lint $(LINT_PARTS)
 
-check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test`)
+check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test-all`)
 	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
 test-all: tools ## Run all tests, before a release: several hours on two cores
