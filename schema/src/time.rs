@@ -3,9 +3,11 @@
 //! **Invariant:** boot time, for leases, and wall time, for people, are different types and cannot be mixed.
 
 use std::fmt;
-use std::ops::{Add, Sub};
+use std::ops::{Add, RangeInclusive, Sub};
 use std::str::FromStr;
 
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use crate::text::serde_as_text;
@@ -30,6 +32,33 @@ impl Timestamp {
         let date = |moment| jiff::tz::Offset::UTC.to_datetime(moment).date();
         let date = jiff::Timestamp::from_millisecond(self.0).map(date);
         date.map_or(0, |date| i64::from(date.year()) * 12 + i64::from(date.month()) - 1)
+    }
+
+    /// Parses a time that a user has typed, and returns all moments that it names: the day of `2026-11-20`, the minute
+    /// of `2026-11-20 14:00`, or the second of `14:00:30`. A time without an offset is in `zone`, and one without a date
+    /// is the last of its kind until `now`. A time with seconds and an offset, as programs write it, is one moment.
+    #[must_use]
+    pub fn parse_period(text: &str, now: Self, zone: &TimeZone) -> Option<RangeInclusive<Self>> {
+        let local = |at: DateTime| Some(Self(zone.to_timestamp(at).ok()?.as_millisecond()));
+        let exact = text.parse::<Self>().ok();
+        let Some((_, after_hour)) = text.split_once(':') else {
+            if let Some(exact) = exact {
+                return Some(exact..=exact);
+            }
+            let day: DateTime = format!("{text} 00:00").parse().ok()?;
+            return Some(local(day)?..=local(day.tomorrow().ok()?)? - Span::from_ms(1));
+        };
+        let first = exact.or_else(|| local(text.parse().ok()?)).or_else(|| {
+            let today = zone.to_datetime(jiff::Timestamp::from_millisecond(now.0).ok()?).date();
+            let at = today.to_datetime(text.parse().ok()?);
+            local(at).filter(|at| *at <= now).or_else(|| local(at.yesterday().ok()?))
+        })?;
+        let rest_ms = match (after_hour.get(2..3), exact) {
+            (Some(":"), Some(_)) => 0,
+            (Some(":"), None) => 999 - first.0.rem_euclid(1_000).unsigned_abs(),
+            _ => 59_999,
+        };
+        Some(first..=first + Span::from_ms(rest_ms))
     }
 
     /// Returns the first moment of which [`Self::months`] returns this number, if it has a date.

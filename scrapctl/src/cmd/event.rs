@@ -27,8 +27,7 @@ pub(super) fn begin(
         Some(Since::Index(index)) => (Some(*index), None),
         Some(Since::Ago(span)) => (None, Some(clock.now - *span)),
         Some(Since::Time(text)) => match clock.parse_time(text) {
-            // The parsed time is the end of its second.
-            Some(at) => (None, Some(Timestamp(at.0 - at.0.rem_euclid(1_000)))),
+            Some(period) => (None, Some(*period.start())),
             None => {
                 return Err(CommandFailure::usage_with_hint(
                     format!("`{text}` is not a time"),

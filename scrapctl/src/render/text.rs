@@ -1,5 +1,7 @@
 //! Formats short texts: escaped strings, sizes, ages, times and colours.
 
+use std::ops::RangeInclusive;
+
 use anstyle::{AnsiColor, Style};
 use scrap_schema::api::WaitingView;
 use scrap_schema::id::Name;
@@ -99,28 +101,9 @@ impl LocalClock {
         }
     }
 
-    /// Parses a time that a user has typed, such as `14:00` or `2026-11-20 14:00:30`. Without a date, it is the last
-    /// time of this kind. Returns the last millisecond of the second, so that a time of [`Self::format_time`] includes
-    /// what happened then.
-    pub(crate) fn parse_time(&self, text: &str) -> Option<Timestamp> {
-        if let Ok(exact) = text.parse() {
-            return Some(exact);
-        }
-        let local = |at: jiff::civil::DateTime| at.to_zoned(self.zone.clone()).ok();
-        let moment = match text.parse::<jiff::civil::DateTime>() {
-            Ok(at) => local(at)?,
-            Err(_) => {
-                let time: jiff::civil::Time = text.parse().ok()?;
-                let now = jiff::Timestamp::from_millisecond(self.now.0).ok()?;
-                let now = now.to_zoned(self.zone.clone());
-                let today = local(now.date().to_datetime(time))?;
-                match today > now {
-                    true => local(now.date().yesterday().ok()?.to_datetime(time))?,
-                    false => today,
-                }
-            }
-        };
-        Some(Timestamp(moment.timestamp().as_millisecond().saturating_add(999)))
+    /// Parses a time that a user has typed, and returns all moments of its day, its minute or its second.
+    pub(crate) fn parse_time(&self, text: &str) -> Option<RangeInclusive<Timestamp>> {
+        Timestamp::parse_period(text, self.now, &self.zone)
     }
 
     /// Escapes a sentence from the cluster as [`clean`] does, and converts the times in it to the local format.
@@ -335,22 +318,32 @@ mod tests {
     }
 
     #[test]
-    fn typed_times_are_local() {
+    fn typed_time_names_its_whole_day_minute_or_second() {
         let zone = jiff::tz::TimeZone::fixed(jiff::tz::offset(2));
         // In this time zone, it is 2026-11-20 14:30.
         let clock = LocalClock { now: "2026-11-20T12:30:00Z".parse().unwrap(), zone };
         for (text, expected) in [
-            ("14:00", Some("2026-11-20T12:00:00.999Z")),
-            ("14:29:59", Some("2026-11-20T12:29:59.999Z")),
-            ("15:00", Some("2026-11-19T13:00:00.999Z")),
-            ("2026-11-18 09:15", Some("2026-11-18T07:15:00.999Z")),
-            ("2026-11-18T09:15:30", Some("2026-11-18T07:15:30.999Z")),
-            ("2026-11-18T09:15:30Z", Some("2026-11-18T09:15:30.000Z")),
+            ("14:00", Some(("2026-11-20T12:00:00.000Z", 59_999))),
+            ("14:30", Some(("2026-11-20T12:30:00.000Z", 59_999))),
+            ("14:29:59", Some(("2026-11-20T12:29:59.000Z", 999))),
+            ("15:00", Some(("2026-11-19T13:00:00.000Z", 59_999))),
+            ("2026-11-18", Some(("2026-11-17T22:00:00.000Z", 86_399_999))),
+            ("2026-11-18 09:15", Some(("2026-11-18T07:15:00.000Z", 59_999))),
+            ("2026-11-18T09:15+01:00", Some(("2026-11-18T08:15:00.000Z", 59_999))),
+            ("2026-11-18T09:15:30", Some(("2026-11-18T07:15:30.000Z", 999))),
+            ("2026-11-18T09:15:30Z", Some(("2026-11-18T09:15:30.000Z", 0))),
+            ("2026-11-18 09", None),
             ("25:00", None),
             ("a:b", None),
         ] {
-            let found = clock.parse_time(text).map(|at| at.to_string());
-            assert_eq!(found.as_deref(), expected, "{text}");
+            let found = clock
+                .parse_time(text)
+                .map(|it| (it.start().to_string(), it.end().0 - it.start().0));
+            assert_eq!(
+                found,
+                expected.map(|(first, rest_ms)| (first.to_owned(), rest_ms)),
+                "{text}"
+            );
         }
     }
 }

@@ -77,7 +77,7 @@ fn folder_at_a_time_is_written_to_stdout_as_an_archive() {
     assert_eq!((ran.status, ran.stdout.as_str()), (0, "archive"), "{ran:?}");
     // The download uses the snapshot that was found, not the time again.
     let lines = node.lines();
-    assert!(lines[0].contains("snapshot=2026-01-01T00%3A07%3A00.999Z"), "{lines:?}");
+    assert!(lines[0].contains("snapshot=2026-01-01T00%3A07%3A59.999Z"), "{lines:?}");
     let download = "GET /v1/grains/web/download?snapshot=0000000000000007&path=%2Fvar%2Fmail";
     assert_eq!(lines[1..], [download]);
 }

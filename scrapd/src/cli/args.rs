@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use scrap_host::os::clock;
 use scrap_schema::id::Name;
 use scrap_schema::spec::Range;
 use scrap_schema::time::Timestamp;
@@ -12,15 +13,10 @@ use scrap_schema::unit::Span;
 
 use crate::config::DEFAULT_PATH;
 
-/// Parses a time with an offset, or one in the time zone of this machine. A date means its end.
+/// Parses a time with an offset, or one in the time zone of this machine. A date or a minute means its end.
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    let local = || {
-        let time = if text.contains(':') { text } else { &format!("{text} 23:59:59") };
-        let time = time.parse::<jiff::civil::DateTime>().ok()?;
-        let time = time.to_zoned(jiff::tz::TimeZone::system()).ok()?;
-        Some(Timestamp(time.timestamp().as_millisecond()))
-    };
-    text.parse().ok().or_else(local).ok_or("write `2026-11-20` or `2026-11-20 14:00`")
+    let period = Timestamp::parse_period(text, clock::wall(), &jiff::tz::TimeZone::system());
+    period.map(|period| *period.end()).ok_or("write `2026-11-20` or `2026-11-20 14:00`")
 }
 
 /// The daemon on every node of a SCRAP cluster.

@@ -18,11 +18,9 @@ fn not_found(detail: String, hint: String) -> CommandFailure {
     CommandFailure::Problem { problem, server: String::new(), repeated: false }
 }
 
-/// Parses `--at`. A date means its end.
+/// Parses `--at`. A date or a minute means its end.
 fn parse_time(ctx: &Ctx, text: &str) -> Result<Timestamp, CommandFailure> {
-    let (clock, end_of_day) = (ctx.clock(), format!("{text} 23:59:59"));
-    let time = clock.parse_time(if text.contains(':') { text } else { &end_of_day });
-    time.ok_or_else(|| CommandFailure::Usage {
+    ctx.clock().parse_time(text).map(|period| *period.end()).ok_or_else(|| CommandFailure::Usage {
         message: format!("`{}` is not a time", clean(text)),
         hint: Some("write `14:00`, `2026-11-20` or `2026-11-20 14:00`".to_owned()),
     })
