@@ -71,6 +71,7 @@ features! {
         Devices: "devices",
     }
     V0_1_7 {
+        OwnDisks: "the warning about a backup target on a node's own disk",
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
         ServiceOptions: "`start_interval`, options of `tmpfs` and `name` of volumes in compose files",
     }

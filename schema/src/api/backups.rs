@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MetadataView;
 use crate::backup::{Backup, BackupError, BackupFailure, Keep, RestoreTest, Verification};
+use crate::codes::Finding;
 use crate::id::{GrainId, Name, OperationId};
 use crate::snapshot::Guid;
 use crate::spec::{KeepRule, TargetSpec};
@@ -53,6 +54,9 @@ pub struct TargetStatus {
     /// The results of its verifications. Each removable disk has its own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub verifications: Vec<Verification>,
+    /// Why the target protects less than it seems to: `target-unused` and `target-on-own-disk`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Finding>,
 }
 
 /// The backups of one grain on one target.
@@ -96,6 +100,9 @@ pub struct BackupStatus {
     /// Whether the target gets no new backups.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// The node whose own disk contains the target. These backups would be lost with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_disk_of: Option<Name>,
 }
 
 /// An element of `GET /v1/backups`.

@@ -105,6 +105,8 @@ code_list! {
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",
             NoOtherNodeCanRun: "The other nodes can only store the copies of grains." => "scrapctl info {}",
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
+            TargetUnused: "No policy names a target, so it gets no backups." => "add {} to `backup.targets` of a policy: `scrapctl edit policy NAME`",
+            TargetOnOwnDisk: "A target is on a disk with the system or the data of a node." => "mount another disk for its directory, and run `scrapctl target init {}`",
             NoProxy: "Grains have names, but the cluster has no proxy." => "scrapctl proxy create --domain DOMAIN",
             NotifierFailing: "A notifier cannot deliver its messages." => "scrapctl notify test {}",
             NoPing: "No notifier can report that all nodes are off." => "scrapctl notify add alive ping URL",

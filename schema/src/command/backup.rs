@@ -100,7 +100,13 @@ pub enum JobResult {
     /// The target has the backup.
     Saved { backup: Backup },
     /// The catalog was compared with the target. `error` states which further step has failed.
-    Maintained { changes: CatalogChanges, error: Option<BackupError> },
+    Maintained {
+        changes: CatalogChanges,
+        error: Option<BackupError>,
+        /// Whether the target is a directory on a disk with the system or the data of the reporting node.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        on_own_disk: bool,
+    },
     /// The verification has ended, and has found this damage.
     Verified { damage: Option<BackupError> },
     /// The work has failed.

@@ -7,7 +7,7 @@
 
 #![expect(unused_variables, reason = "the patterns must name all fields")]
 
-use super::{ApplyItem, BackupCommand, Command, GrainDefinition};
+use super::{ApplyItem, BackupCommand, Command, GrainDefinition, JobResult};
 use crate::feature::Feature;
 use crate::operation::Work;
 use crate::spec::needs::Needs;
@@ -133,7 +133,10 @@ impl Needs for BackupCommand {
             Self::BeginJob { target, job } => None,
             Self::AssignJob { target, job, node } => None,
             Self::EndJob { target, job, error } => None,
-            Self::ReportJob { target, job, node, result } => None,
+            Self::ReportJob { target, job, node, result } => {
+                matches!(result, JobResult::Maintained { on_own_disk: true, .. })
+                    .then_some(Feature::OwnDisks)
+            }
             Self::ReportDisk { target, node, disk } => None,
         };
         later.max(Some(Feature::Backups))

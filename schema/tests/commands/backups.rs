@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::values::{AT, EPOCH, GRAIN, NODE, OPERATION, OTHER, name, snapshot, text};
 
 pub(crate) fn of_backups() -> Vec<Command> {
-    let all = requests().into_iter().chain(jobs()).chain(of_0_1_6());
+    let all = requests().into_iter().chain(jobs()).chain(of_0_1_6()).chain([on_own_disk()]);
     all.map(|command| Command::Backup(Box::new(command))).collect()
 }
 
@@ -92,7 +92,7 @@ fn jobs() -> Vec<BackupCommand> {
         BackupCommand::EndJob { target: target(), job: 9, error: Some(error.clone()) },
         report(JobResult::Snapshot { snapshot: snapshot(Purpose::Replication), warning: None }),
         report(JobResult::Saved { backup: backup() }),
-        report(JobResult::Maintained { changes, error: None }),
+        report(JobResult::Maintained { changes, error: None, on_own_disk: false }),
         report(JobResult::Failed { error }),
         BackupCommand::ReportDisk { target: target(), node: NODE, disk: Some(name("red")) },
     ]
@@ -120,7 +120,7 @@ fn of_0_1_6() -> Vec<BackupCommand> {
         BackupCommand::Initialize { target: target() },
         BackupCommand::BeginJob { target: target(), job: NewJob::Verify { node: NODE } },
         report(JobResult::Verified { damage: Some(error.clone()) }),
-        report(JobResult::Maintained { changes, error: None }),
+        report(JobResult::Maintained { changes, error: None, on_own_disk: false }),
         BackupCommand::ReportDamage {
             target: target(),
             node: NODE,
@@ -131,4 +131,10 @@ fn of_0_1_6() -> Vec<BackupCommand> {
     let relations = [Relation::Replacement, Relation::Duplicate, Relation::Rehearsal];
     all.extend(relations.map(|relation| BackupCommand::SetOrigin { origin: origin(relation) }));
     all
+}
+
+fn on_own_disk() -> BackupCommand {
+    let changes = CatalogChanges::default();
+    let result = JobResult::Maintained { changes, error: None, on_own_disk: true };
+    BackupCommand::ReportJob { target: name("disk"), job: 9, node: NODE, result }
 }

@@ -15,6 +15,7 @@ use super::{Ctx, kinds, operation};
 use crate::cli::{TargetCommand, TargetCreateArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
+use crate::render::text::clean;
 
 /// Pause between two reads of a target that is busy.
 const POLL: Duration = Duration::from_millis(250);
@@ -78,7 +79,14 @@ async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<(), CommandFailure>
     if ctx.is_for_people() {
         wait(ctx, &name).await
     } else {
-        until_idle(ctx, &name, false).await.map(drop)
+        until_idle(ctx, &name, false).await.map(|view| print_notices(ctx, &view))
+    }
+}
+
+fn print_notices(ctx: &Ctx, view: &TargetView) {
+    for notice in &view.status.notices {
+        let hint = notice.hint.iter().map(|hint| format!("\n  hint: {}", clean(hint)));
+        ctx.print.note(&format!("warning: {}{}", clean(&notice.message), hint.collect::<String>()));
     }
 }
 
@@ -145,6 +153,7 @@ pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFa
 
 async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     let view = until_idle(ctx, name, true).await?;
+    print_notices(ctx, &view);
     check_result(ctx, &view)?;
     note_failed_tests(ctx, name).await?;
     let failing: Vec<&str> = view.status.failing.iter().map(Name::as_str).collect();

@@ -73,6 +73,7 @@ fn state(status: &BackupStatus) -> (&'static str, Tone) {
         BackupStatus { warning: Some(_), .. } => ("may be incomplete", Tone::Warn),
         BackupStatus { overdue: true, .. } => ("too old", Tone::Warn),
         BackupStatus { last_good: None, .. } => ("no backup yet", Tone::Warn),
+        BackupStatus { on_disk_of: Some(_), .. } => ("on a node's own disk", Tone::Warn),
         BackupStatus { .. } => ("ok", Tone::Good),
     }
 }

@@ -2,6 +2,7 @@
 
 use scrap_schema::api::TargetView;
 use scrap_schema::backup::Verification;
+use scrap_schema::codes::FindingCode;
 use scrap_schema::id::Name;
 
 use super::backups::failure_lines;
@@ -34,6 +35,7 @@ fn location(target: &TargetView) -> String {
 }
 
 fn state(TargetView { spec, status, .. }: &TargetView) -> (String, Tone) {
+    let has = |code| status.notices.iter().any(|notice| notice.code == code);
     match (&status.job, &status.disk) {
         (Some(job), _) => (job.clone(), Tone::Plain),
         _ if status.busy => ("about to begin a job".to_owned(), Tone::Plain),
@@ -43,6 +45,8 @@ fn state(TargetView { spec, status, .. }: &TargetView) -> (String, Tone) {
         _ if status.failure.is_some() || !status.failing.is_empty() => {
             ("failing".to_owned(), Tone::Bad)
         }
+        (_, None) if has(FindingCode::TargetUnused) => ("no policy uses it".to_owned(), Tone::Warn),
+        _ if has(FindingCode::TargetOnOwnDisk) => ("on a node's own disk".to_owned(), Tone::Warn),
         (None, Some(disk)) => (format!("{disk} can be unplugged"), Tone::Good),
         (None, None) if spec.removable.is_some() => ("no disk".to_owned(), Tone::Plain),
         (None, None) if spec.read_only => ("read-only".to_owned(), Tone::Plain),
@@ -92,6 +96,10 @@ pub(crate) fn info(target: &TargetView, clock: &LocalClock, theme: Theme) -> Str
             text.extend(damage.hint.iter().map(|advice| hint(advice, theme)));
         }
         text.extend(failure.iter().map(|it| failure_lines("not verified", it, clock, theme)));
+    }
+    for notice in &status.notices {
+        field(&mut text, "warning", &clean(&notice.message));
+        text.extend(notice.hint.iter().map(|advice| hint(advice, theme)));
     }
     if !status.failing.is_empty() {
         let grains = join_names(&status.failing);

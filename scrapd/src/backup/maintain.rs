@@ -9,6 +9,7 @@ use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, Datasets as _};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{CatalogChanges, JobResult};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{ClusterId, GrainId, Name};
 use scrap_schema::spec::BackupPolicy;
 use tokio_util::sync::CancellationToken;
@@ -49,7 +50,7 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
     let content = Content { stored: &backups, described: &described };
     let mut changes = local.consensus.read(|it| reconcile(it, &open.name, content, clock::wall()));
     if open.spec.read_only {
-        return Ok(JobResult::Maintained { changes, error: None });
+        return Ok(JobResult::Maintained { changes, error: None, on_own_disk: false });
     }
     // A prune that has failed is repeated even if nothing else has expired.
     let must_prune = state.is_some_and(|state| state.failure.is_some());
@@ -67,7 +68,16 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
     };
     let saved =
         saved.await.map_err(|error| in_step("cannot save the configuration of the cluster", error));
-    Ok(JobResult::Maintained { changes, error: saved.and(pruned).err() })
+    let on_own_disk = is_on_own_disk(local, open).await;
+    Ok(JobResult::Maintained { changes, error: saved.and(pruned).err(), on_own_disk })
+}
+
+/// Returns whether the target is a directory on a disk of this node, and all nodes can record this.
+async fn is_on_own_disk(local: &LocalNode, open: &OpenTarget) -> bool {
+    let location = open.spec.location();
+    location.starts_with('/')
+        && local.consensus.read(|cluster| cluster.all_run(Feature::OwnDisks.since()))
+        && local.host.backups.is_on_own_disk(&location).await
 }
 
 fn in_step(step: &str, error: BackupError) -> BackupError {

@@ -306,6 +306,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
     let (datasets, runtime) = (datasets?, runtime?);
     let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
+    let backups = backups.beside_dataset(config.host_needs().dataset);
     let (net, guard) = (net(config)?, guard(config, timing).await?);
     Ok(Host {
         secrets: SecretsDir::of(&config.run_dir),

@@ -109,7 +109,7 @@ impl Sim {
                     backup::Content { stored: &stored.collect::<Vec<_>>(), described: &[] };
                 let changes = reconcile(&machine.cluster, target, content, now.wall);
                 self.backups.retain(|id, _| !changes.pruned.contains(id));
-                JobResult::Maintained { changes, error: None }
+                JobResult::Maintained { changes, error: None, on_own_disk: false }
             }
             Task::Verify { .. } => JobResult::Verified { damage: None },
             Task::Test { .. } => return None,

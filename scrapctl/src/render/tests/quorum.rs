@@ -183,6 +183,7 @@ fn quorum_report_shows_different_versions() {
             devices
 
           these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.7:
+            the warning about a backup target on a node's own disk
             separate networks, devices and secrets for the services of an application
             `start_interval`, options of `tmpfs` and `name` of volumes in compose files
     "#]]

@@ -173,7 +173,7 @@ impl World {
                 let here = self.stored.values().filter(|(_, backup)| backup.disk == disk);
                 let changes = self.reconcile(&here.cloned().collect::<Vec<_>>(), &[]);
                 self.stored.retain(|id, _| !changes.pruned.contains(id));
-                ("maintain", JobResult::Maintained { changes, error: None })
+                ("maintain", JobResult::Maintained { changes, error: None, on_own_disk: false })
             }
             (Task::Verify { part }, _) => {
                 let word = if part.is_some() { "verify a part" } else { "verify" };

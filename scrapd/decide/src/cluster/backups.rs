@@ -38,6 +38,9 @@ pub struct TargetState {
     /// Log index of a request to verify all data that has not ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify_requested: Option<u64>,
+    /// The node that has found the target on a disk with its own system or data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_disk_of: Option<NodeId>,
 }
 
 impl TargetState {

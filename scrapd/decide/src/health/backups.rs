@@ -52,7 +52,37 @@ fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatu
         target_failure: target.failure.as_ref().map(|failure| failure.error.clone()),
         damage: target.verifications.iter().find_map(|it| it.damage.clone()),
         read_only: target.spec.read_only,
+        on_disk_of: node_with_target(cluster, target).cloned(),
     })
+}
+
+/// Returns the node whose own disk contains a target.
+fn node_with_target<'a>(cluster: &'a Cluster, target: &TargetState) -> Option<&'a Name> {
+    cluster.members().find(|node| Some(node.id) == target.on_disk_of).map(|node| &node.name)
+}
+
+/// Describes why a target protects less than it seems to.
+fn target_notices(cluster: &Cluster, name: &Name, target: &TargetState) -> Vec<Finding> {
+    let mut policies = cluster.policies.values().filter_map(|it| it.policy.backup.as_ref());
+    let is_used = target.spec.read_only || policies.any(|it| it.targets.contains(name));
+    let unused = (!is_used).then(|| {
+        let text = format!("no policy uses target {name}, so it gets no backups");
+        about_target(FindingCode::TargetUnused, name, &[], text)
+    });
+    let own_disk = node_with_target(cluster, target).map(|node| {
+        let text = format!(
+            "target {name} is on the same disk as the system or the data of node {node}, so its backups would be lost with that disk"
+        );
+        let about = [subjects("targets", [name]), subjects("nodes", [node])].concat();
+        Finding::new(FindingCode::TargetOnOwnDisk, about, text)
+    });
+    unused.into_iter().chain(own_disk).collect()
+}
+
+/// Returns the notices of all targets.
+pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
+    let targets = input.cluster.targets.iter();
+    targets.flat_map(|(name, target)| target_notices(input.cluster, name, target)).collect()
 }
 
 /// Returns the state of the backups of a grain on each target that has some or should have some.
@@ -146,6 +176,7 @@ pub fn target_status(input: &ViewInput<'_>, name: &Name, target: &TargetState) -
         backups: u32::try_from(backups.len()).unwrap_or(u32::MAX),
         last_backup: last,
         verifications: target.verifications.clone(),
+        notices: target_notices(cluster, name, target),
     }
 }
 

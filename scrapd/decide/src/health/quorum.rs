@@ -59,6 +59,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         copies::notices(input),
         super::shared::notices(input),
         child_datasets::notices(input),
+        super::backups::notices(input),
         super::notifiers::notices(input),
         super::routes::notices(input),
     ];

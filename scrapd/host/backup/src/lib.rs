@@ -9,6 +9,7 @@
 mod error;
 mod files;
 mod item;
+mod own_disk;
 mod pool;
 mod restic;
 mod scratch;
@@ -44,6 +45,8 @@ pub struct BackupDirs {
     cache: PathBuf,
     /// Whether the node runs containers, whose cgroups a nice value of restic does not yield to.
     has_containers: bool,
+    /// The ZFS dataset that contains the grains.
+    dataset: Option<String>,
 }
 
 impl BackupDirs {
@@ -57,6 +60,7 @@ impl BackupDirs {
             run: run_dir.join("backup"),
             cache: data_dir.join(Self::CACHE),
             has_containers: false,
+            dataset: None,
         }
     }
 
@@ -64,6 +68,17 @@ impl BackupDirs {
     #[must_use]
     pub fn beside_containers(self, has_containers: bool) -> Self {
         Self { has_containers, ..self }
+    }
+
+    /// Names the ZFS dataset that contains the grains of the node.
+    #[must_use]
+    pub fn beside_dataset(self, dataset: Option<String>) -> Self {
+        Self { dataset, ..self }
+    }
+
+    /// Returns whether a directory shares a disk with the system, the data folder or the grains of the node.
+    pub async fn is_on_own_disk(&self, directory: &str) -> bool {
+        own_disk::is_on_own_disk(directory, &self.cache, self.dataset.as_deref()).await
     }
 
     /// Removes the keys that an earlier daemon has left.

@@ -2,8 +2,10 @@
 
 use axum::extract::Request;
 use futures_util::future::join_all;
+use scrap_decide::health::target_status;
 use scrap_host::os::{checks, clock};
 use scrap_schema::api::{CheckResult, CheckView, NodeChecks};
+use scrap_schema::codes::FindingCode;
 
 use crate::api::error::ApiResult;
 use crate::api::input::{Named, QueryParams};
@@ -20,8 +22,20 @@ pub(crate) async fn node_checks(api: Api, Named(name): Named, request: Request) 
         return Ok(response);
     }
     let (mut checks, ports) = tokio::join!(checks::of_machine(&api.daemon.host_needs), ports(&api));
-    checks.extend(ports);
+    checks.extend(ports.into_iter().chain(targets(&api)));
     Ok(api.json(NodeChecks { kernel: checks::kernel(), time: clock::wall(), checks }))
+}
+
+/// Returns a warning for each backup target on a disk of this node.
+fn targets(api: &Api) -> Vec<CheckView> {
+    let notices = api.with_view_input(|input| {
+        let targets = input.cluster.targets.iter();
+        let here = targets.filter(|(_, target)| target.on_disk_of == Some(api.daemon.me));
+        here.flat_map(|(name, it)| target_status(input, name, it).notices).collect::<Vec<_>>()
+    });
+    let own = notices.into_iter().filter(|it| it.code == FindingCode::TargetOnOwnDisk);
+    own.map(|it| CheckResult::Warning.check("backups", it.message, it.hint.unwrap_or_default()))
+        .collect()
 }
 
 async fn ports(api: &Api) -> Vec<CheckView> {

@@ -142,7 +142,10 @@ pub(super) fn report(
             target.failure.iter_mut().for_each(|failure| failure.retry_at = job.began);
             None
         }
-        (Task::Maintain, JobResult::Maintained { changes, error }) => {
+        (Task::Maintain, JobResult::Maintained { changes, error, on_own_disk }) => {
+            // Only the node that exports a shared directory can find it on its own disk.
+            let known = &mut change.target_mut(name)?.on_disk_of;
+            *known = on_own_disk.then_some(node).or(known.filter(|known| *known != node));
             maintenance::update_catalog(change, name, changes)?;
             maintenance::record_result(change, name, error.as_ref())?;
             None

@@ -27,6 +27,7 @@ fn new_target(spec: &TargetSpec, modified: u64) -> TargetState {
         failure: None,
         verifications: Vec::new(),
         verify_requested: None,
+        on_disk_of: None,
     }
 }
 
@@ -56,6 +57,7 @@ pub(in crate::apply) fn put(
     let target = target.or_insert_with(|| new_target(spec, index));
     let is_same_node = target.spec.node == spec.node;
     target.initialized &= target.spec.location() == spec.location();
+    target.on_disk_of.take_if(|_| is_moved || !is_same_node);
     // A restore test ends by itself. Other jobs are repeated with the new spec.
     target.job.take_if(|job| !matches!(job.task, Task::Test { .. }));
     let is_listed = |name: &Name| spec.disks().iter().any(|disk| disk.name == *name);

@@ -72,7 +72,10 @@ fn saved_configuration_restores_what_the_catalog_has_lost() {
 
     world.apply(BackupCommand::Unlock { target: name("nas") });
     world.lead();
-    let (job, result) = (world.job().unwrap().id, JobResult::Maintained { changes, error: None });
+    let (job, result) = (
+        world.job().unwrap().id,
+        JobResult::Maintained { changes, error: None, on_own_disk: false },
+    );
     world.apply(BackupCommand::ReportJob { target: name("nas"), job, node: NodeId(1), result });
     assert_eq!(world.series().record.backups[0], kept);
     assert_eq!(world.test.cluster.series[&(name("nas"), removed)].backups().count(), 1);
