@@ -1,7 +1,7 @@
 // Runs a demo cluster in a temporary folder, and `scrapctl ui` in front of it.
 import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -23,7 +23,7 @@ const env = {
   HOME: folder,
   SCRAP_SERVER: NODES.map((node) => `unix:${demoFolder}/${node}/run/scrapd.sock`).join(),
 };
-const proxies: ChildProcess[] = [];
+const children: ChildProcess[] = [];
 
 async function run(program: string, args: string[], otherEnv = {}, input = ''): Promise<string> {
   const running = promisify(execFile)(program, args, { env: { ...env, ...otherEnv }, cwd: folder });
@@ -76,17 +76,27 @@ export async function startCluster(): Promise<void> {
   await demo('--port-base', `${await freePortBase()}`, 'up');
 }
 
+/** Starts a server for backups, which unlike a directory counts as outside of the nodes. Returns its repository. */
+export async function startBackupServer(): Promise<string> {
+  const [port, served] = [await freePortBase(), join(folder, 'backups')];
+  mkdirSync(served);
+  const args = ['serve', 'restic', '--config', '', '--quiet', '--addr', `127.0.0.1:${port}`, served];
+  children.push(spawn('rclone', args, { stdio: 'ignore' }));
+  await until('the server for backups listens', () => fetch(`http://127.0.0.1:${port}/`));
+  return `rest:http://127.0.0.1:${port}/scrap`;
+}
+
 /** Starts `scrapctl ui`, and returns the link that it prints. */
 export async function startProxy(): Promise<string> {
   const args = ['ui', '--no-open', '--files', resolve('dist')];
   const proxy = spawn('scrapctl', args, { env, cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] });
-  proxies.push(proxy);
+  children.push(proxy);
   for await (const line of createInterface(proxy.stdout)) return line;
   throw new Error('`scrapctl ui` has ended without a link');
 }
 
 export async function stopCluster(): Promise<void> {
-  proxies.forEach((it) => it.kill());
+  children.forEach((it) => it.kill());
   await demo('stop', '--purge');
   rmSync(folder, { recursive: true, force: true });
 }

@@ -1,10 +1,11 @@
 // Snapshots, backups and their files.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
+import type { Schemas } from '../src/api/types';
 import {
   card, checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see, shownCommand,
 } from './browser';
-import { scrapctl, shell } from './cluster';
+import { apply, folder, read, scrapctl, shell } from './cluster';
 
 const FILE = `<img src=x onerror=alert(1)> it's #1 & שלום ${'z'.repeat(150)}.txt`;
 
@@ -110,4 +111,24 @@ scenario('target_is_verified_and_shows_the_recovery_key', async () => {
   await confirm('Verify now', 'is requested');
   await click('Recovery key');
   await confirm('Show the key', (await scrapctl('backup', 'key')).trim());
+});
+
+scenario('new_target_gets_backups_and_warns_of_its_disk_and_of_having_no_policy', async () => {
+  const policies = await read<Schemas['PolicyView'][]>('/v1/policies');
+  await click('New target');
+  const example = await field('Manifest in YAML').inputValue();
+  await field('Manifest in YAML').fill(example.replace('/mnt/backup/scrap', `${folder}/usb`));
+  await click('Review');
+  await see('Change policy home', dialog());
+  await confirm('Apply now', 'Applied');
+  await scrapctl('target', 'wait', 'my-target');
+  assert.notEqual(await scrapctl('backup', 'ls', 'wiki', '--target', 'my-target', '-o', 'name'), '');
+  await open('backups/targets');
+  await see('is on the same disk', row('my-target'));
+  await checkAccessibility();
+
+  for (const { metadata: { name }, spec } of policies) await apply('Policy', { name }, spec);
+  await open('backups/targets');
+  await see('no policy uses', row('my-target'));
+  await scrapctl('target', 'rm', 'my-target', '--yes');
 });

@@ -4,12 +4,12 @@ import {
   checkAccessibility, click, confirm, dialog, EARLY_LOG, field, HOSTILE, link, open, page, row, scenario, see,
   shownCommand,
 } from './browser';
-import { folder, grain, shell } from './cluster';
+import { grain, shell, startBackupServer } from './cluster';
 
-const TARGET_AND_POLICY = `apiVersion: scrap/v1
+const targetAndPolicy = (repository: string) => `apiVersion: scrap/v1
 kind: BackupTarget
 metadata: {name: disk}
-spec: {restic: {repository: ${folder}/backups, shared: true}}
+spec: {restic: {repository: '${repository}'}, allowPlaintext: true}
 ---
 apiVersion: scrap/v1
 kind: Policy
@@ -45,7 +45,7 @@ scenario('editor_creates_a_backup_target_and_a_policy', async () => {
   await click('Show backups');
   await click('Targets');
   await click('New target');
-  await field('Manifest in YAML').fill(TARGET_AND_POLICY);
+  await field('Manifest in YAML').fill(targetAndPolicy(await startBackupServer()));
   await click('Review');
   await see('Create target disk', dialog());
   await confirm('Apply now', 'Applied');

@@ -29,7 +29,7 @@ function AllSeries({ all }: { all: BackupSeries[] }) {
   const empty = (
     <>
       No policy makes backups. Add a <a href="/ui/backups/targets">target</a>,
-      and name it in a <a href="/ui/settings/policies">policy</a>.
+      or name an existing one in a <a href="/ui/settings/policies">policy</a>.
     </>
   );
   return (

@@ -19,14 +19,22 @@ export function needsAttention(status: BackupStatus): boolean {
   return backupProblem(status) !== undefined;
 }
 
+/** Returns the newest restore test. One from a node's own disk does not prove that the data survive this disk. */
 export function newestProof(statuses: BackupStatus[]): Schemas['RestoreTest'] | undefined {
-  return highest(statuses.flatMap((it) => it.lastTest ?? []), (it) => Date.parse(it.at));
+  return highest(statuses.filter((it) => !it.onDiskOf).flatMap((it) => it.lastTest ?? []), (it) => Date.parse(it.at));
+}
+
+/** Returns a node whose own disk has backups of a grain, unless the grain has others. */
+export function onlyOnDiskOf(statuses: BackupStatus[]): string | undefined {
+  const good = statuses.filter((it) => it.lastGood);
+  return good.every((it) => it.onDiskOf) ? good[0]?.onDiskOf ?? undefined : undefined;
 }
 
 /** States when a restore was last tested, unless the backups have a problem. */
 export function Proof({ statuses }: { statuses: BackupStatus[] }) {
   const [problem, proof] = [statuses.map(backupProblem).find(Boolean), newestProof(statuses)];
   if (problem) return <State tone="warn">{problem.word}</State>;
+  if (onlyOnDiskOf(statuses)) return <State tone="warn">on a node's own disk</State>;
   if (proof) return <State tone="ok">{ago(proof.at)}</State>;
   return <State tone="dim">{statuses.some((it) => it.lastGood) ? 'not tested' : 'no backup'}</State>;
 }
@@ -36,6 +44,7 @@ export function BackupState({ status }: { status: BackupStatus }) {
   if (problem) return <State tone="warn">{capital(problem.word)}: <Sentence text={problem.why} /></State>;
   if (status.pending) return <State tone="plan">A job is requested</State>;
   if (status.removed) return <span class="dim">The grain was removed</span>;
+  if (status.onDiskOf) return <State tone="warn">On the same disk as node {status.onDiskOf}</State>;
   return status.lastTest
     ? <State tone="ok">Restore tested {ago(status.lastTest.at)}</State>
     : <State tone="dim">Not tested</State>;

@@ -10,6 +10,7 @@ import { Secret, Sentence } from '../parts/text';
 import { Objects } from '../settings/objects';
 import { scrapctl } from '../text/command';
 import { ago, count } from '../text/format';
+import { manifestOf } from '../text/manifest';
 
 function placeOf({ spec: { restic, zfs, removable } }: Target): string {
   if (restic) return `restic: ${restic.repository}`;
@@ -17,14 +18,31 @@ function placeOf({ spec: { restic, zfs, removable } }: Target): string {
   return `Removable disks: ${removable?.disks.map((it) => it.name).join(', ') ?? ''}`;
 }
 
+/** Adds new targets to all policies, as `scrapctl target create` does. A text with a policy stays as it is. */
+async function withPolicies(text: string): Promise<string> {
+  const manifests = (await body(api.POST('/v1/apply/prepare', { body: { text } }))).manifests as Target[];
+  const names = manifests.filter((it) => it.kind === 'BackupTarget' && !it.spec.readOnly).map((it) => it.metadata.name);
+  if (names.length === 0 || manifests.some((it) => it.kind === 'Policy')) return text;
+  const changed = (await body(api.GET('/v1/policies'))).map((policy) => {
+    const backup = { ...policy.spec.backup, targets: [...new Set([...policy.spec.backup?.targets ?? [], ...names])] };
+    return manifestOf({ ...policy, spec: { ...policy.spec, backup } });
+  });
+  return [`${text.trimEnd()}\n`, ...changed].join('---\n');
+}
+
 function TargetState({ target: { status } }: { target: Target }) {
-  const { verifications = [], failure, failing, busy, job, disk, lastBackup } = status;
+  const { verifications = [], failure, failing, busy, job, disk, lastBackup, notices = [] } = status;
   const damage = verifications.find((it) => it.damage)?.damage;
   const error = damage ?? failure?.error ?? verifications.find((it) => it.failure)?.failure?.error;
   const hint = error?.hint && <>. <Sentence text={error.hint} /></>;
   if (error) return <State tone={damage ? 'bad' : 'warn'}><Sentence text={error.what} />{hint}</State>;
   if (failing.length > 0) return <State tone="warn">The backups of {count(failing.length, 'grain')} fail</State>;
   if (busy) return <State tone="plan"><Sentence text={job ?? 'busy'} />{disk && `. Do not unplug ${disk}`}</State>;
+  if (notices.length > 0) {
+    return notices.map((it) => (
+      <p key={it.code}><State tone="warn"><Sentence text={it.message} />. <Sentence text={it.hint ?? ''} /></State></p>
+    ));
+  }
   return lastBackup ? <State tone="ok">Last backup {ago(lastBackup)}</State> : <State tone="dim">No backup yet</State>;
 }
 
@@ -63,7 +81,7 @@ export function Targets() {
     <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<Verify name={name} />}>Verify…</ActionButton>
   );
   return (
-    <Objects kind="target" from={all} buttons={verify}
+    <Objects kind="target" from={all} buttons={verify} complete={withPolicies}
       example={{ restic: { repository: '/mnt/backup/scrap' }, node }}
       aside={<ActionButton needs="readRecoveryKey" dialog={<RecoveryKey />}>Recovery key…</ActionButton>}
       remark="Write the recovery key down. Without it, no backup can be restored after all nodes are lost."

@@ -61,10 +61,12 @@ interface EditorProps {
   text: string;
   canEdit: boolean;
   aside?: ComponentChildren;
+  /** Adds further manifests to the text before its review. */
+  complete?: (text: string) => Promise<string>;
   onApplied?: (grain?: string) => void;
 }
 
-export function ManifestEditor({ title, text, canEdit, aside, onApplied }: EditorProps) {
+export function ManifestEditor({ title, text, canEdit, aside, complete, onApplied }: EditorProps) {
   const [draft, setDraft] = useState<{ text: string; base: string }>();
   const [problem, setProblem] = useState<ShownProblem>();
   const shown = draft?.text ?? text;
@@ -76,8 +78,11 @@ export function ManifestEditor({ title, text, canEdit, aside, onApplied }: Edito
     reset();
     onApplied?.(grain);
   };
-  const submit = () =>
-    review({ text: shown }, applyCommand(shown), applied).then(() => undefined, problemOf).then(setProblem);
+  const openReview = async () => {
+    const whole = complete ? await complete(shown) : shown;
+    await review({ text: whole }, applyCommand(whole), applied);
+  };
+  const submit = () => openReview().then(() => undefined, problemOf).then(setProblem);
   const onInput = (typed: string) => setDraft({ text: typed, base: draft?.base ?? text });
   return (
     <Card title={title} aside={<>{aside}<CopyButton text={shown} label="Copy the manifest" /></>}>

@@ -1,7 +1,7 @@
 // The answers at the top of the page of a grain.
 import { may } from '../api/roles';
 import type { Failure, Grain, Schemas } from '../api/types';
-import { backupProblem, newestProof } from '../backups/status';
+import { backupProblem, newestProof, onlyOnDiskOf } from '../backups/status';
 import { isLive } from '../live/connection';
 import type { Reading } from '../live/resource';
 import { backIn, failureId, OUTCOMES } from '../overview/failures';
@@ -44,6 +44,8 @@ function backupAnswer({ status }: Grain): Answer {
   const problem = statuses.map(backupProblem).find(Boolean);
   const proof = newestProof(statuses);
   if (problem) return { label, tone: 'warn', title: capital(problem.word), detail: <Sentence text={problem.why} /> };
+  const node = onlyOnDiskOf(statuses);
+  if (node) return { label, tone: 'warn', title: 'Not proven', detail: `It is on the same disk as node ${node}` };
   if (proof) {
     const detail = `The restore took ${span(proof.durationMs)}${proof.started ? '' : '; the copy was not started'}`;
     return { label, tone: 'ok', title: `Proven ${ago(proof.at)}`, detail };

@@ -25,6 +25,8 @@ interface Props<T> {
   columns: Column<T>[];
   /** The spec with which a new object begins. */
   example: object;
+  /** Adds further manifests to that of a new object. */
+  complete?: (text: string) => Promise<string>;
   buttons?: (object: T) => ComponentChildren;
   aside?: ComponentChildren;
   remark?: string;
@@ -40,7 +42,8 @@ function RemoveObject({ kind, name }: { kind: keyof typeof KINDS; name: string }
   );
 }
 
-export function Objects<T extends ObjectView>({ kind, from, columns, example, buttons, aside, remark }: Props<T>) {
+export function Objects<T extends ObjectView>(props: Props<T>) {
+  const { kind, from, columns, example, complete, buttons, aside, remark } = props;
   const { plural, manifestKind, needs } = KINDS[kind];
   const { path, query, route } = useLocation();
   const edited = query.new
@@ -50,7 +53,7 @@ export function Objects<T extends ObjectView>({ kind, from, columns, example, bu
     return (
       <ManifestEditor title={query.new ? `New ${kind}` : `${capital(kind)} ${edited.metadata.name}`}
         text={manifestOf(edited)} canEdit={may(needs)} aside={<a href={path}>All {plural}</a>}
-        onApplied={() => route(path)} />
+        complete={query.new ? complete : undefined} onApplied={() => route(path)} />
     );
   }
   const link = ({ metadata: { name } }: T) => <a class="name" href={withQuery(path, { name })}>{name}</a>;
