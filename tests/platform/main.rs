@@ -10,6 +10,7 @@ mod apps;
 mod backups;
 mod by_hand;
 mod chaos;
+mod comparison;
 mod docker;
 mod faults;
 mod files;

@@ -1,0 +1,3 @@
+# shellcheck shell=bash
+up
+inside image collect image mounts user borrower
