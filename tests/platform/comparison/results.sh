@@ -22,9 +22,9 @@ can() (
 
 # await COMMAND...: repeats the command until it succeeds. The limit only ends a test that has failed.
 await() (
-  limit=$(($(date +%s) + 600))
+  attempts=1200
   until "$@"; do
-    [ "$(date +%s)" -lt "$limit" ] || { echo "error: timed out waiting for: $*" >&2 && exit 1; }
-    sleep 0.3
+    [ $((attempts -= 1)) -gt 0 ] || { echo "error: timed out waiting for: $*" >&2 && exit 1; }
+    sleep 0.5
   done
 )

@@ -36,7 +36,8 @@ services:
   hanging:
     <<: *timed
     command: [failures, idle]
-    healthcheck: {test: [CMD, probe, failures, hang_once], interval: 2s, timeout: 3s, retries: 100}
+    healthcheck:
+      {test: [CMD, probe, failures, hang_once], interval: 1h, timeout: 3s, start_period: 1h, start_interval: 2s}
   never:
     <<: *timed
     command: [failures, run, never]

@@ -29,6 +29,7 @@ services:
     configs: [setting, {source: inline, target: /etc/inline.conf}]
   user:
     image: probe:full
+    healthcheck: {disable: true}
     command: [files, user]
     volumes: [out:/out, "./setting.conf:/etc/setting:ro"]
     secrets: [password]

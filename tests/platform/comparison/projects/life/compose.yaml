@@ -8,7 +8,7 @@ services:
   db:
     <<: *service
     command: [life, db]
-    healthcheck: {test: [CMD, probe, life, check_db], interval: 1s, timeout: 1m, retries: 100}
+    healthcheck: {test: [CMD, probe, life, check_db], interval: 1h, timeout: 5m, start_period: 1h, start_interval: 1s}
   migrate:
     <<: *service
     command: [life, migrate]

@@ -23,6 +23,7 @@ services:
   imaged:
     <<: *service
     image: probe:full
+    healthcheck: {disable: true}
     command: [process, account, of the image]
   variables:
     <<: *service
