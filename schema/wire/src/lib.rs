@@ -1,5 +1,5 @@
 //! HTTP clients for connections to nodes and other servers. They connect to nodes with TLS 1.3, and identify them by
-//! the names in their certificates.
+//! the names in their certificates. Only services outside the cluster can use TLS 1.2 (module `external`).
 //!
 //! The module `name` encodes the address of a node in a host name, for which its certificate is valid
 //! (`docs/decisions/0035-node-certificates.md`). The module `connection_string` contains tokens, and the connection
@@ -12,6 +12,7 @@
 
 mod connection_string;
 pub mod dashboard;
+mod external;
 mod name;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore, version};
 
 pub use connection_string::{ConnectionString, InvalidConnectionString, Token, client_for_server};
+pub use external::external_client;
 pub use name::{certificate_names, node_url};
 
 /// Returns the cryptography provider for all TLS connections of SCRAP.
@@ -67,28 +69,27 @@ pub fn plain_client() -> ClientBuilder {
 #[error("{0}")]
 pub struct TlsSetupError(&'static str);
 
-/// Creates an HTTP client for services outside the cluster. It trusts the CAs that this machine trusts, or only these
-/// ones (PEM).
-///
-/// # Errors
-/// Returns an error if there is no CA to trust, or if TLS 1.3 cannot be set up.
-pub fn external_client(authorities: Option<&[u8]>) -> Result<ClientBuilder, TlsSetupError> {
-    Ok(reqwest::Client::builder().tls_backend_preconfigured(trusting(authorities)?))
-}
-
 /// Creates an HTTP client for the nodes of another cluster, which has these CA certificates (PEM).
 ///
 /// # Errors
 /// Returns an error if the text contains no certificate.
 pub fn other_cluster_client(authorities: &[u8]) -> Result<ClientBuilder, TlsSetupError> {
-    trusting(Some(authorities)).map(client)
+    let roots = roots(certificates(Some(authorities)), Some(authorities))?;
+    tls_config(roots).map(client).map_err(|_| TlsSetupError("TLS 1.3 cannot be set up"))
 }
 
-fn trusting(authorities: Option<&[u8]>) -> Result<ClientConfig, TlsSetupError> {
-    let found = match authorities {
+/// Returns the certificates in `authorities` (PEM), or those that this machine trusts.
+fn certificates(authorities: Option<&[u8]>) -> Vec<CertificateDer<'static>> {
+    match authorities {
         Some(pem) => CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect(),
         None => rustls_native_certs::load_native_certs().certs,
-    };
+    }
+}
+
+fn roots(
+    found: Vec<CertificateDer<'_>>,
+    authorities: Option<&[u8]>,
+) -> Result<RootCertStore, TlsSetupError> {
     let mut roots = RootCertStore::empty();
     let (known, _) = roots.add_parsable_certificates(found);
     if known == 0 {
@@ -99,7 +100,7 @@ fn trusting(authorities: Option<&[u8]>) -> Result<ClientConfig, TlsSetupError> {
             }
         }));
     }
-    tls_config(roots).map_err(|_| TlsSetupError("TLS 1.3 cannot be set up"))
+    Ok(roots)
 }
 
 fn tls_config(roots: RootCertStore) -> Result<ClientConfig, rustls::Error> {
