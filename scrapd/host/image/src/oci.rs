@@ -131,7 +131,10 @@ fn apply_layer(layer: &File, tree: &Path, limits: ArchiveLimits) -> Result<archi
     if entries == 0 {
         return Ok(archive::Unpacked::default());
     }
+    // The entry of a layer for the root has the mode of the folder that the layer was packed from.
+    let mode = std::fs::metadata(tree).map_err(cannot_write(tree))?.permissions();
     let unpacked = archive::unpack(open().map_err(ArchiveError::Damaged)?, tree, limits)?;
+    std::fs::set_permissions(tree, mode).map_err(cannot_write(tree))?;
     for path in whiteouts.iter().filter_map(|name| below(tree, name)) {
         remove(&path).map_err(cannot_write(&path))?;
     }

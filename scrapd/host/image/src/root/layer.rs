@@ -156,7 +156,9 @@ impl<R: Read> Filter<'_, R> {
         }
         entry.path = self.resolve(&entry.path)?;
         let (Some(folder), Some(name)) = (entry.path.parent(), entry.path.file_name()) else {
-            return self.limit_owner(entry);
+            // The root keeps its owner and its mode. Its entry has those of the folder that the layer was packed from.
+            entry.header.set_entry_type(EntryType::Char);
+            return Ok(());
         };
         if entry.path.iter().any(|part| part.as_bytes().starts_with(WHITEOUT)) {
             match name.as_bytes().strip_prefix(WHITEOUT) {

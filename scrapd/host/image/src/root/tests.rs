@@ -93,6 +93,21 @@ impl Bench {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn entry_for_the_root_changes_neither_its_mode_nor_its_owner() {
+    let mut archive = Builder::new(Vec::new());
+    for name in ["./", "/", "."] {
+        append(&mut archive, (Directory, name, ""), &[("uid", b"1000"), ("gid", b"1000")]);
+    }
+    append(&mut archive, (Regular, "./a", "1"), &[]);
+    let bench = Bench::new(&[archive.into_inner().unwrap()]).await;
+    bench.create().await.unwrap();
+    let root = fs::metadata(&bench.root).unwrap();
+    assert_eq!((root.uid(), root.gid(), root.mode() & 0o7777), (BASE, BASE, 0o755));
+    assert_eq!(bench.files(), "a=1");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn layers_replace_and_remove_lower_files() {
     let lower = ["gone/a", "opaque/a", "opaque/sub/a", "folder/a", "file", "own", "device", "kept"];
     let upper = layer(&[
