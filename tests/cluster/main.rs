@@ -25,6 +25,7 @@ mod notify;
 mod overload;
 mod power;
 mod recover;
+mod registries;
 mod restarts;
 mod secrets;
 mod shutdown;

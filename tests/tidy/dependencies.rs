@@ -128,6 +128,8 @@ const RULES: &[DependencyRule] = &[
         package: "scrap-host-image",
         workspace: &["scrap-schema", "scrap-archive"],
         external: &[
+            // Reads the logins in Docker's `config.json`.
+            "base64",
             "flate2",
             "futures-util",
             "liblzma",

@@ -16,9 +16,13 @@ pub struct PullBody {
     pub image: ImageReference,
     /// Architectures as `uname -m` prints them. The node pulls the first one that the image has.
     pub architectures: Vec<String>,
-    /// A secret with `user:password` for the registry.
+    /// A secret with logins: Docker's `config.json`, or `user:password` for the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Name>,
+    /// Whether the application also has images of other registries. The node then sends only a login that names its
+    /// host, and never a plain `user:password`.
+    #[serde(default, rename = "severalRegistries", skip_serializing_if = "std::ops::Not::not")]
+    pub has_several_registries: bool,
 }
 
 /// An image that a node has completely.

@@ -38,7 +38,8 @@ pub struct App {
     /// The secret that contains the variables and the files of the services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Name>,
-    /// A secret with `user:password` for the registry of the images.
+    /// A secret with the logins for private images: Docker's `config.json`, or `user:password` if all images come from
+    /// one registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_secret: Option<Name>,
     /// The processor architecture on which the grain starts, as `uname -m` prints it. `scrapctl` chooses one if it is

@@ -103,7 +103,7 @@ pub(crate) struct LaunchArgs {
     /// Device of the node (`node devices`): `usb:1a86:55d4:/dev/zigbee`, `/dev/dri,optional`; may be repeated
     #[arg(long, value_name = "SOURCE[:PATH][,optional]", value_parser = parse_device)]
     pub(crate) device: Vec<GrainDevice>,
-    /// Secret with `user:password` for the registry
+    /// Secret with `user:password` for the registry, or with Docker's `config.json`
     #[arg(long, value_name = "SECRET", requires = "image", add = complete::name(names::SECRET))]
     pub(crate) pull_secret: Option<Name>,
     /// Limit and reservation of cores, such as `0.5`; by default 1 for a container

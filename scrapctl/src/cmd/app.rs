@@ -141,8 +141,8 @@ pub(super) async fn pin_images(
     Ok(())
 }
 
-/// Pulls an image for the architecture of an application. Other nodes pull what they lack by themselves, but without
-/// the login. So a private image is pulled for all their architectures.
+/// Pulls an image for the architecture of an application. Other nodes pull what they lack by themselves, but only
+/// voters have the login. So a private image is pulled for all their architectures.
 pub(super) async fn pull_for(
     ctx: &Ctx,
     app: &App,
@@ -150,10 +150,10 @@ pub(super) async fn pull_for(
 ) -> Result<ImageView, CommandFailure> {
     let all = architectures(ctx).await?;
     let wanted = app.architecture.clone().map_or_else(|| all.clone(), |own| vec![own]);
-    let pulled = image::pull(ctx, image, wanted, app.pull_secret.clone()).await?;
+    let pulled = image::pull(ctx, image, wanted, app).await?;
     let is_other = |it: &String| *it != pulled.architecture && pulled.architectures.contains(it);
     for other in all.into_iter().filter(|it| app.pull_secret.is_some() && is_other(it)) {
-        image::pull(ctx, image, vec![other], app.pull_secret.clone()).await?;
+        image::pull(ctx, image, vec![other], app).await?;
     }
     Ok(pulled)
 }

@@ -11,6 +11,7 @@ use scrap_schema::id::Name;
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Exit;
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
@@ -192,7 +193,7 @@ pub(super) async fn pull(
     ctx: &Ctx,
     image: &str,
     architectures: Vec<String>,
-    secret: Option<Name>,
+    app: &App,
 ) -> Result<ImageView, CommandFailure> {
     let image: ImageReference =
         image.parse().map_err(|error| CommandFailure::usage(format!("{error}")))?;
@@ -204,7 +205,10 @@ pub(super) async fn pull(
         hint,
     };
     let again = || Some("repeat the command: complete layers are kept".to_owned());
-    let body = PullBody { image: image.clone(), architectures, secret };
+    let secret = app.pull_secret.clone();
+    // A node of version 0.1.6 rejects this field, instead of sending the login to each registry.
+    let has_several_registries = secret.is_some() && app.registries().len() > 1;
+    let body = PullBody { image: image.clone(), architectures, secret, has_several_registries };
     let mut response = ctx.client.open(&ApiCall::post(&["images", "pull"]).json(&body)).await?;
     ctx.print.note(&format!("pulling {image}"));
     let (mut parser, mut layers) = (sse::Parser::default(), Layers::default());

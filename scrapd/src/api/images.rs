@@ -123,9 +123,6 @@ pub(super) async fn newer(api: Api, Named(name): Named, head: Head) -> ApiResult
     head.query(&[])?;
     let app = api.read(|cluster| find_grain(cluster, &name).map(|grain| grain.spec.app.clone()))?;
     let (app, local) = (app.unwrap_or_default(), api.daemon.local_node());
-    let asked = app
-        .services
-        .iter()
-        .map(|(name, it)| images::newer(&local, name, it, app.pull_secret.as_ref()));
+    let asked = app.services.iter().map(|(name, it)| images::newer(&local, name, it, &app));
     Ok(api.json(join_all(asked).await))
 }

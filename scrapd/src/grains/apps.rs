@@ -6,8 +6,10 @@
 //!
 //! **Never:** remove a root or a layer while a process of its grain may be alive.
 
+mod architectures;
 pub(crate) mod databases;
 pub(crate) mod images;
+mod logins;
 mod roots;
 mod window;
 

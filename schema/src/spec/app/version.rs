@@ -74,6 +74,15 @@ impl Version {
     }
 }
 
+impl App {
+    /// Returns the registries of its images. An uploaded image has none.
+    #[must_use]
+    pub fn registries(&self) -> BTreeSet<String> {
+        let images = self.services.values().filter_map(|it| it.image.parse().ok());
+        images.map(|it: ImageReference| it.registry).filter(|it| it != "localhost").collect()
+    }
+}
+
 impl Service {
     /// Returns the tag from which a newer image can come. `None`: the image was uploaded, or is named by its digest.
     #[must_use]

@@ -1,7 +1,8 @@
 //! Pulls from a registry and its mirrors, as the OCI distribution specification describes it.
 //!
-//! **Invariant:** the login goes only to the last endpoint, and to the token service that this endpoint names. A token
-//! goes only to the server that asked for it. The digest of a manifest is calculated from its content.
+//! **Invariant:** a login goes only to the endpoint that [`Logins`] selects it for, and to the token service that this
+//! endpoint names. A token goes only to the server that asked for it. The digest of a pulled manifest is calculated
+//! from its content.
 //!
 //! **Never:** go from HTTPS to HTTP, or put a login, a token or a signed URL into a message.
 
@@ -10,7 +11,7 @@ use std::io::{self, Cursor};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use futures_util::TryStreamExt as _;
-use reqwest::{Client, Response};
+use reqwest::{Client, Method, Response};
 use ring::digest::{SHA256, digest};
 use scrap_schema::image::{DEFAULT_REGISTRY, Digest, ImageReference};
 use tokio_util::io::StreamReader;
@@ -18,10 +19,12 @@ use tokio_util::io::StreamReader;
 use crate::error::{ImageError, Result};
 use crate::manifest::{Document, ImagePlatform, NESTING_MAX, digest_of, parse};
 use crate::store::{Reader, Source};
-use endpoint::{Endpoint, read_body};
+use endpoint::{Endpoint, Query, pause_after, read_body};
+pub use login::Logins;
 
 mod challenge;
 mod endpoint;
+mod login;
 mod tags;
 
 /// The client for one image.
@@ -35,8 +38,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Creates a client that tries these base URLs in order: mirrors, and then the registry. `login` is `user:password`
-    /// for the last one.
+    /// Creates a client that tries these base URLs in order: mirrors, and then the registry.
     ///
     /// `client` needs no timeout, but must have `redirect::Policy::none()`. This module follows redirects itself,
     /// because `reqwest` restores the login when another host redirects to itself.
@@ -45,11 +47,13 @@ impl Registry {
         client: Client,
         reference: &ImageReference,
         endpoints: Vec<String>,
-        mut login: Option<String>,
+        logins: &Logins,
     ) -> Self {
-        let endpoint = |base| Endpoint::new(client.clone(), reference, base, login.take());
-        let mut endpoints: Vec<Endpoint> = endpoints.into_iter().rev().map(endpoint).collect();
-        endpoints.reverse();
+        let count = endpoints.len();
+        let endpoint = |(base, number)| {
+            Endpoint::new(client.clone(), reference, base, logins, number == count)
+        };
+        let endpoints = endpoints.into_iter().zip(1..).map(endpoint).collect();
         let (resolved, positions) = Default::default();
         Self { reference: reference.clone(), endpoints, resolved, positions }
     }
@@ -93,13 +97,33 @@ impl Registry {
         Ok((image, machines.into_iter().map(str::to_owned).collect()))
     }
 
+    /// Returns the digest that the tag has at present. Registries do not count this request as a pull.
+    ///
+    /// # Errors
+    /// Returns the error of the last endpoint if none has the image.
+    pub async fn current_digest(&self) -> Result<Digest> {
+        let query = Query { method: Method::HEAD, ..Query::get("manifests", &self.tag()) };
+        match self.request(0, &query, |it| async move { Ok(stated_digest(&it)) }).await {
+            Ok((_, Some(digest))) => Ok(digest),
+            Err(error) if self.endpoints.last().is_none_or(Endpoint::is_down) => Err(error),
+            // The header is optional, and only the response to GET has the reason for a refusal.
+            Ok((_, None)) | Err(_) => Ok(self.document("manifests", None).await?.0),
+        }
+    }
+
+    fn tag(&self) -> String {
+        self.reference.tag.clone().unwrap_or_else(|| "latest".to_owned())
+    }
+
     /// Reads and verifies a JSON document. Without a digest, reads the manifest with the tag of the reference.
-    async fn document(&self, kind: &str, expected: Option<&Digest>) -> Result<(Digest, Vec<u8>)> {
-        let tag = || self.reference.tag.clone().unwrap_or_else(|| "latest".to_owned());
-        let name = expected.map_or_else(tag, Digest::to_string);
+    async fn document(
+        &self,
+        kind: &'static str,
+        expected: Option<&Digest>,
+    ) -> Result<(Digest, Vec<u8>)> {
+        let name = expected.map_or_else(|| self.tag(), Digest::to_string);
         let read = |response: Response| async move {
-            let header = response.headers().get("docker-content-digest");
-            let stated = header.and_then(|it| it.to_str().ok()?.parse::<Digest>().ok());
+            let stated = stated_digest(&response);
             let text = read_body(response).await?;
             let found = digest_of(&digest(&SHA256, &text));
             // A proxy can answer with a web page. The digest of Docker's schema 1 is not that of its content.
@@ -115,7 +139,7 @@ impl Registry {
                 None => Ok((found, text)),
             }
         };
-        Ok(self.request(0, kind, &name, read).await?.1)
+        Ok(self.request(0, &Query::get(kind, &name), read).await?.1)
     }
 
     /// Asks the endpoints from the index `first` on. Returns the first response that `read` accepts with the index of
@@ -123,8 +147,7 @@ impl Registry {
     async fn request<T, F: Future<Output = Result<T>>>(
         &self,
         first: usize,
-        kind: &str,
-        name: &str,
+        query: &Query,
         read: impl Fn(Response) -> F,
     ) -> Result<(usize, T)> {
         let mut failure = ImageError::new(format!("{} has no registry", self.reference));
@@ -132,7 +155,7 @@ impl Registry {
             if endpoint.is_down() && at + 1 < self.endpoints.len() {
                 continue;
             }
-            match async { read(endpoint.get(kind, name).await?).await }.await {
+            match endpoint.request(query, &read).await {
                 Ok(result) => return Ok((at, result)),
                 Err(error) => failure = self.failure_of(endpoint, error),
             }
@@ -147,6 +170,15 @@ impl Registry {
     }
 }
 
+fn stated_digest(response: &Response) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
+}
+
+fn reader(response: Response) -> Reader {
+    let body = response.bytes_stream().map_err(|error| io::Error::other(error.without_url()));
+    Box::pin(StreamReader::new(body))
+}
+
 impl Source for Registry {
     async fn open(&self, digest: &Digest, is_manifest: bool) -> Result<Reader> {
         if let Some((_, text)) = self.resolved.get().filter(|(known, _)| known == digest) {
@@ -156,10 +188,28 @@ impl Source for Registry {
         }
         let first = self.positions().get(digest).copied().unwrap_or_default();
         let (at, response) =
-            self.request(first, "blobs", &digest.to_string(), |it| async { Ok(it) }).await?;
+            self.request(first, &Query::get("blobs", digest), |it| async { Ok(it) }).await?;
         self.positions().insert(digest.clone(), at);
-        let body = response.bytes_stream().map_err(|error| io::Error::other(error.without_url()));
-        Ok(Box::pin(StreamReader::new(body)))
+        Ok(reader(response))
+    }
+
+    async fn resume(
+        &self,
+        digest: &Digest,
+        offset: u64,
+        failures: usize,
+    ) -> Result<Option<(u64, Reader)>> {
+        // After a mirror has failed, the next endpoint is the better choice.
+        let last =
+            self.positions().get(digest).copied().filter(|at| at + 1 == self.endpoints.len());
+        let Some(last) = last else { return Ok(None) };
+        if !pause_after(failures).await {
+            return Ok(None);
+        }
+        let query = Query { offset, ..Query::get("blobs", digest) };
+        let (_, response) = self.request(last, &query, |it| async { Ok(it) }).await?;
+        let is_rest = response.status() == 206;
+        Ok(Some((if is_rest { offset } else { 0 }, reader(response))))
     }
 
     fn reject(&self, digest: &Digest, error: ImageError) -> Result<()> {

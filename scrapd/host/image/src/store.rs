@@ -73,6 +73,17 @@ pub trait Source: Sync {
         is_manifest: bool,
     ) -> impl Future<Output = Result<Reader, ImageError>> + Send;
 
+    /// Continues a blob that broke off after `offset` bytes. `failures` counts the attempts since the last progress.
+    /// Returns the offset at which the reader begins, which is `offset` or 0, or `None` if the source gives up.
+    fn resume(
+        &self,
+        _digest: &Digest,
+        _offset: u64,
+        _failures: usize,
+    ) -> impl Future<Output = Result<Option<(u64, Reader)>, ImageError>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Records that the content from the last [`Source::open`] of a blob was incomplete or wrong.
     ///
     /// # Errors

@@ -7,17 +7,18 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::Cluster;
-use scrap_host::image::registry::Registry;
+use scrap_host::image::registry::{Logins, Registry};
 use scrap_host::image::store::{Image, ImageError, Reader, Source};
 use scrap_schema::api::{ImageView, NewerImagesView, PullBody};
-use scrap_schema::id::{Name, NodeId};
+use scrap_schema::id::NodeId;
 use scrap_schema::image::{Digest, ImageReference};
-use scrap_schema::spec::app::Service;
+use scrap_schema::spec::app::{App, Service};
 use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 use tokio_util::io::StreamReader;
 use tokio_util::sync::CancellationToken;
 
+use super::logins;
 use crate::local::LocalNode;
 use crate::logging::{BoxError, chain};
 
@@ -33,8 +34,11 @@ fn failed(error: impl std::error::Error) -> ImageError {
 
 /// Returns an error in the form of one sentence, for events and for the status of a grain.
 pub(super) fn one_sentence(subject: &str, error: ImageError) -> BoxError {
-    let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-    format!("{subject}: {}{hint}", error.what).into()
+    format!("{subject}: {}", with_hint(error)).into()
+}
+
+fn with_hint(ImageError { what, hint }: ImageError) -> String {
+    format!("{what}{}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
 }
 
 /// The other nodes as a source of blobs.
@@ -59,7 +63,7 @@ impl Source for OtherNodes<'_> {
 async fn registry(
     local: &LocalNode,
     image: &ImageReference,
-    login: Option<String>,
+    logins: &Logins,
 ) -> Result<Registry, ImageError> {
     // On a blocking thread, because the trusted certificates of the machine can be many files.
     let builder = spawn_blocking(|| scrap_wire::external_client(None)).await.map_err(failed)?;
@@ -71,7 +75,16 @@ async fn registry(
         .map_err(failed)?;
     let endpoints = local.host.apps.registries.get(&image.registry).cloned();
     let endpoints = endpoints.unwrap_or_else(|| vec![Registry::default_endpoint(image)]);
-    Ok(Registry::new(client, image, endpoints, login))
+    Ok(Registry::new(client, image, endpoints, logins))
+}
+
+/// Returns the registry of an image of an application.
+pub(super) async fn registry_of(
+    local: &LocalNode,
+    app: &App,
+    image: &ImageReference,
+) -> Result<Registry, ImageError> {
+    registry(local, image, &logins::of_app(local, app, image)?).await
 }
 
 /// Returns the image of a service, and gets what this node lacks of it.
@@ -88,7 +101,8 @@ pub(crate) async fn get(
     if let Ok(image) = store.fetch(&OtherNodes(local), &digest, arch, &|_, _, _| ()).await {
         return Ok(image);
     }
-    let registry = registry(local, &service.image.parse().map_err(failed)?, None).await?;
+    let image = service.image.parse().map_err(failed)?;
+    let registry = registry(local, &image, &logins::of_service(local, service, &image)).await?;
     let fetched = store.fetch(&registry, &digest, arch, &|_, _, _| ()).await;
     fetched
         .map_err(|it| ImageError { what: format!("no other node has it, and {}", it.what), ..it })
@@ -100,8 +114,9 @@ pub(crate) async fn pull(
     body: &PullBody,
     progress: &(dyn Fn(&Digest, u64, u64) + Sync),
 ) -> Result<ImageView, ImageError> {
-    let login = body.secret.as_ref().map(|name| login(local, name)).transpose()?;
-    let registry = registry(local, &body.image, login).await?;
+    let logins =
+        logins::read(local, body.secret.as_ref(), &body.image, body.has_several_registries)?;
+    let registry = registry(local, &body.image, &logins).await?;
     let (digest, has) = registry.resolve().await?;
     let Some(architecture) = body.architectures.iter().find(|wanted| has.contains(wanted)) else {
         let (has, wanted) = (has.join(", "), body.architectures.join(" or "));
@@ -125,7 +140,7 @@ pub(crate) async fn newer(
     local: &LocalNode,
     name: &str,
     service: &Service,
-    secret: Option<&Name>,
+    app: &App,
 ) -> NewerImagesView {
     let (image, newer_tags) = (service.image.clone(), Vec::new());
     let mut view = NewerImagesView {
@@ -137,32 +152,14 @@ pub(crate) async fn newer(
     };
     let asked = async {
         let Some(image) = service.moving_tag() else { return Ok(()) };
-        let registry =
-            registry(local, &image, secret.map(|it| login(local, it)).transpose()?).await?;
-        let (digest, _) = registry.resolve().await?;
+        let registry = registry_of(local, app, &image).await?;
+        let digest = registry.current_digest().await?;
         view.new_digest = Some(digest).filter(|it| Some(it.to_string()) != service.digest);
         view.newer_tags = registry.newer_tags().await?;
         Ok::<(), ImageError>(())
     };
-    view.error = asked.await.err().map(|error| error.what);
+    view.error = asked.await.err().map(with_hint);
     view
-}
-
-/// Returns the login in a secret.
-fn login(local: &LocalNode, name: &Name) -> Result<String, ImageError> {
-    let set = format!("store `user:password` with `scrapctl secret set {name}`");
-    let sealed = local.consensus.read(|cluster| Some(cluster.secrets.get(name)?.sealed.clone()));
-    let sealed = sealed
-        .ok_or_else(|| ImageError::new(format!("there is no secret `{name}`")).with_hint(&set))?;
-    let sealer = local.certificates.files.sealer().map_err(failed)?.ok_or_else(|| {
-        ImageError::new("this node cannot decrypt secrets")
-            .with_hint("select a voter with `--server`")
-    })?;
-    let login = sealer.open(name, &sealed).and_then(|login| String::from_utf8(login).ok());
-    let login = login.filter(|login| login.contains(':'));
-    login.ok_or_else(|| {
-        ImageError::new(format!("secret `{name}` contains no login")).with_hint(&set)
-    })
 }
 
 /// Stores the image in an archive.

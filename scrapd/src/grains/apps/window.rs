@@ -5,16 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::cluster::{Cluster, Grain};
+use scrap_host::image::store::ImageError;
 use scrap_host::os::clock;
 use scrap_schema::api::PullBody;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::GrainId;
 use scrap_schema::operation::Work;
-use scrap_schema::spec::app::Version;
+use scrap_schema::spec::app::{App, Service, Version};
 use scrap_schema::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 
-use super::images;
+use super::{architectures, images};
 use crate::local::LocalNode;
 use crate::local::host_alerts::report_problem;
 use crate::logging::{BoxError, chain};
@@ -23,9 +24,13 @@ const CHECK_EVERY: Duration = Duration::from_secs(20);
 
 pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
     let mut checked: BTreeMap<GrainId, Timestamp> = BTreeMap::new();
+    let mut pulls = architectures::Pulls::default();
     let work = async {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
+            if local.consensus.leadership().borrow().is_leader {
+                pulls.complete(&local).await;
+            }
             while local.consensus.leadership().borrow().is_leader
                 && let Some(grain) = local.consensus.read(|cluster| due(cluster, &mut checked))
             {
@@ -67,16 +72,10 @@ fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<
 async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let mut spec = grain.spec.clone();
     let Some(app) = &mut spec.app else { return Ok(()) };
-    let architectures = Vec::from_iter(grain.app.architecture.clone().or(app.architecture.clone()));
+    let (before, own) = (app.clone(), grain.app.architecture.clone().or(app.architecture.clone()));
     for service in app.services.values_mut() {
-        let Some(image) = service.moving_tag() else { continue };
-        let body = PullBody {
-            image,
-            architectures: architectures.clone(),
-            secret: app.pull_secret.clone(),
-        };
-        let pulled = images::pull(local, &body, &|_, _, _| ()).await;
-        service.pin(pulled.map_err(|error| images::one_sentence(&service.image, error))?);
+        let pinned = pin_current(local, &before, service, own.clone()).await;
+        pinned.map_err(|error| images::one_sentence(&service.image, error))?;
     }
     let digests = Version::of(&spec).map(|version| version.digests());
     if spec == grain.spec || grain.app.undone.as_ref().map(|it| &it.digests) == digests.as_ref() {
@@ -86,5 +85,36 @@ async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let if_index = Some(grain.modified);
     let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
     local.consensus.propose(Proposal::own(clock::wall(), command)).await?.outcome?;
+    Ok(())
+}
+
+/// Lets a service run the current image of its tag. Other nodes may lack the login, so a private image is pulled for
+/// their architectures, too.
+async fn pin_current(
+    local: &LocalNode,
+    app: &App,
+    service: &mut Service,
+    own: Option<String>,
+) -> Result<(), ImageError> {
+    let Some(image) = service.moving_tag() else { return Ok(()) };
+    let current = images::registry_of(local, app, &image).await?.current_digest().await?;
+    if service.digest == Some(current.to_string()) {
+        return Ok(());
+    }
+    let mut body = PullBody {
+        image,
+        architectures: Vec::from_iter(own),
+        secret: app.pull_secret.clone(),
+        has_several_registries: app.registries().len() > 1,
+    };
+    let pulled = images::pull(local, &body, &|_, _, _| ()).await?;
+    body.image.digest = Some(pulled.digest.clone());
+    let is_other = |it: &String| *it != pulled.architecture && pulled.architectures.contains(it);
+    let all = local.consensus.read(architectures::of_nodes);
+    for other in all.into_iter().filter(|it| app.pull_secret.is_some() && is_other(it)) {
+        body.architectures = vec![other];
+        images::pull(local, &body, &|_, _, _| ()).await?;
+    }
+    service.pin(pulled);
     Ok(())
 }

@@ -40,20 +40,30 @@ export async function withArchitecture(app: App): Promise<App> {
   return { ...app, architecture: app.architecture ?? (await requireArchitectures())[0] };
 }
 
+/** Returns the host in the name of an image, as `scrapd` determines it. */
+function registryOf(image: string): string {
+  const host = /^([^/]*[.:][^/]*|localhost)\//.exec(image)?.[1];
+  return host === undefined || host === 'index.docker.io' ? 'docker.io' : host;
+}
+
 /** Returns the application with a digest for each service. */
 export async function pinImages(app: App, report: Report): Promise<App> {
   const all = await requireArchitectures();
   const pinned = structuredClone(app);
   const secret = app.pullSecret;
+  const registries = new Set(Object.values(app.services).map((it) => registryOf(it.image)));
+  // An uploaded image has no registry.
+  registries.delete('localhost');
+  const login = secret && registries.size > 1 ? { secret, severalRegistries: true } : { secret };
   for (const service of Object.values(pinned.services).filter((it) => !it.digest)) {
     const { image } = service;
     const architectures = pinned.architecture ? [pinned.architecture] : all;
-    const pulled = await pull({ image, secret, architectures }, report);
+    const pulled = await pull({ image, ...login, architectures }, report);
     pinned.architecture = pulled.architecture;
     Object.assign(service, { digest: pulled.digest, architectures: pulled.architectures });
-    // Other nodes pull without the login, so a private image is pulled for their architectures, too.
+    // Only voters have the login, so a private image is pulled for their architectures, too.
     const others = secret ? all.filter((it) => it !== pulled.architecture && pulled.architectures?.includes(it)) : [];
-    for (const other of others) await pull({ image, secret, architectures: [other] }, report);
+    for (const other of others) await pull({ image, ...login, architectures: [other] }, report);
   }
   return pinned;
 }

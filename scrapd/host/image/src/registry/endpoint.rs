@@ -6,18 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use reqwest::header::{ACCEPT, LOCATION, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE};
-use reqwest::{Client, Response, Url};
+use reqwest::header::{ACCEPT, LOCATION, RANGE, RETRY_AFTER, USER_AGENT, WWW_AUTHENTICATE};
+use reqwest::{Client, Method, Response, Url};
 use scrap_schema::image::ImageReference;
 use serde_json::Value;
 use tokio::time::timeout;
 
+use super::Logins;
 use super::challenge::parameters;
 use crate::error::{ImageError, Result, shown};
 use crate::manifest::JSON_MAX;
 use crate::store::STALL;
 
 const REDIRECTS_MAX: usize = 10;
+/// The pauses before the repetitions of a request or of a download.
+const PAUSES_MS: [u64; 4] = if cfg!(test) { [1; 4] } else { [500, 1000, 2000, 4000] };
 /// The specification lets a token last at least this many seconds.
 const TOKEN_SECONDS_MIN: u64 = 60;
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
@@ -25,26 +28,70 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.docker.distribution.manifest.v2+json";
 
-const NETWORK: &str =
-    "check that the registry runs, and that this node can reach it and trusts its certificate";
-/// Hints for errors of `rustls`, by a part of their text.
-const TLS: [(&str, &str); 2] = [
+/// The hint for a connection that has failed. Such a request is repeated.
+const NETWORK: &str = "check that the registry runs, and that this node can reach it";
+/// The hint for a temporary fault of the server. Such a request is repeated.
+const UNAVAILABLE: &str = "the registry has a fault: try again later, or use a mirror";
+const STALLED: &str = "check the network and the firewall between this node and the registry";
+const TRUST: &str = "copy the certificate of its CA, or its self-signed one, to /usr/local/share/ca-certificates/NAME.crt on each node, and run `update-ca-certificates`";
+/// Hints for errors of `rustls`, by a part of their text. The first match applies.
+const TLS: [(&str, &str); 6] = [
     (
         "InvalidContentType",
         "the registry uses no TLS: name its `http://` address in `[registries]` of scrapd.toml on each node",
     ),
+    ("UnknownIssuer", TRUST),
+    ("CaUsedAsEndEntity", TRUST),
     (
-        "UnknownIssuer",
-        "copy the certificate of its CA to /usr/local/share/ca-certificates/NAME.crt on each node, and run `update-ca-certificates`",
+        "invalid peer certificate",
+        "the registry needs a current certificate with its name in `subjectAltName`; also check the clock of this node",
+    ),
+    ("ProtocolVersion", "the registry must support TLS 1.2 or 1.3"),
+    (
+        "HandshakeFailure",
+        "the registry must support TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20",
     ),
 ];
 const OPERATOR: &str = "try again later, or use a mirror";
+
+/// A request for a part of the repository.
+#[derive(Clone, Default)]
+pub(super) struct Query {
+    pub(super) method: Method,
+    /// `manifests`, `blobs` or `tags`.
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    /// The address that the registry has named for it, which replaces `kind` and `name`.
+    pub(super) url: Option<Url>,
+    /// Number of bytes at the beginning that are not needed.
+    pub(super) offset: u64,
+}
+
+impl Query {
+    pub(super) fn get(kind: &'static str, name: &impl ToString) -> Self {
+        Self { kind, name: name.to_string(), ..Self::default() }
+    }
+}
+
+/// Waits before another attempt. Returns `false` if this number of failures permits none.
+pub(super) async fn pause_after(failures: usize) -> bool {
+    let Some(pause) = PAUSES_MS.get(failures.saturating_sub(1)) else { return false };
+    tokio::time::sleep(Duration::from_millis(*pause)).await;
+    true
+}
+
+fn is_temporary(error: &ImageError) -> bool {
+    matches!(error.hint.as_deref(), Some(NETWORK | UNAVAILABLE))
+}
 
 pub(super) struct Endpoint {
     client: Client,
     base: String,
     repository: String,
-    login: Option<String>,
+    /// The login, or a hint that explains why there is none.
+    login: std::result::Result<String, String>,
+    /// Whether no other endpoint follows. Only then a failed request is repeated.
+    is_last: bool,
     /// What each server has asked for, by origin. A registry can redirect to another one.
     credentials: Mutex<Credentials>,
     /// Whether a request has got no response. Otherwise each blob would wait for a mirror that is off.
@@ -76,10 +123,12 @@ impl Endpoint {
         client: Client,
         reference: &ImageReference,
         base: String,
-        login: Option<String>,
+        logins: &Logins,
+        is_last: bool,
     ) -> Self {
+        let login = logins.select(&base, is_last);
         let (repository, credentials) = (reference.repository.clone(), Mutex::default());
-        Self { client, base, repository, login, credentials, is_down: false.into() }
+        Self { client, base, repository, login, is_last, credentials, is_down: false.into() }
     }
 
     pub(super) fn is_down(&self) -> bool {
@@ -90,26 +139,46 @@ impl Endpoint {
         self.credentials.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the successful response for one of the `manifests` or `blobs` of the repository.
-    pub(super) async fn get(&self, kind: &str, name: &str) -> Result<Response> {
-        let url =
+    /// Returns what `read` makes of the successful response.
+    pub(super) async fn request<T, F: Future<Output = Result<T>>>(
+        &self,
+        query: &Query,
+        read: impl Fn(Response) -> F,
+    ) -> Result<T> {
+        let mut failures = 0;
+        loop {
+            let error = match async { read(self.send(query).await?).await }.await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            failures += 1;
+            if !(self.is_last && is_temporary(&error) && pause_after(failures).await) {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn send(&self, query: &Query) -> Result<Response> {
+        let Query { kind, name, .. } = query;
+        let own =
             format!("{}/v2/{}/{kind}/{name}", self.base.trim_end_matches('/'), self.repository);
-        let url = Url::parse(&url).map_err(|error| {
+        let own = Url::parse(&own).map_err(|error| {
             ImageError::caused("the address is invalid", &error)
                 .with_hint("write it as `https://HOST` or `https://HOST:PORT`")
         })?;
-        let accept = if kind == "manifests" { MANIFEST_TYPES } else { "*/*" };
+        let url = query.url.as_ref().unwrap_or(&own);
+        let accept = if *kind == "manifests" { MANIFEST_TYPES } else { "*/*" };
         let mut answered = Vec::new();
         loop {
             let credentials = self.credentials().clone();
-            let response = self.follow(url.clone(), accept, &credentials).await?;
+            let response = self.follow(url.clone(), query, accept, &credentials).await?;
             let server = origin(response.url());
             if response.status().is_success() {
                 return Ok(response);
             } else if response.status() != 401 || answered.contains(&server) || answered.len() > 1 {
                 return Err(self.refusal(response).await);
             }
-            let login = self.login.clone().filter(|_| server == origin(&url));
+            let login = self.login.clone().ok().filter(|_| server == origin(&own));
             let Some(credential) = self.answer(&response, login).await? else {
                 return Err(self.refusal(response).await);
             };
@@ -119,9 +188,20 @@ impl Endpoint {
     }
 
     /// Returns the first response that is not a redirect.
-    async fn follow(&self, mut url: Url, accept: &str, known: &Credentials) -> Result<Response> {
+    async fn follow(
+        &self,
+        mut url: Url,
+        query: &Query,
+        accept: &str,
+        known: &Credentials,
+    ) -> Result<Response> {
         for _ in 0..=REDIRECTS_MAX {
-            let request = self.client.get(url.clone()).header(ACCEPT, accept);
+            let request = self.client.request(query.method.clone(), url.clone());
+            let request = match query.offset {
+                0 => request,
+                offset => request.header(RANGE, format!("bytes={offset}-")),
+            };
+            let request = request.header(ACCEPT, accept);
             let request = request.header(USER_AGENT, concat!("scrap/", env!("CARGO_PKG_VERSION")));
             let request = match known.get(&origin(&url)) {
                 Some(Credential::Login(login)) => {
@@ -168,7 +248,7 @@ impl Endpoint {
             .extend_pairs(bearer.get_key_value("service"))
             .extend_pairs(scopes.split_whitespace().map(|scope| ("scope", scope)));
         let known = login.map(|login| (origin(&url), login)).into_iter().collect();
-        let response = self.follow(url, "application/json", &known).await?;
+        let response = self.follow(url, &Query::default(), "application/json", &known).await?;
         if !response.status().is_success() {
             return Err(self.refusal(response).await);
         }
@@ -189,21 +269,19 @@ impl Endpoint {
         let wait = wait.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
         let wait = wait.map_or_else(|| "later".to_owned(), |seconds| format!("in {seconds} s"));
         let (why, hint) = match status.as_u16() {
-            401 | 403 if self.login.is_some() => (
-                "access is denied",
-                "check the name of the image, and the user and the password for the registry"
-                    .into(),
-            ),
-            401 | 403 => (
-                "access is denied",
-                "check the name of the image; a private image needs a login: `--pull-secret`, or `app.pullSecret`"
-                    .into(),
-            ),
+            401 | 403 => {
+                let hint = match &self.login {
+                    Ok(_) => ", and the user and the password for the registry".to_owned(),
+                    Err(why) => format!("; {why}"),
+                };
+                ("access is denied", format!("check the name of the image{hint}"))
+            }
             404 => ("the image or a part of it is missing", "check its name and its tag".into()),
             429 => (
                 "the registry limits the number of pulls",
                 format!("try again {wait}, or use a login or a mirror"),
             ),
+            408 | 500 | 502..=504 => ("the request failed", UNAVAILABLE.to_owned()),
             _ => ("the request failed", OPERATOR.to_owned()),
         };
         let body = read_body(response).await.unwrap_or_default();
@@ -227,7 +305,9 @@ async fn in_time<T>(what: &str, step: impl Future<Output = reqwest::Result<T>>) 
     let error = match timeout(STALL, step).await {
         Ok(Ok(result)) => return Ok(result),
         Ok(Err(error)) => ImageError::caused(what, &error.without_url()),
-        Err(_) => ImageError::new(format!("{what} within {STALL:?}")),
+        Err(_) => {
+            return Err(ImageError::new(format!("{what} within {STALL:?}")).with_hint(STALLED));
+        }
     };
     let hint = TLS.iter().find(|(text, _)| error.what.contains(text));
     Err(error.with_hint(hint.map_or(NETWORK, |(_, hint)| hint)))

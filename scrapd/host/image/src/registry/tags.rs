@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use reqwest::header::LINK;
+use reqwest::{Response, Url};
 use serde::Deserialize;
 
 use super::Registry;
-use super::endpoint::read_body;
+use super::endpoint::{Query, read_body};
 use crate::error::Result;
 use crate::manifest::parse;
 
@@ -25,25 +27,36 @@ impl Registry {
     /// Returns the error of the last endpoint if none lists the tags.
     pub async fn newer_tags(&self) -> Result<Vec<String>> {
         let present = self.reference.tag.as_deref().unwrap_or_default();
-        let (mut tags, mut query) = (Vec::new(), format!("list?n={PAGE}"));
+        let mut query = Query::get("tags", &format!("list?n={PAGE}"));
+        let (mut tags, mut first) = (Vec::new(), 0);
         for _ in (0..PAGES_MAX).filter(|_| !split(present).1.is_empty()) {
-            let read = |response: reqwest::Response| async {
-                let has_more = response.headers().contains_key("link");
+            let read = |response: Response| async {
+                let next = next_page(&response);
                 let page: Page = parse(read_body(response).await?.as_slice(), "its list of tags")?;
-                Ok((page.tags.unwrap_or_default(), has_more))
+                Ok((page.tags.unwrap_or_default(), next))
             };
-            let (_, (page, has_more)) = self.request(0, "tags", &query, read).await?;
-            let is_plain = |tag: &&String| {
-                tag.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it))
-            };
-            let last = page.last().filter(is_plain).filter(|_| has_more).cloned();
+            let (at, (page, next)) = self.request(first, &query, read).await?;
             tags.extend(page);
             tags = newest(present, tags);
-            let Some(last) = last else { break };
-            query = format!("list?n={PAGE}&last={last}");
+            if next.is_none() {
+                break;
+            }
+            (first, query.url) = (at, next);
         }
         Ok(tags)
     }
+}
+
+/// Returns the address of the next page. It stays on the server of the response, because a registry behind a proxy can
+/// name an internal host.
+fn next_page(response: &Response) -> Option<Url> {
+    let headers = response.headers().get_all(LINK).iter().filter_map(|it| it.to_str().ok());
+    let mut links = headers.flat_map(|it| it.split('<')).filter_map(|it| it.split_once('>'));
+    let (target, _) = links.find(|(_, parameters)| parameters.contains("next"))?;
+    let (named, mut next) = (response.url().join(target).ok()?, response.url().clone());
+    next.set_path(named.path());
+    next.set_query(named.query());
+    Some(next)
 }
 
 /// Returns the texts between the numbers of a tag, and the numbers.

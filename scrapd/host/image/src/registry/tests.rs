@@ -121,7 +121,7 @@ fn registry(tag: &str, endpoints: &[&str], login: Option<&str>) -> Registry {
     let client = client.no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let reference = format!("registry.test/team/app{tag}").parse().unwrap();
     let endpoints = endpoints.iter().map(|it| (*it).to_owned()).collect();
-    Registry::new(client, &reference, endpoints, login.map(str::to_owned))
+    Registry::new(client, &reference, endpoints, &login.and_then(Logins::parse).unwrap_or_default())
 }
 
 async fn pull(endpoints: &[&str], login: Option<&str>) -> Result<Image> {
@@ -199,6 +199,104 @@ async fn login_reaches_neither_mirrors_nor_targets_of_redirects() {
     pull(&[&mirror.url, &server.url], Some("ana:se:cret")).await.unwrap();
     assert_eq!([&mirror, &storage, &tokens].map(|it| it.count(BASIC)), [0; 3]);
     assert_eq!(tokens.count("scope=repository%3Ateam%2Fapp%3Apull"), 1);
+}
+
+#[tokio::test]
+async fn each_address_gets_only_the_login_for_its_host() {
+    let private = |it: &str| match it.contains("authorization") {
+        true if it.contains(BASIC) => content(it),
+        true => reply(404, "", ""),
+        false => reply(401, "www-authenticate: Basic", ""),
+    };
+    let (mirror, server, other) =
+        (serve(private).await, serve(private).await, serve(private).await);
+    let config = serde_json::json!({"auths": {
+        &mirror.url: {"username": "bob", "password": "x"},
+        &server.url: {"username": "ana", "password": "se:cret"},
+    }});
+    pull(&[&mirror.url, &server.url], Some(&config.to_string())).await.unwrap();
+    assert!(mirror.count("Basic Ym9iOng=") > 0);
+    assert_eq!((mirror.count(BASIC), server.count("Ym9iOng=")), (0, 0));
+    let error = pull(&[&other.url], Some(&config.to_string())).await.unwrap_err();
+    assert!(error.hint.unwrap().contains(&other.url.replace("http://", "")));
+    assert_eq!(other.count("authorization"), 0);
+}
+
+#[tokio::test]
+async fn only_temporary_faults_are_repeated() {
+    let closed = "connection: close".to_owned();
+    for (fault, times, requests, succeeds) in [
+        (reply(503, "", ""), 4, 5, true),
+        (closed, 1, 2, true),
+        (reply(200, "content-length: 99", "{"), 1, 2, true),
+        (reply(502, "", ""), 9, 5, false),
+        (reply(404, "", ""), 1, 1, false),
+        (reply(429, "", ""), 1, 1, false),
+    ] {
+        let (count, text) = (AtomicUsize::new(0), fault.clone());
+        let is_due = move || count.fetch_add(1, Ordering::Relaxed) < times;
+        let server = serve(move |it| if is_due() { text.clone() } else { content(it) }).await;
+        let result = (pull(&[&server.url], None).await.is_ok(), server.count("/manifests/1 "));
+        assert_eq!(result, (succeeds, requests), "{fault}");
+    }
+}
+
+#[tokio::test]
+async fn download_continues_at_its_offset_or_begins_again() {
+    let layer = hash(LAYER.as_bytes()).to_string();
+    for has_ranges in [true, false] {
+        let (name, count) = (layer.clone(), AtomicUsize::new(0));
+        let server = serve(move |it| {
+            let range = it.split_once("range: bytes=").and_then(|(_, it)| it.split_once('-'));
+            let offset = range.map_or(0, |(offset, _)| offset.parse().unwrap());
+            match (path(it).contains(&name), has_ranges) {
+                (false, _) => content(it),
+                // Progress permits more attempts than failures do.
+                (true, true) => {
+                    reply(if offset > 0 { 206 } else { 200 }, "", &LAYER[offset..][..1])
+                }
+                (true, false) if count.fetch_add(1, Ordering::Relaxed) < 2 => reply(200, "", "lin"),
+                (true, false) => reply(200, "", LAYER),
+            }
+        })
+        .await;
+        pull(&[&server.url], None).await.unwrap();
+        assert_eq!(server.count(&layer), if has_ranges { LAYER.len() } else { 3 });
+    }
+}
+
+#[tokio::test]
+async fn check_of_a_tag_uses_get_only_if_head_returns_no_digest() {
+    for (head, gets) in [(None, 0), (Some(200), 1), (Some(405), 1)] {
+        let server = serve(move |it| match head.filter(|_| it.starts_with("HEAD")) {
+            Some(status) => reply(status, "", ""),
+            None => content(it),
+        })
+        .await;
+        let registry = registry(":1", &[&server.url], None);
+        let digest = registry.current_digest().await.unwrap();
+        assert_eq!((server.count("HEAD "), server.count("GET ")), (1, gets));
+        assert_eq!(digest, registry.resolve().await.unwrap().0);
+    }
+}
+
+#[tokio::test]
+async fn next_page_of_tags_is_the_one_that_link_names() {
+    let server = serve(|it| {
+        let (links, tag) = match path(it).strip_prefix("/v2/team/app/tags/") {
+            Some("list?n=1000") => (r#"<?a>; rel="prev", <list?last=T%2B1>; rel="next""#, "1.0.1"),
+            Some("list?last=T%2B1") => {
+                ("<https://inside.test/v2/team/app/tags/3>; rel=next", "1.1.0")
+            }
+            Some("3") => (r#"<list?n=1000>; rel="first""#, "2.0.0"),
+            _ => return reply(400, "", ""),
+        };
+        reply(200, &format!("link: {links}"), &format!(r#"{{"tags":["{tag}"]}}"#))
+    })
+    .await;
+    let tags = registry(":1.0.0", &[&server.url], None).newer_tags().await.unwrap();
+    assert_eq!(tags, ["1.0.1", "1.1.0", "2.0.0"]);
+    assert_eq!(server.count("GET"), 3);
 }
 
 #[tokio::test]

@@ -154,7 +154,7 @@ impl Store {
         }
         loop {
             let reader = source.open(digest, is_manifest).await?;
-            match self.receive_blob(reader, digest, size, report).await? {
+            match self.receive_blob(source, reader, digest, size, report).await? {
                 Received::Stored => return Ok(()),
                 Received::Faulty(why, hint) => {
                     let error = ImageError::new(format!("cannot download {digest}: {why}"));
@@ -164,22 +164,44 @@ impl Store {
         }
     }
 
-    /// Verifies and stores a blob. Only a failure of the disk is an error.
+    /// Verifies and stores a blob. A failure of the disk, or of the request for the rest, is an error.
     async fn receive_blob(
         &self,
+        source: &impl Source,
         mut reader: Reader,
         digest: &Digest,
         size: Option<u64>,
         report: &(dyn Fn(u64) + Sync),
     ) -> Result<Received> {
-        let (store, limit) = (self.clone(), size.unwrap_or(JSON_MAX));
-        let (mut partial, mut file) =
-            blocking(move || store.partial().map_err(ImageError::of_disk)).await?;
+        let create = || {
+            let store = self.clone();
+            blocking(move || store.partial().map_err(ImageError::of_disk))
+        };
+        let ((mut partial, mut file), limit) = (create().await?, size.unwrap_or(JSON_MAX));
+        let (mut furthest, mut failures) = (0, 0);
         loop {
             let chunk = match read_chunk(&mut reader).await {
-                Ok(chunk) if chunk.is_empty() => break,
-                Ok(chunk) => chunk,
-                Err(error) => return Ok(Received::Faulty(error.what, RETRY)),
+                Ok(chunk) if !chunk.is_empty() => chunk,
+                Ok(_) if size.is_none() => break,
+                Ok(_) | Err(_) if size == Some(partial.size) => break,
+                broken => {
+                    failures = if partial.size > furthest { 1 } else { failures + 1 };
+                    furthest = furthest.max(partial.size);
+                    let Some((offset, rest)) =
+                        source.resume(digest, partial.size, failures).await?
+                    else {
+                        let ended = format!("it ended after {} of {limit} bytes", partial.size);
+                        return Ok(Received::Faulty(
+                            broken.err().map_or(ended, |it| it.what),
+                            RETRY,
+                        ));
+                    };
+                    if offset != partial.size {
+                        (partial, file) = create().await?;
+                    }
+                    reader = rest;
+                    continue;
+                }
             };
             if partial.size + chunk.len() as u64 > limit {
                 let why = format!("the source sent more than {limit} bytes");
@@ -192,10 +214,7 @@ impl Store {
             .await?;
             report(partial.size);
         }
-        if size.is_some_and(|size| partial.size < size) {
-            let why = format!("it ended after {} of {limit} bytes", partial.size);
-            return Ok(Received::Faulty(why, RETRY));
-        } else if partial.digest() != *digest {
+        if partial.digest() != *digest {
             let why = "the content does not match the digest".to_owned();
             return Ok(Received::Faulty(why, OTHER_SOURCE));
         }
