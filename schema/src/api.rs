@@ -29,6 +29,7 @@ mod images;
 mod join;
 mod lease;
 mod login;
+mod logs;
 mod maintenance;
 mod nodes;
 mod power;
@@ -73,6 +74,7 @@ pub use images::{
 pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
+pub use logs::ServiceFilter;
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
 pub use nodes::{NodeState, NodeStatus, NodeView};
 pub use power::{PowerBody, WakeBody, WakeView};

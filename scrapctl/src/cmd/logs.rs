@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{ApiInfo, GrainState, GrainView, HEADER_EPOCH, HEADER_MISSING};
+use scrap_schema::api::{
+    ApiInfo, GrainState, GrainView, HEADER_EPOCH, HEADER_MISSING, ServiceFilter,
+};
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 
@@ -26,6 +28,8 @@ struct LogPart {
     after: Option<u64>,
     follow: bool,
     timestamps: bool,
+    /// Whether the node selects the lines of the service, so that `tail` counts only these.
+    node_filters: bool,
 }
 
 /// How a stream has ended.
@@ -48,10 +52,18 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailu
         after: None,
         follow: args.follow,
         timestamps: args.timestamps || is_terminal && !args.no_timestamps,
+        node_filters: args.service.is_some(),
     };
     loop {
         let end = match print_part(ctx, name, part, args.service.as_deref()).await {
             Ok(end) => end,
+            // A node of version 0.1.6 returns the lines of all services.
+            Err(CommandFailure::Problem { problem, .. })
+                if problem.code == Code::UnknownField && part.node_filters =>
+            {
+                part.node_filters = false;
+                continue;
+            }
             // A node of the first release supports neither times nor epochs.
             Err(CommandFailure::Problem { problem, .. })
                 if problem.code == Code::UnknownField
@@ -116,6 +128,7 @@ async fn print_part(
     let mut call = ApiCall::get(&["grains", name.as_str(), "logs"])
         .header("accept", "text/plain")
         .query_if("tail", part.tail)
+        .query_if("service", service.filter(|_| part.node_filters))
         .query_if("after", part.after);
     if part.follow {
         call = call.query("follow", true).with_total_limit(RETRY_FOR);
@@ -142,11 +155,7 @@ async fn print_part(
     // People read local times, programs get those of the API.
     let is_local = part.timestamps && ctx.settings.environment.stdout_tty;
     let times = is_local.then(|| LogTimes::new(ctx.clock()));
-    let filter = service.map(|name| ServiceFilter {
-        prefix: format!("{name} | "),
-        has_times: part.timestamps,
-        rest: Vec::new(),
-    });
+    let filter = service.map(|name| ServiceFilter::new(name, part.timestamps));
     Ok(Some(StreamEnd { epoch, broken: copy(ctx, response, times, filter).await? }))
 }
 
@@ -182,33 +191,6 @@ fn has_ended(state: GrainState) -> bool {
         | GrainState::Stopping
         | GrainState::Moving
         | GrainState::Lost => false,
-    }
-}
-
-/// Selects the lines of one service, which begin with its name.
-struct ServiceFilter {
-    prefix: String,
-    /// Whether a time and a space come before the name.
-    has_times: bool,
-    /// The beginning of an incomplete line.
-    rest: Vec<u8>,
-}
-
-impl ServiceFilter {
-    fn select(&mut self, bytes: &[u8]) -> Vec<u8> {
-        self.rest.extend_from_slice(bytes);
-        let end = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        let complete: Vec<u8> = self.rest.drain(..end).collect();
-        let is_selected = |line: &&[u8]| {
-            let text = line.splitn(1 + usize::from(self.has_times), |byte| *byte == b' ').last();
-            text.is_some_and(|text| text.starts_with(self.prefix.as_bytes()))
-        };
-        complete
-            .split_inclusive(|byte| *byte == b'\n')
-            .filter(is_selected)
-            .flatten()
-            .copied()
-            .collect()
     }
 }
 

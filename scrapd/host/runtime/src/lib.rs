@@ -314,9 +314,9 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Returns at most `limit` bytes of the log, beginning at offset `from`. If that part was deleted, it begins at the
-    /// oldest byte that is kept. With `tail`, it begins that many lines before the end instead. The result is empty if
-    /// there is nothing new. The log remains readable after a stop until [`Runtime::forget`], and a new start appends
-    /// to it.
+    /// next byte that is kept, and can have gaps between lines. With `tail`, it begins that many lines before the end
+    /// instead. The result is empty if there is nothing new. The log remains readable after a stop until
+    /// [`Runtime::forget`], and a new start appends to it.
     fn logs(
         &self,
         grain: GrainId,

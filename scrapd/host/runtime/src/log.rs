@@ -1,7 +1,8 @@
 //! Logs of grains and of the daemon. A log consists of a few files of limited size, named by the offset of their first
 //! byte. The oldest file is deleted when a new one begins.
 //!
-//! For grains, a second file beside each one contains when and in which epoch the text was written.
+//! For grains, a second file beside each one contains when and in which epoch the text was written. The last lines of
+//! each service outlast their file (module `kept`).
 //!
 //! **Invariant:** offsets count from the first byte ever written, so a reader can continue after the oldest file was
 //! deleted.
@@ -19,8 +20,12 @@ use scrap_schema::time::Timestamp;
 
 use crate::{LogChunk, LogMark};
 
+mod kept;
+
 /// Size of one file in bytes.
 const PART: u64 = 1 << 20;
+/// Number of bytes by which a file of a grain can grow while it waits for the end of a line.
+const LINE_MAX: u64 = 64 << 10;
 /// Number of files, which is 3 to 4 MiB of log.
 const PARTS: usize = 4;
 
@@ -84,7 +89,9 @@ impl LogWriter {
     /// # Errors
     /// Returns the error of the operating system. Some of the bytes may have been written.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.begin_part_if_full()?;
+        if self.size() >= PART {
+            self.begin_part()?;
+        }
         self.append(bytes)
     }
 
@@ -95,7 +102,23 @@ impl LogWriter {
         at: Timestamp,
         epoch: Epoch,
     ) -> io::Result<()> {
-        self.begin_part_if_full()?;
+        if self.size() < PART {
+            return self.append_marked(bytes, at, epoch);
+        }
+        // A file ends with a whole line, so that a kept line is complete.
+        let end = match bytes.iter().position(|byte| *byte == b'\n') {
+            Some(newline) => newline + 1,
+            None if self.size() < PART + LINE_MAX => return self.append_marked(bytes, at, epoch),
+            None => 0,
+        };
+        let (line, rest) = bytes.split_at(end);
+        // On a full disk, only the deletion of the oldest file makes room.
+        let ended = self.append_marked(line, at, epoch);
+        self.begin_part()?;
+        self.append_marked(rest, at, epoch).and(ended)
+    }
+
+    fn append_marked(&mut self, bytes: &[u8], at: Timestamp, epoch: Epoch) -> io::Result<()> {
         let marked = self.mark(at, epoch);
         self.append(bytes)?;
         marked
@@ -107,17 +130,19 @@ impl LogWriter {
         Ok(())
     }
 
-    fn begin_part_if_full(&mut self) -> io::Result<()> {
-        let marks = self.marks.as_ref().map_or(0, |marks| marks.length);
-        if self.length.max(marks) < PART {
-            return Ok(());
-        }
+    fn size(&self) -> u64 {
+        self.length.max(self.marks.as_ref().map_or(0, |marks| marks.length))
+    }
+
+    fn begin_part(&mut self) -> io::Result<()> {
         let begins = self.begins.saturating_add(self.length);
         self.file = open_for_append(&part_path(&self.folder, begins))?;
         (self.begins, self.length, self.marks) = (begins, 0, None);
         let parts = part_offsets(&self.folder)?;
         let old = parts.len().saturating_sub(PARTS);
         for offset in parts.into_iter().take(old) {
+            // A failure must not let the log grow.
+            let _ = kept::add_part(&self.folder, offset);
             ignore_not_found(fs::remove_file(marks_path(&self.folder, offset)))?;
             fs::remove_file(part_path(&self.folder, offset))?;
         }
@@ -150,20 +175,44 @@ impl LogWriter {
 /// # Errors
 /// Returns the error of the operating system.
 pub fn read(folder: &Path, from: u64, tail: Option<u32>, limit: usize) -> io::Result<LogChunk> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        match read_once(folder, from, tail, limit) {
+            // The writer has deleted the oldest file meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < 100 => (),
+            result => return result,
+        }
+    }
+}
+
+fn read_once(folder: &Path, from: u64, tail: Option<u32>, limit: usize) -> io::Result<LogChunk> {
     let parts = part_offsets(folder)?;
     let first = parts.first().copied().unwrap_or(0);
     let from = match tail {
-        None => from.max(first),
+        None => from,
         Some(lines) => {
             let all = read_from(folder, &parts, first, usize::MAX)?;
-            first.saturating_add(tail_offset(&all, lines) as u64)
+            match tail_offset(&all, lines) {
+                0 => {
+                    let found = all.split_inclusive(|byte| *byte == b'\n').count();
+                    let lines = usize::try_from(lines).unwrap_or(usize::MAX);
+                    kept::tail_offset(folder, first, lines.saturating_sub(found))?
+                }
+                offset => first.saturating_add(offset as u64),
+            }
         }
     };
+    if from < first
+        && let Some(chunk) = kept::read(folder, from, first, limit)?
+    {
+        return Ok(chunk);
+    }
     let end = match parts.last() {
         Some(last) => last.saturating_add(fs::metadata(part_path(folder, *last))?.len()),
         None => 0,
     };
-    let from = from.min(end);
+    let from = from.max(first).min(end);
     let text = read_from(folder, &parts, from, limit)?;
     if text.is_empty() {
         return Ok(LogChunk { text, next: from, marks: Vec::new() });
@@ -181,12 +230,7 @@ fn read_from(folder: &Path, parts: &[u64], from: u64, limit: usize) -> io::Resul
         if ends <= at {
             continue;
         }
-        let file = match File::open(part_path(folder, *begins)) {
-            Ok(file) => file,
-            // The file was deleted by a rotation meanwhile. Continue with the next one.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(error),
-        };
+        let file = File::open(part_path(folder, *begins))?;
         let length = file.metadata()?.len().min(ends - begins);
         let skip = at.saturating_sub(*begins).min(length);
         let room = limit.saturating_sub(text.len());

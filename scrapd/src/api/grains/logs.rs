@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::stream::unfold;
 use scrap_host::runtime::{LogChunk, Runtime, RuntimeCause, RuntimeError};
-use scrap_schema::api::{HEADER_EPOCH, HEADER_MISSING};
+use scrap_schema::api::{HEADER_EPOCH, HEADER_MISSING, ServiceFilter};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::problem::Code;
 
@@ -29,6 +29,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 #[utoipa::path(get, path = "/v1/grains/{name}/logs", tag = "grains",
     params(
         ("tail" = Option<u32>, Query, description = "Maximum number of lines, counted from the end"),
+        ("service" = Option<String>, Query, description = "Only the lines of this service of an application. `tail` counts only these"),
         ("follow" = Option<bool>, Query, description = "Continue with new output"),
         ("timestamps" = Option<bool>, Query, description = "Begin each line with the time at which it was written, or `-` if it is unknown"),
         ("after" = Option<u64>, Query, description = "Only output of later epochs of the grain. `x-scrap-epoch` is the epoch of a response"),
@@ -41,8 +42,9 @@ pub(crate) async fn logs(
     closing: StreamGuard,
     request: Request,
 ) -> ApiResult {
-    let query =
-        QueryParams::of(request.uri(), &["tail", "follow", "timestamps", "after", "lastStart"])?;
+    let keys = ["tail", "service", "follow", "timestamps", "after", "lastStart"];
+    let query = QueryParams::of(request.uri(), &keys)?;
+    let service = query.text("service").map(str::to_owned);
     let tail = query.parsed::<u32>("tail", Code::BadRequest)?;
     let after = query.number("after")?.map(Epoch);
     let (follow, timestamps) = (query.flag("follow")?, query.flag("timestamps")?);
@@ -52,7 +54,8 @@ pub(crate) async fn logs(
         Routed::Answered(response) => return Ok(response),
     };
     let from = if is_of_last_start { Some(last_start(&api, grain, &name)?) } else { None };
-    let selection = LogSelection { tail, after, from };
+    let filter = service.as_ref().map(|it| ServiceFilter::new(it, timestamps));
+    let selection = LogSelection { tail, service, after, from };
     let epoch = api.read(|cluster| cluster.grains.get(&grain).map(|grain| grain.epoch));
     let past = MergedLog::open(&api.daemon.local_node(), grain, selection).await;
     let past = past.map_err(|error| match follow {
@@ -71,9 +74,12 @@ pub(crate) async fn logs(
         follow,
         timestamps,
     };
-    let pieces = unfold(reading, |mut reading| async move {
-        let piece = reading.next_piece().await?;
-        Some((piece, reading))
+    let pieces = unfold((reading, filter), |(mut reading, mut filter)| async move {
+        let piece = reading.next_piece().await?.map(|piece| match &mut filter {
+            Some(filter) => filter.select(&piece).into(),
+            None => piece,
+        });
+        Some((piece, (reading, filter)))
     });
     let mut response = Response::new(Body::from_stream(pieces));
     let headers = response.headers_mut();

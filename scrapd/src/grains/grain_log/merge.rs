@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use futures_util::{Stream, TryStreamExt as _};
 use scrap_decide::cluster::Cluster;
 use scrap_host::runtime::{RuntimeCause, RuntimeError};
+use scrap_schema::api::ServiceFilter;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 use tokio_util::io::StreamReader;
@@ -23,10 +24,12 @@ use crate::logging::chain;
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// The lines of a log that a client requests.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct LogSelection {
     /// Only the last lines.
     pub(crate) tail: Option<u32>,
+    /// The service whose lines `tail` counts.
+    pub(crate) service: Option<String>,
     /// Only lines of later epochs.
     pub(crate) after: Option<Epoch>,
     /// Only lines on this node from this offset on.
@@ -109,14 +112,16 @@ impl MergedLog {
             None => earlier_owners(local, grain, selection.after),
         };
         let may_lack_log = !earlier.is_empty() || selection.from.is_some();
-        let mut own = match find_range(&local.host, grain, selection.tail).await {
+        // The last lines of a service can be anywhere.
+        let tail = selection.tail.filter(|tail| *tail == 0 || selection.service.is_none());
+        let mut own = match find_range(&local.host, grain, tail).await {
             // The grain has not started here yet.
             Err(error) if may_lack_log && matches!(error.cause, RuntimeCause::NotRunning) => 0..0,
             found => found?,
         };
         own.start = own.start.max(selection.from.unwrap_or(0)).min(own.end);
         let next = own.end;
-        let open = |node: &NodeId| open_remote(local, *node, grain, selection.tail);
+        let open = |node: &NodeId| open_remote(local, *node, grain, tail);
         let requests: Vec<_> = earlier.iter().map(open).collect();
         let answers = join_all(requests).await;
         let (mut sources, mut missing) = (Vec::new(), Vec::new());
@@ -163,7 +168,11 @@ impl MergedLog {
     /// Reads everything, and keeps the last lines.
     async fn read_tail(&mut self, tail: u32) -> io::Result<()> {
         let tail = usize::try_from(tail).unwrap_or(usize::MAX);
+        let filter = self.selection.service.as_ref().map(|it| ServiceFilter::new(it, true));
         while let Some(line) = self.next_line().await? {
+            if filter.as_ref().is_some_and(|filter| !filter.accepts(&line.text)) {
+                continue;
+            }
             self.ready.push_back(line);
             if self.ready.len() > tail {
                 self.ready.pop_front();
@@ -256,7 +265,7 @@ mod tests {
     #[tokio::test]
     async fn lines_are_ordered_by_epoch() {
         let all = LogSelection::default();
-        let text = merged(all, false).await;
+        let text = merged(all.clone(), false).await;
         assert_eq!(text, "old\nfirst\n\nmoved\ncut off\nback again\nnow");
         let text = merged(all, true).await;
         assert_eq!(text, "- old\nt1 first\nt2 \nt3 moved\nt4 cut off\nt5 back again\nt6 now");
