@@ -74,6 +74,7 @@ features! {
         OwnDisks: "the warning about a backup target on a node's own disk",
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
         ServiceOptions: "`start_interval`, options of `tmpfs` and `name` of volumes in compose files",
+        ServiceStop: "`stop` and `start` of single services",
     }
 }
 

@@ -234,11 +234,11 @@ pub(crate) enum ScrapctlCommand {
     /// Give a grain another name; it keeps its data, copies and snapshots
     Rename(RenameArgs),
     /// Start grains
-    Start(GrainsWaitArgs),
+    Start(GrainPowerArgs),
     /// Stop grains and keep them stopped
-    Stop(GrainsWaitArgs),
+    Stop(GrainPowerArgs),
     /// Stop grains and start them again on the same node
-    Restart(RestartArgs),
+    Restart(GrainPowerArgs),
     /// Postpone restarts because of failed health checks while you work on a grain
     Maintenance(MaintenanceArgs),
     /// Print the output of a grain's program

@@ -191,7 +191,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Rename(args) => rename::rename(ctx, &args).await,
         ScrapctlCommand::Start(args) => grain::power(ctx, "start", &args).await,
         ScrapctlCommand::Stop(args) => grain::power(ctx, "stop", &args).await,
-        ScrapctlCommand::Restart(args) => grain::restart(ctx, &args).await,
+        ScrapctlCommand::Restart(args) => grain::power(ctx, "restart", &args).await,
         ScrapctlCommand::Maintenance(args) => maintenance::maintenance(ctx, &args).await,
         ScrapctlCommand::Logs(args) => logs::grain(ctx, &args).await,
         ScrapctlCommand::Services(args) => grain_content::services(ctx, &args).await,

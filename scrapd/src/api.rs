@@ -171,6 +171,8 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::logs::node_logs))
         .add(ADMIN, routes!(nodes::checks::node_checks))
         .add(HANDLE, routes!(grains::services::restart))
+        .add(HANDLE, routes!(grains::services::stop))
+        .add(HANDLE, routes!(grains::services::start))
         .add(OPERATOR, routes!(manifests::prepare::prepare))
         .add(OPERATOR, routes!(images::pull))
         .add(OPERATOR, routes!(images::import))

@@ -47,21 +47,14 @@ pub(crate) struct GrainsArgs {
     pub(crate) grains: Vec<Name>,
 }
 
-/// One or more grains, and whether to wait for the operation.
+/// Arguments of `start`, `stop` and `restart`.
 #[derive(Debug, Args)]
-pub(crate) struct GrainsWaitArgs {
+pub(crate) struct GrainPowerArgs {
     #[command(flatten)]
     pub(crate) grains: GrainsArgs,
     #[command(flatten)]
     pub(crate) wait: WaitArgs,
-}
-
-/// Arguments of `restart`.
-#[derive(Debug, Args)]
-pub(crate) struct RestartArgs {
-    #[command(flatten)]
-    pub(crate) all: GrainsWaitArgs,
-    /// Restart only this service inside the grain
+    /// Only this service inside the grain
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Option<String>,
 }

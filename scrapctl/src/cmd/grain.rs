@@ -11,17 +11,15 @@ use scrap_schema::problem::{Code, Exit};
 
 use super::names::{GRAIN, NODE};
 use super::{Ctx, operation, show, snapshots, trash};
-use crate::cli::{
-    FailoverArgs, GrainsWaitArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RestartArgs, RmArgs,
-};
+use crate::cli::{FailoverArgs, GrainPowerArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RmArgs};
 use crate::client::call::ApiCall;
 use crate::client::{ApiResponse, REQUEST_LIMIT};
 use crate::failure::CommandFailure;
 use crate::render::text::{LocalClock, Theme, clean};
 use crate::render::{grains, place as placement, plan};
 
-/// Time limit for the restart of a service.
-const SERVICE_LIMIT: Duration = Duration::from_secs(180);
+/// Time limit for an action on a service, besides its own time to stop. That of the node is shorter.
+const SERVICE_LIMIT: Duration = Duration::from_secs(210);
 /// Time limit for details that only the owner of a grain has.
 const OWNER_LIMIT: Duration = Duration::from_secs(2);
 
@@ -65,29 +63,38 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> 
     Ok(())
 }
 
-/// Restarts grains, or one service in each of them.
-pub(crate) async fn restart(ctx: &Ctx, args: &RestartArgs) -> Result<(), CommandFailure> {
-    let Some(service) = &args.service else { return power(ctx, "restart", &args.all).await };
-    for grain in &args.all.grains.grains {
-        let call = ApiCall::post(&["grains", grain.as_str(), "services", "restart"]);
-        let call = call.query("service", service).send_at_most_once();
-        ctx.send_about(
-            GRAIN,
-            grain,
-            &call.with_total_limit(SERVICE_LIMIT).with_node_limit(SERVICE_LIMIT),
-        )
-        .await?;
-        ctx.print.note(&format!("service {service} of {grain} is restarted"));
-    }
+/// Starts, stops or restarts one service of a grain.
+async fn power_service(
+    ctx: &Ctx,
+    verb: &str,
+    grain: &Name,
+    service: &str,
+) -> Result<(), CommandFailure> {
+    let view: GrainView =
+        ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    let stop_timeout =
+        view.spec.app.and_then(|app| app.services.get(service)?.process.stop_timeout);
+    let limit = SERVICE_LIMIT + Duration::from_millis(stop_timeout.map_or(0, |it| it.ms()));
+    let call = ApiCall::post(&["grains", grain.as_str(), "services", verb]);
+    let call = call.query("service", service).send_at_most_once();
+    ctx.send_about(GRAIN, grain, &call.with_total_limit(limit).with_node_limit(limit)).await?;
+    let ending = if verb == "stop" { "ped" } else { "ed" };
+    ctx.print.note(&format!("service {service} of {grain} is {verb}{ending}"));
     Ok(())
 }
 
-/// Starts, stops or restarts grains.
+/// Starts, stops or restarts grains, or one service in each of them.
 pub(crate) async fn power(
     ctx: &Ctx,
     verb: &'static str,
-    args: &GrainsWaitArgs,
+    args: &GrainPowerArgs,
 ) -> Result<(), CommandFailure> {
+    if let Some(service) = &args.service {
+        for grain in &args.grains.grains {
+            power_service(ctx, verb, grain, service).await?;
+        }
+        return Ok(());
+    }
     let mut begun = Vec::new();
     for grain in &args.grains.grains {
         let answer =

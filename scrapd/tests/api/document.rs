@@ -26,6 +26,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/grains/{name}/placement"), ("POST", "/v1/place"), ("POST", "/v1/apply/prepare"),
     ("GET", "/v1/grains/{name}/logs"), ("GET", "/v1/grains/{name}/services"), ("POST", "/v1/grains/{name}/exec"), ("POST", "/v1/grains/{name}/console"),
     ("POST", "/v1/grains/{name}/forward"), ("POST", "/v1/grains/{name}/services/restart"),
+    ("POST", "/v1/grains/{name}/services/stop"), ("POST", "/v1/grains/{name}/services/start"),
     ("POST", "/v1/images"), ("POST", "/v1/images/pull"), ("POST", "/v1/images/prune"), ("GET", "/v1/grains/{name}/updates"),
     ("GET", "/v1/session"), ("POST", "/v1/session"), ("DELETE", "/v1/session"), ("POST", "/v1/session/links"),
     ("GET", "/v1/grains/{name}/usage"), ("GET", "/v1/nodes/{name}/usage"),

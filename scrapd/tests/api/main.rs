@@ -21,6 +21,7 @@ mod probes;
 mod proxy;
 mod refusals;
 mod removal;
+mod services;
 mod snapshots;
 mod starts;
 mod streams;

@@ -84,16 +84,21 @@ scenario('application_is_updated_and_restarts_a_service', async () => {
     service: 'site', image: 'localhost:5000/nginx:1.27', newerTags: ['1.28'],
   };
   const service: Schemas['ServiceView'] = { name: 'site', activity: 'failed', words: HOSTILE };
+  const stopped: Schemas['ServiceView'] = { name: 'cron', activity: 'inactive', words: 'stopped' };
   await pretendContainers(digestOf('b'));
   await answer('/v1/grains/wiki', view);
   await answer('/v1/grains/wiki/updates', [newer]);
-  await answer('/v1/grains/wiki/services', { services: [service] });
-  await answer('/v1/grains/wiki/services/restart', {});
+  await answer('/v1/grains/wiki/services', { services: [service, stopped] });
+  for (const verb of ['restart', 'stop', 'start']) await answer(`/v1/grains/wiki/services/${verb}`, {});
   await page.route('**/v1/apply?checkIndex=*', keepManifest({ items: [{ operation: (await endedOperation())?.id }] }));
 
   await open('grains/wiki');
   await click('Restart…', row(HOSTILE, card('Services')));
   await confirm('Restart now');
+  await click('Stop…', row(HOSTILE, card('Services')));
+  await confirm('Stop now');
+  await click('Start…', row('cron', card('Services')));
+  await confirm('Start now');
   await click('Update…');
   await see('Until it is healthy', dialog());
   await confirm('Update now', 'Succeeded');

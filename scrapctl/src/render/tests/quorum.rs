@@ -186,6 +186,7 @@ fn quorum_report_shows_different_versions() {
             the warning about a backup target on a node's own disk
             separate networks, devices and secrets for the services of an application
             `start_interval`, options of `tmpfs` and `name` of volumes in compose files
+            `stop` and `start` of single services
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -121,7 +121,9 @@ impl Runtime for AnyRuntime {
         fn freeze(&self, grain: GrainId) -> crate::Result<()>;
         fn thaw(&self, grain: GrainId) -> crate::Result<()>;
         fn services(&self, grain: GrainId) -> crate::Result<Vec<ServiceState>>;
-        fn restart_service(&self, grain: GrainId, service: &str) -> crate::Result<()>;
+        fn control_service(
+            &self, grain: GrainId, service: &str, action: crate::ServiceAction, stop_timeout: Span
+        ) -> crate::Result<()>;
         fn listener(
             &self, grain: GrainId, port: u16, destination: Option<IpAddr>
         ) -> crate::Result<Listener>;

@@ -116,6 +116,6 @@ pub(crate) type CauseResult<T> = std::result::Result<T, RuntimeCause>;
 pub(crate) fn no_services() -> RuntimeCause {
     RuntimeCause::NotPossible {
         what: "a grain with `template: process` has no services",
-        hint: "restart the grain with `scrapctl restart GRAIN` instead",
+        hint: "leave out `--service` to start, stop or restart the whole grain",
     }
 }

@@ -42,12 +42,14 @@ mod mounts;
 pub mod process;
 mod sandbox;
 pub mod secrets;
+mod service_action;
 pub mod supervised;
 mod terminal;
 
 pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
 pub use mounts::{DEVICE_FOLDER, Device, Mount, SharedOwners, can_map_owners, device_links};
+pub use service_action::ServiceAction;
 
 /// Parameters of a start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -398,14 +400,25 @@ pub trait Runtime: Send + Sync + 'static {
     /// manages services.
     fn services(&self, grain: GrainId) -> impl Future<Output = Result<Vec<ServiceState>>> + Send;
 
+    /// Starts, stops or restarts a service through the init of the grain, and waits for the result. `stop_timeout` is
+    /// the time that the service itself may take to stop, which extends the time limit.
+    fn control_service(
+        &self,
+        grain: GrainId,
+        _service: &str,
+        action: ServiceAction,
+        _stop_timeout: Span,
+    ) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Err(RuntimeError { work: action.work(), grain, cause: no_services() }))
+    }
+
     /// Restarts a service through the init of the grain, and waits until it has started.
     fn restart_service(
         &self,
         grain: GrainId,
-        _service: &str,
+        service: &str,
     ) -> impl Future<Output = Result<()>> + Send {
-        let cause = no_services();
-        std::future::ready(Err(RuntimeError { work: "restart a service of", grain, cause }))
+        self.control_service(grain, service, ServiceAction::Restart, Span::from_secs(0))
     }
 
     /// Returns which program listens on a TCP port in the network of the grain. With a destination, only sockets count

@@ -7,6 +7,7 @@ use std::future::ready;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::Usage;
@@ -17,8 +18,8 @@ use tokio::net::TcpStream;
 use crate::file_copy::FileCopy;
 use crate::keepers::Keepers;
 use crate::{
-    CauseResult, Device, Exec, ExecChild, Listener, Listing, RuntimeCause, ServiceState, Start,
-    Window,
+    CauseResult, Device, Exec, ExecChild, Listener, Listing, RuntimeCause, ServiceAction,
+    ServiceState, Start, Window,
 };
 
 /// The future of a method of [`Sandbox`].
@@ -91,7 +92,13 @@ pub(crate) trait Sandbox: Clone + Send + Sync + 'static {
 
     fn services(&self, grain: GrainId) -> impl Work<Vec<ServiceState>>;
 
-    fn restart_service(&self, grain: GrainId, service: &str) -> impl Work<()>;
+    fn control_service(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        limit: Duration,
+    ) -> impl Work<()>;
 
     fn listener(&self, grain: GrainId, port: u16, to: Option<IpAddr>) -> impl Work<Listener>;
 

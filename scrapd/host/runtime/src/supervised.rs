@@ -22,7 +22,7 @@ use crate::keepers::{exec, io_cause, runtime_error};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Device, Exec, ExecChild, Listener, Listing, LogChunk, Result, Runtime,
-    RuntimeError, ServiceState, Start, StopOutcome, Window,
+    RuntimeError, ServiceAction, ServiceState, Start, StopOutcome, Window,
 };
 
 /// A runtime whose grains run in sandboxes of the kind `S`, each with a keeper.
@@ -158,9 +158,16 @@ impl<S: Sandbox> Runtime for Supervised<S> {
         self.0.services(grain).await.map_err(runtime_error("list the services of", grain))
     }
 
-    async fn restart_service(&self, grain: GrainId, service: &str) -> Result<()> {
-        let restarted = self.0.restart_service(grain, service).await;
-        restarted.map_err(runtime_error("restart a service of", grain))
+    async fn control_service(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        stop_timeout: Span,
+    ) -> Result<()> {
+        let limit = crate::service_action::time_limit(stop_timeout);
+        let result = self.0.control_service(grain, service, action, limit).await;
+        result.map_err(runtime_error(action.work(), grain))
     }
 
     async fn listener(

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use scrap_host::runtime::{Activity, Listener, Runtime};
+use scrap_host::runtime::{Activity, Listener, Runtime, ServiceAction};
 use scrap_schema::unit::Span;
 
 use crate::bench::{Bench, WEB, instance, wait_until};
@@ -39,6 +39,12 @@ impl LxcBench {
         self.runtime.restart_service(WEB, "nginx").await.unwrap();
         wait_until(async || self.nginx_pid().await.is_some_and(|after| after != before)).await;
         let listener = async || self.runtime.listener(WEB, 80, None).await.unwrap();
+        wait_until(async || listener().await == Listener::Grain).await;
+        let control =
+            |action| self.runtime.control_service(WEB, "nginx", action, Span::from_secs(0));
+        control(ServiceAction::Stop).await.unwrap();
+        assert_eq!(self.nginx_pid().await, None);
+        control(ServiceAction::Start).await.unwrap();
         wait_until(async || listener().await == Listener::Grain).await;
         assert!(self.runtime.restart_service(WEB, "no-such-service").await.is_err());
         // A start script whose program keeps the output open.

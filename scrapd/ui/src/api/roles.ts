@@ -32,6 +32,8 @@ const REQUIREMENTS = {
   stop: ['POST /v1/grains/{name}/stop', 'owner', true],
   restart: ['POST /v1/grains/{name}/restart', 'owner', true],
   restartService: ['POST /v1/grains/{name}/services/restart', 'owner', true],
+  stopService: ['POST /v1/grains/{name}/services/stop', 'owner', true],
+  startService: ['POST /v1/grains/{name}/services/start', 'owner', true],
   snapshot: ['POST /v1/grains/{name}/snapshots', 'owner', true],
   restore: ['POST /v1/grains/{name}/restore', 'owner', true],
   upload: ['POST /v1/grains/{name}/upload', 'owner', true],

@@ -100,14 +100,20 @@ const SERVICE_TONES: Record<Schemas['ServiceActivity'], Tone> = {
   active: 'ok', changing: 'plan', inactive: 'dim', failed: 'bad',
 };
 
+const SERVICE_VERBS = { start: 'Start', stop: 'Stop', restart: 'Restart' };
+
 function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) {
   const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
-  const restart = (service: string) => (
-    <Action title={`Restart ${service} in ${name}`} button="Restart now"
-      command={scrapctl('restart', name, '--service', service)}
-      run={() => finished(api.POST('/v1/grains/{name}/services/restart', {
-        params: { path: { name }, query: { service } },
-      }))} />
+  const button = (verb: keyof typeof SERVICE_VERBS, service: string) => (
+    <ActionButton needs={`${verb}Service`} kind="small" about={service} dialog={(
+      <Action title={`${SERVICE_VERBS[verb]} ${service} in ${name}`} button={`${SERVICE_VERBS[verb]} now`}
+        command={scrapctl(verb, name, '--service', service)}
+        run={() => finished(api.POST(`/v1/grains/{name}/services/${verb}`, {
+          params: { path: { name }, query: { service } },
+        }))} />
+    )}>
+      {SERVICE_VERBS[verb]}…
+    </ActionButton>
   );
   return (
     <Card title="Services">
@@ -131,11 +137,9 @@ function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) 
             },
             may('restartService') && {
               head: 'Actions', class: 'buttons',
-              cell: (it) => (
-                <ActionButton needs="restartService" kind="small" about={it.name} dialog={restart(it.name)}>
-                  Restart…
-                </ActionButton>
-              ),
+              cell: (it) => it.activity === 'inactive'
+                ? button('start', it.name)
+                : <>{button('restart', it.name)} {button('stop', it.name)}</>,
             },
           ]} />
         )}

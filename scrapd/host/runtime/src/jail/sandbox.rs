@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::{ProcessTable, Usage};
@@ -15,8 +16,8 @@ use crate::file_copy::FileCopy;
 use crate::keepers::{GrainRunState, Keepers, blocking, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
-    CauseResult, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause, ServiceState,
-    Start, Window,
+    CauseResult, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause, ServiceAction,
+    ServiceState, Start, Window,
 };
 
 impl Jails {
@@ -106,8 +107,14 @@ impl Sandbox for Jails {
         self.list_services(grain).await
     }
 
-    async fn restart_service(&self, grain: GrainId, service: &str) -> CauseResult<()> {
-        self.restart_by_script(grain, service).await
+    async fn control_service(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        limit: Duration,
+    ) -> CauseResult<()> {
+        self.control_by_script(grain, service, action, limit).await
     }
 
     async fn listener(

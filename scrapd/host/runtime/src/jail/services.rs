@@ -1,4 +1,4 @@
-//! Reads the states of the rc.d services of a jail, and restarts them. All output of a grain is untrusted.
+//! Reads the states of the rc.d services of a jail, and controls them. All output of a grain is untrusted.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use scrap_schema::id::GrainId;
 
 use super::Jails;
 use super::inside::Task;
-use crate::{Activity, CauseResult, RuntimeCause, ServiceState};
+use crate::{Activity, CauseResult, RuntimeCause, ServiceAction, ServiceState};
 
 const SERVICE: &str = "/usr/sbin/service";
 /// Prints the state and the path of each enabled service. A script that runs only once has no command `status`, or
@@ -21,11 +21,11 @@ const STATUS_SCRIPT: &str = r#"for script in $(service -e); do
   fi
   echo "$state $script"
 done"#;
-/// Restarts the service `$1`. Without output, because a service that kept the pipe would end when it is closed.
-const RESTART_SCRIPT: &str = r#"exec service "$1" restart >/dev/null 2>&1"#;
+/// Applies the verb `$2` to the service `$1`. Without output, because a service that kept the pipe would end when it is
+/// closed.
+const CONTROL_SCRIPT: &str = r#"exec service "$1" "$2" >/dev/null 2>&1"#;
 /// Time limit for the states of all services. Each one needs a shell that reads all of rc.subr.
 const STATUS_LIMIT: Duration = Duration::from_secs(30);
-const RESTART_LIMIT: Duration = Duration::from_secs(200);
 /// Maximum number of services that are reported.
 const SERVICES_MAX: usize = 1000;
 
@@ -74,15 +74,21 @@ impl Jails {
         if succeeded { Ok(parse_states(&text)) } else { Err(failed()) }
     }
 
-    pub(super) async fn restart_by_script(&self, grain: GrainId, service: &str) -> CauseResult<()> {
+    pub(super) async fn control_by_script(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        limit: Duration,
+    ) -> CauseResult<()> {
         if !self.has_rc_scripts(grain).await? {
             return Err(RuntimeCause::NotPossible {
                 what: "the grain has no rc scripts",
-                hint: "restart the grain with `scrapctl restart GRAIN` instead",
+                hint: "leave out `--service` to start, stop or restart the whole grain",
             });
         }
-        let command = ["/bin/sh", "-c", RESTART_SCRIPT, "sh", service];
-        let (succeeded, _) = self.run_within(RESTART_LIMIT, grain, &command).await?;
+        let command = ["/bin/sh", "-c", CONTROL_SCRIPT, "sh", service, action.verb()];
+        let (succeeded, _) = self.run_within(limit, grain, &command).await?;
         if succeeded { Ok(()) } else { Err(failed()) }
     }
 }

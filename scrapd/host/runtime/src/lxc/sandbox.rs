@@ -19,7 +19,7 @@ use crate::keepers::{self, Keepers, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
-    ServiceState, Start, Window,
+    ServiceAction, ServiceState, Start, Window,
 };
 
 /// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
@@ -156,8 +156,14 @@ impl Sandbox for Containers {
         self.list_services(grain).await
     }
 
-    async fn restart_service(&self, grain: GrainId, service: &str) -> CauseResult<()> {
-        self.restart_by_init(grain, service).await
+    async fn control_service(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        limit: Duration,
+    ) -> CauseResult<()> {
+        self.control_by_init(grain, service, action, limit).await
     }
 
     async fn listener(

@@ -1,4 +1,4 @@
-//! Reads the states of services from a container's init, and restarts services. All output of a grain is untrusted.
+//! Reads the states of services from a container's init, and controls them. All output of a grain is untrusted.
 
 use std::time::Duration;
 
@@ -9,25 +9,24 @@ use serde::Deserialize;
 use super::exec::check_not_frozen;
 use super::{Containers, rootfs, supervisor};
 use crate::keepers::{blocking, io_cause};
-use crate::{Activity, CauseResult, RuntimeCause, ServiceState};
+use crate::{Activity, CauseResult, RuntimeCause, ServiceAction, ServiceState};
 
 /// Reads the states of all runit services, in every folder where distributions have them.
 const RUNIT_SCRIPT: &str = "for service in /etc/service/* /var/service/* /run/runit/service/*; do
   [ ! -d \"$service\" ] || set -- \"$@\" \"$service\"
 done
 [ $# = 0 ] || exec sv status \"$@\"";
-/// Restarts the OpenRC service `$1`. Without output, because a service that kept the pipe would end when it is closed.
-const OPENRC_RESTART: &str = "exec rc-service \"$1\" restart >/dev/null 2>&1";
-/// Restarts the runit service `$1`, in the first folder that has it, or with the start script of its package. Without
-/// output for the same reason.
-const RUNIT_RESTART: &str = "exec >/dev/null 2>&1
+/// Applies the verb `$2` to the OpenRC service `$1`. Without output, because a service that kept the pipe would end
+/// when it is closed.
+const OPENRC_CONTROL: &str = "exec rc-service \"$1\" \"$2\" >/dev/null 2>&1";
+/// Applies the verb `$2` to the runit service `$1`, in the first folder that has it, or with the start script of its
+/// package. Without output for the same reason.
+const RUNIT_CONTROL: &str = "exec >/dev/null 2>&1
 for folder in /etc/service /var/service /run/runit/service; do
-  [ ! -d \"$folder/$1\" ] || exec sv -w 60 restart \"$folder/$1\"
+  [ ! -d \"$folder/$1\" ] || exec sv -w 60 \"$2\" \"$folder/$1\"
 done
-exec \"/etc/init.d/$1\" restart";
-/// Time limit for the restart of a service. systemd gives a service 90 s to stop, and 90 s to start.
-const RESTART_LIMIT: Duration = Duration::from_secs(200);
-/// Maximum number of characters in the reason for a failed restart.
+exec \"/etc/init.d/$1\" \"$2\"";
+/// Maximum number of characters in the reason for a failed action.
 const REASON_MAX: usize = 500;
 /// Maximum number of services that are reported.
 const SERVICES_MAX: usize = 1000;
@@ -183,24 +182,30 @@ impl Containers {
         Ok(services)
     }
 
-    /// Restarts a service with the tool of the container's init.
-    pub(super) async fn restart_by_init(&self, grain: GrainId, service: &str) -> CauseResult<()> {
+    /// Starts, stops or restarts a service with the tool of the container's init.
+    pub(super) async fn control_by_init(
+        &self,
+        grain: GrainId,
+        service: &str,
+        action: ServiceAction,
+        limit: Duration,
+    ) -> CauseResult<()> {
         let (record, init) = self.running_init(grain).await?;
         check_not_frozen(&record)?;
-        let tool = find_tool(init).await;
+        let (tool, verb) = (find_tool(init).await, action.verb());
         let command = match tool {
-            Some(InitTool::Supervisor) => vec![supervisor::PROGRAM, "service", "restart", service],
-            Some(InitTool::Systemd) => vec!["systemctl", "restart", service],
-            Some(InitTool::OpenRc) => vec!["sh", "-c", OPENRC_RESTART, "sh", service],
-            Some(InitTool::Runit) => vec!["sh", "-c", RUNIT_RESTART, "sh", service],
+            Some(InitTool::Supervisor) => vec![supervisor::PROGRAM, "service", verb, service],
+            Some(InitTool::Systemd) => vec!["systemctl", verb, service],
+            Some(InitTool::OpenRc) => vec!["sh", "-c", OPENRC_CONTROL, "sh", service, verb],
+            Some(InitTool::Runit) => vec!["sh", "-c", RUNIT_CONTROL, "sh", service, verb],
             None => {
                 return Err(RuntimeCause::NotPossible {
-                    what: "the init of the grain has no tool that restarts services",
+                    what: "the init of the grain has no tool that controls services",
                     hint: "use a template with systemd, OpenRC or runit",
                 });
             }
         };
-        let (succeeded, text) = self.run_within(RESTART_LIMIT, grain, &command).await?;
+        let (succeeded, text) = self.run_within(limit, grain, &command).await?;
         if succeeded {
             return Ok(());
         }
@@ -208,6 +213,12 @@ impl Containers {
             return Err(RuntimeCause::NotReady {
                 what: why.chars().filter(|it| !it.is_control()).take(REASON_MAX).collect(),
                 hint: "see `scrapctl services GRAIN` and `scrapctl logs GRAIN`".to_owned(),
+            });
+        }
+        if tool == Some(InitTool::Supervisor) && action != ServiceAction::Restart {
+            return Err(RuntimeCause::NotPossible {
+                what: "its supervisor does not accept the request",
+                hint: "if version 0.1.6 has started the grain, restart it once: scrapctl restart GRAIN",
             });
         }
         Err(RuntimeCause::NotReady {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use nix::unistd::{Uid, User};
 use scrap_host_os::cgroups::limits::MemoryLimit;
@@ -17,8 +18,8 @@ use crate::file_copy::FileCopy;
 use crate::keepers::{GrainRunState, Keepers, blocking, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
-    CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceState, Start, Window,
-    connect_from_here,
+    CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceAction, ServiceState, Start,
+    Window, connect_from_here,
 };
 
 /// Writes limits to the cgroups of a program.
@@ -170,7 +171,13 @@ impl Sandbox for Processes {
         self.if_running(grain, Ok(Vec::new())).await
     }
 
-    async fn restart_service(&self, _grain: GrainId, _service: &str) -> CauseResult<()> {
+    async fn control_service(
+        &self,
+        _grain: GrainId,
+        _service: &str,
+        _action: ServiceAction,
+        _limit: Duration,
+    ) -> CauseResult<()> {
         Err(crate::no_services())
     }
 
