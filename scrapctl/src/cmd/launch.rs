@@ -47,6 +47,9 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
     }
     let has_address = has_hosts || args.network.is_some();
     choose_host_ports(&mut args)?;
+    if args.image.is_some() {
+        publish_exposed(&mut args);
+    }
     check_volumes(&args)?;
     let manifest = match args.image.clone() {
         Some(image) => image_manifest(ctx, &name, &image, args).await?,
@@ -70,6 +73,21 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
         note_missing_limits(ctx, &grain, has_default).await;
     }
     Ok(())
+}
+
+/// Turns each `--expose` into a `--publish`, because a service receives connections only on its published ports.
+fn publish_exposed(args: &mut LaunchArgs) {
+    for exposed in std::mem::take(&mut args.expose) {
+        let ports = exposed.ports.map_or_else(|it| it.first..=it.last, |port| port..=port);
+        let protocols = [(Protocol::Tcp, "udp"), (Protocol::Udp, "tcp")];
+        for (protocol, _) in protocols.into_iter().filter(|(_, other)| exposed.protocol != *other) {
+            for port in ports.clone() {
+                if !args.publish.iter().any(|it| (it.port, it.protocol) == (port, protocol)) {
+                    args.publish.push(PublishedPort { port, target: port, protocol });
+                }
+            }
+        }
+    }
 }
 
 /// Gives each `--host` without a port the only published one.

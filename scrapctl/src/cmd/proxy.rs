@@ -10,6 +10,7 @@ use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
 use scrap_schema::route::RouteView;
 use scrap_schema::spec::app::escape;
 use scrap_schema::spec::{Acme, DnsChallenge, PROXY_SERVICE, Policy, ProxySpec};
+use scrap_schema::spec::{Ingress, Protocol};
 use scrap_schema::unit::Span;
 use serde_json::{Value, json};
 
@@ -50,11 +51,8 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
     let read =
         ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await;
     if let Some(address) = read.iter().find_map(|it| it.status.address) {
-        // The port of a name is only for the proxy.
-        let rules = read.iter().flat_map(|it| &it.spec.ingress).filter(|it| it.host.is_none());
-        let ports: BTreeSet<u16> = rules.filter_map(|it| it.port).collect();
-        let ports: Vec<String> = ports.iter().map(|port| format!(", port {port}")).collect();
-        ctx.print.note(&format!("grain {grain} has the address {address}{}", ports.concat()));
+        let ports = open_ports(read.iter().flat_map(|it| &it.spec.ingress));
+        ctx.print.note(&format!("grain {grain} has the address {address}{ports}"));
     }
     for route in read.iter().flat_map(|it| &it.status.routes) {
         // The last check is from before the start.
@@ -62,6 +60,19 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
         let summary = render::summary(&route, &ctx.clock());
         ctx.print.note(&format!("{summary}; `scrapctl routes` shows whether it answers"));
     }
+}
+
+/// Lists the ports of rules, each after a comma. The port of a name is only for the proxy.
+fn open_ports<'a>(rules: impl Iterator<Item = &'a Ingress>) -> String {
+    let describe = |rule: &Ingress| {
+        let (first, text) = match rule.ports {
+            Some(ports) => (ports.first, format!(", ports {ports}")),
+            None => rule.port.map(|port| (port, format!(", port {port}")))?,
+        };
+        Some((first, if rule.protocol == Protocol::Udp { text + "/udp" } else { text }))
+    };
+    let ports: BTreeSet<_> = rules.filter(|it| it.host.is_none()).filter_map(describe).collect();
+    ports.into_iter().map(|(_, text)| text).collect()
 }
 
 async fn find(ctx: &Ctx) -> Result<Option<GrainView>, CommandFailure> {
@@ -259,5 +270,18 @@ fn settings(args: &ProxyCreateArgs) -> ProxySpec {
         certificates: args.certificate.clone(),
         local: args.local.clone(),
         not_local: args.not_local.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn note_names_single_ports_and_ranges() {
+        let rules = json!([{"port": 443}, {"ports": "80-81"}, {"port": 53, "protocol": "udp"},
+            {"port": 8080, "host": "a.example.org"}]);
+        let rules: Vec<Ingress> = serde_json::from_value(rules).unwrap();
+        assert_eq!(open_ports(rules.iter()), ", port 53/udp, ports 80-81, port 443");
     }
 }

@@ -100,3 +100,15 @@ fn volumes_directories_and_devices_have_options() {
         ]],
     );
 }
+#[test]
+fn exposed_ports_of_an_image_are_published() {
+    let line =
+        "scrapctl launch --image a web --network n -p 80:8080 --expose 80-81/tcp --expose 53/any";
+    let cli = ScrapctlArgs::try_parse_from(line.split(' ')).unwrap();
+    let ScrapctlCommand::Launch(mut args) = cli.command else { panic!("{line}") };
+    super::publish_exposed(&mut args);
+    let ports =
+        args.publish.iter().map(|it| format!("{}:{}/{:?}", it.port, it.target, it.protocol));
+    assert_eq!(Vec::from_iter(ports), ["80:8080/Tcp", "81:81/Tcp", "53:53/Tcp", "53:53/Udp"]);
+    assert!(args.expose.is_empty());
+}
