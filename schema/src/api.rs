@@ -65,6 +65,7 @@ pub use forecast::{
 };
 pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
+    ResourcesView,
 };
 
 pub use images::{

@@ -18,7 +18,7 @@ use crate::kind::ObjectSpec;
 use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole, PowerSupply};
 use crate::operation::{OperationBlocker, Phase, Summary, Work};
 use crate::snapshot::{Guid, Snapshot, SnapshotName};
-use crate::spec::{GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
+use crate::spec::{Amounts, GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
 use crate::time::Timestamp;
 use crate::timing::Timing;
 use crate::unit::{Bytes, Span};
@@ -439,6 +439,8 @@ pub enum Command {
     AdvanceUpdate { grain: GrainId, epoch: Epoch, step: UpdateStep },
     /// Reports whether the volumes of an application contain data of PostgreSQL. `seen` is as in `GrainLeaseEnabled`.
     VolumesChecked { grain: GrainId, epoch: Epoch, has_postgres: bool, seen: u64 },
+    /// Sets the reservations and the disk limit for the resources that are `auto`.
+    ResizeGrain { grain: GrainId, epoch: Epoch, reserved: Amounts, disk_limit: Bytes },
     // --- networks
     /// Creates or changes a network.
     PutNetwork { name: Name, if_index: Option<u64>, network: NetworkSpec },

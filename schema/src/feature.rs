@@ -75,6 +75,7 @@ features! {
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
         ServiceOptions: "`start_interval`, options of `tmpfs` and `name` of volumes in compose files",
         ServiceStop: "`stop` and `start` of single services",
+        AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
     }
 }
 

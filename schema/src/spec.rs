@@ -16,6 +16,7 @@ use crate::node::StreamRates;
 use crate::unit::{Bytes, MilliCpu, Span};
 
 pub mod app;
+mod auto;
 mod backup;
 mod check;
 mod device;
@@ -32,6 +33,7 @@ mod template;
 mod updates;
 mod volume;
 
+pub use auto::{AUTO, Amounts};
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
 pub use check::{validate_labels, validate_program};
@@ -167,7 +169,9 @@ impl GrainSpec {
     /// Returns the maximum number of processes of the grain. Zero means that only the machine limits them.
     #[must_use]
     pub fn pids(&self) -> u32 {
-        self.resources.pids.unwrap_or(if self.template.is_isolated() { PIDS_OF_SYSTEM } else { 0 })
+        let of_container =
+            if self.has_auto_memory() { PIDS_WITH_AUTO_MEMORY } else { PIDS_OF_SYSTEM };
+        self.resources.pids.unwrap_or(if self.template.is_isolated() { of_container } else { 0 })
     }
 
     /// Returns the time between the request to stop the grain and its kill. Unless `stop.timeout` is set, an application
@@ -196,22 +200,27 @@ impl GrainSpec {
     }
 
     /// Returns the limits of the grain, or `None` if it has none. A program without isolation is limited only by values
-    /// that differ from the defaults, because the defaults are too small for many programs.
+    /// that differ from the defaults, because the defaults are too small for many programs. A limit that is `auto`
+    /// is zero here, because it depends on the node.
     #[must_use]
     pub fn limits(&self) -> Option<Limits> {
         let (Resources { cpu, memory, .. }, pids) = (&self.resources, self.pids());
         if self.template.is_isolated() {
-            return Some(Limits { cpu: *cpu, memory: *memory, pids });
+            return Some(Limits { cpu: *cpu, memory: *memory, pids, ..Limits::default() });
         }
         let default = Resources::default();
         let cpu = if *cpu == default.cpu { MilliCpu(0) } else { *cpu };
         let memory = if *memory == default.memory { Bytes(0) } else { *memory };
-        Some(Limits { cpu, memory, pids }).filter(|limits| *limits != Limits::default())
+        Some(Limits { cpu, memory, pids, ..Limits::default() })
+            .filter(|limits| *limits != Limits::default())
     }
 }
 
 /// Default for the maximum number of processes of a container.
 const PIDS_OF_SYSTEM: u32 = 4096;
+/// The same for an application with automatic memory, whose services can have many threads. It is half of the process
+/// ids of a kernel with default settings.
+const PIDS_WITH_AUTO_MEMORY: u32 = 16_384;
 
 /// Default for the number of user and group ids of a container. The ids in a template are always below it.
 pub const IDS_DEFAULT: u32 = 65_536;
@@ -224,13 +233,20 @@ pub const IDS_MAX: u32 = 100_000_000;
 pub struct Resources {
     /// Processor cores that the node reserves for the grain. The grain cannot use more.
     /// The default does not limit a program of the template `process`.
+    /// With `auto`, an application can use all cores of its node. The API returns this as 0.
+    #[serde(with = "auto")]
     pub cpu: MilliCpu,
     /// Main memory that the node reserves for the grain. The kernel kills a program that uses more.
     /// The default does not limit a program of the template `process`.
+    /// With `auto`, an application can use the memory that no other grain has reserved. The API returns this as `0B`.
+    #[serde(with = "auto")]
     pub memory: Bytes,
     /// Limit for the files of the grain.
+    /// With `auto`, an application can grow while the storage of all its copies has room. The API returns this as `0B`.
+    #[serde(with = "auto")]
     pub disk: Bytes,
-    /// Maximum number of processes at the same time. The default is 4096 for a container, and no limit for `process`.
+    /// Maximum number of processes at the same time. The default is 4096 for a container, 16384 with `memory: auto`,
+    /// and no limit for `process`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pids: Option<u32>,
     /// Number of user and group ids of a container, at most 100000000. The default is 65536.
@@ -269,6 +285,10 @@ pub struct Limits {
     pub memory: Bytes,
     /// Number of processes at the same time.
     pub pids: u32,
+    /// Whether a container gets less CPU time than other grains when the node is busy.
+    pub has_low_cpu_weight: bool,
+    /// The `oom_score_adj` of a container's processes, up to 1000.
+    pub oom_score: u16,
 }
 
 impl Limits {

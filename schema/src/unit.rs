@@ -286,8 +286,18 @@ impl Serialize for Span {
     }
 }
 
+/// A quantity that is parsed from a text.
+pub(crate) trait Quantity {
+    /// The description of its form for errors.
+    const EXPECTED: &str;
+}
+
 macro_rules! text_form {
     ($name:ident, $expecting:literal) => {
+        impl Quantity for $name {
+            const EXPECTED: &str = $expecting;
+        }
+
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 struct Text;

@@ -102,6 +102,7 @@ kinds! {
     GrainRestored "grain-restored"
     AdvanceUpdate "advance-update"
     VolumesChecked "volumes-checked"
+    ResizeGrain "resize-grain"
     AdvanceSync "advance-sync"
     OrphanCreated "orphan-kept"
     OperationStuck "operation-stuck"

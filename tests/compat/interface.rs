@@ -39,10 +39,12 @@ impl<'a> Descriptions<'a> {
         if at.ends_with("/application/octet-stream/schema") {
             return BTreeSet::new();
         }
-        // A request can accept more than before.
-        if at.contains("/requestBody")
-            && old.get("anyOf").is_none()
-            && let Some(choices) = new.get("anyOf").and_then(Value::as_array)
+        // A request and a manifest can accept more than before.
+        let is_manifest = at.starts_with("/$defs/");
+        let word = if is_manifest { "oneOf" } else { "anyOf" };
+        if (is_manifest || at.contains("/requestBody"))
+            && old.get(word).is_none()
+            && let Some(choices) = new.get(word).and_then(Value::as_array)
             && choices.iter().any(|new| self.missing_parts((old, new), at, open).is_empty())
         {
             return BTreeSet::new();

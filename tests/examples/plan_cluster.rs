@@ -232,6 +232,7 @@ fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
         health_restart: None,
         maintenance: None,
         suspended: None,
+        size: Default::default(),
         changed_at: 0,
     }
 }

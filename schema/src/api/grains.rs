@@ -14,7 +14,7 @@ use crate::id::{Epoch, Name, OperationId};
 use crate::node::NodeRestart;
 use crate::operation::Loss;
 use crate::snapshot::{Guid, Snapshot};
-use crate::spec::GrainSpec;
+use crate::spec::{Amounts, GrainSpec};
 use crate::time::Timestamp;
 use crate::unit::{Bytes, MilliCpu};
 
@@ -32,6 +32,29 @@ pub struct GrainView {
     pub spec: GrainSpec,
     /// Present state.
     pub status: GrainStatus,
+}
+
+impl GrainView {
+    /// Returns what the grain reserves.
+    #[must_use]
+    pub fn reserved(&self) -> Amounts {
+        self.spec.reserved(self.status.resources.unwrap_or_default().reserved)
+    }
+
+    /// Returns what the grain may use. Zero means that there is no limit, or none yet.
+    #[must_use]
+    pub fn limits(&self) -> Amounts {
+        self.spec.amounts_or(self.status.resources.unwrap_or_default().limits)
+    }
+}
+
+/// What a grain reserves, and what it may use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ResourcesView {
+    /// The amounts with which placement and forecasts count.
+    pub reserved: Amounts,
+    /// The amounts that the grain may use. An automatic limit is zero until the grain has a node.
+    pub limits: Amounts,
 }
 
 /// State of a grain in one word.
@@ -106,6 +129,9 @@ pub struct GrainStatus {
     pub sync: Option<super::SyncView>,
     /// Resource usage.
     pub usage: Option<GrainUsage>,
+    /// The current reservations and limits. Absent unless a resource in the spec is `auto`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub resources: Option<ResourcesView>,
     /// Packets that its `egress` has dropped. Absent unless it runs with a network on a node that counts them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub egress_drops: Option<EgressDrops>,

@@ -69,7 +69,7 @@ pub struct NodeStatus {
     /// Whether the node can run grains with `replicate.mode: sync` now.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub can_sync: bool,
-    /// Resources that the specs of its grains reserve.
+    /// Resources that its grains reserve.
     pub reserved: GrainUsage,
     /// Milliseconds since the leader received the last renewal of the node.
     pub silent_ms: Option<u64>,

@@ -73,6 +73,7 @@ code_list! {
             OperationStalled: "An operation makes no progress." => "scrapctl op attach {}",
             DeviceMissing: "A grain runs without a device that it requires." => "scrapctl node devices",
             GrainDiskFull: "A grain is near or above its disk limit." => "raise `resources.disk`: scrapctl edit grain {}",
+            GrainMemoryFull: "An application with automatic memory uses nearly all that its node can spare." => "move it or another grain to a node with more memory: scrapctl place {} --explain",
             GrainAboveMemoryLimit: "A grain uses more than its new memory limit." => "raise `resources.memory`: scrapctl edit grain {}",
             Disarmed: "Automatic failover is switched off.",
             QuorumAtRisk: "The cluster cannot lose another voter." => "scrapctl node ls",

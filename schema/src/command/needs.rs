@@ -39,6 +39,7 @@ impl Needs for Command {
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
             Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
+            Self::ResizeGrain { grain, epoch, reserved, disk_limit } => Some(Feature::AutoSizes),
             Self::OfferChanged { node, offer } => Some(Feature::Devices),
             Self::RecordOutages { node, outages } => Some(Feature::Availability),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,

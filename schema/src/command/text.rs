@@ -150,6 +150,7 @@ impl fmt::Display for Command {
             Self::VolumesChecked { grain, .. } => {
                 write!(f, "the volumes of grain {grain} are checked")
             }
+            Self::ResizeGrain { grain, .. } => write!(f, "resize grain {grain}"),
             Self::RecordOutages { node, .. } => write!(f, "record outages on node {node}"),
             Self::GrainRestored { grain, .. } => write!(f, "grain {grain} is restored"),
             Self::OrphanCreated { grain, orphan_epoch, node, .. } => {

@@ -14,7 +14,7 @@ use super::{API_VERSION, Metadata};
 use crate::for_each_kind;
 use crate::kind::{KINDS, Kind, KindInfo};
 use crate::spec::{
-    Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy, VolumeSpec,
+    AUTO, Egress, GrainSpec, HttpCheck, Ingress, NetworkSpec, NodeSpec, Policy, VolumeSpec,
 };
 use crate::strict::{KEY_NAMES, KeyName};
 
@@ -35,6 +35,7 @@ pub fn json_schema() -> Value {
     }
     add_defaults(&mut definitions);
     add_key_names(&mut definitions);
+    add_auto(&mut definitions);
     let specs = for_each_kind!(|K| (<K as Kind>::Spec::name(), K::SPEC_IS_OPTIONAL));
     for (KindInfo { name: kind, description, .. }, (spec, is_optional)) in KINDS.iter().zip(specs) {
         let required = ["apiVersion", "kind", "metadata"].into_iter();
@@ -99,6 +100,18 @@ fn rewrite(schema: &mut Value) {
         }
         Value::Array(items) => items.iter_mut().for_each(rewrite),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+/// Lets the sizes in `resources` also be `auto`.
+fn add_auto(definitions: &mut Map<String, Value>) {
+    let Some(resources) = definitions.get_mut("Resources") else { return };
+    for key in ["cpu", "memory", "disk"] {
+        if let Some(Value::Object(property)) = resources.pointer_mut(&format!("/properties/{key}"))
+            && let Some(target) = property.remove("$ref")
+        {
+            property.insert("oneOf".to_owned(), json!([{"$ref": target}, {"const": AUTO}]));
+        }
     }
 }
 

@@ -91,6 +91,7 @@ fn explain_describes_blocks_and_values() {
             grain.spec.resources.memory: a size
               Main memory that the node reserves for the grain. The kernel kills a program that uses more.
               The default does not limit a program of the template `process`.
+              With `auto`, an application can use the memory that no other grain has reserved. The API returns this as `0B`.
               A size in bytes. Written `512B`, `64KiB`, `256MiB`, `4GiB`, `2TiB` (powers of 1024).
               example: 256MiB
               default: 64MiB"#]],

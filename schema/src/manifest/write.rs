@@ -1,5 +1,5 @@
-//! Serializes objects with the key names of manifests, such as `policy` instead of `protect`. Without this module,
-//! serde writes the stored names.
+//! Serializes objects with the key names of manifests, such as `policy` instead of `protect`, and with `auto` instead
+//! of a size of zero. Without this module, serde writes the stored forms.
 
 use serde::ser::{
     SerializeMap, SerializeSeq, SerializeStruct, SerializeStructVariant, SerializeTuple,
@@ -7,6 +7,7 @@ use serde::ser::{
 };
 use serde::{Serialize, Serializer};
 
+use crate::spec::AUTO;
 use crate::strict::manifest_key;
 
 /// Wrapper of a value. It is serialized with the key names of manifests, and so are all values inside it.
@@ -101,7 +102,10 @@ impl<S: Serializer> Serializer for Renaming<S> {
         name: &'static str,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        self.inner.serialize_newtype_struct(name, &ManifestForm(value))
+        match name {
+            AUTO => self.inner.serialize_str(AUTO),
+            _ => self.inner.serialize_newtype_struct(name, &ManifestForm(value)),
+        }
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(

@@ -63,7 +63,7 @@ impl Validate for GrainSpec {
             let detail = format!("a grain can have at most {SECRETS_MAX} secrets");
             faults.push(FieldError::new("/secrets", detail));
         }
-        faults.extend(prefix_pointers("/resources", self.resources.validate()));
+        faults.extend(prefix_pointers("/resources", self.resources.faults(self.app.is_some())));
         if self.resources.ids.is_some() && !self.template.is_isolated() {
             let detail = "a grain of the template `process` has no user ids of its own";
             let hint = "remove it: the program runs as the user of `scrapd`";
@@ -196,19 +196,31 @@ fn no_nul(text: &str, path: &[PathSegment]) -> Option<FieldError> {
         .then(|| fault.with_hint("remove it: arguments and variables cannot contain NUL"))
 }
 
-impl Validate for Resources {
-    fn validate(&self) -> Vec<FieldError> {
+impl Resources {
+    /// Returns the errors. Zero stands for `auto`, which needs an application.
+    fn faults(&self, is_app: bool) -> Vec<FieldError> {
         let mut faults = Vec::new();
+        let mut add = |pointer: &str, value: u64, detail: String| {
+            let fault = FieldError::new(pointer, detail);
+            match (value, is_app) {
+                (0, true) => (),
+                (0, false) => faults.push(fault.with_hint("only an application can have `auto`")),
+                _ => faults.push(fault),
+            }
+        };
         if self.cpu < CPU_MIN || self.cpu > CPU_MAX {
             let detail = format!("{} cores are not between {CPU_MIN} and {CPU_MAX}", self.cpu);
-            faults.push(FieldError::new("/cpu", detail));
+            add("/cpu", self.cpu.0, detail);
         }
         for (pointer, what, size, least) in
             [("/memory", "memory", self.memory, MEMORY_MIN), ("/disk", "disk", self.disk, DISK_MIN)]
         {
             if size < least {
-                let detail = format!("{size} of {what} is less than the minimum of {least}");
-                faults.push(FieldError::new(pointer, detail));
+                add(
+                    pointer,
+                    size.0,
+                    format!("{size} of {what} is less than the minimum of {least}"),
+                );
             }
         }
         if let Some(pids) = self.pids.filter(|pids| *pids < PIDS_MIN || *pids > PIDS_MAX) {
@@ -219,7 +231,9 @@ impl Validate for Resources {
             let detail = format!("{ids} user ids are not between {IDS_DEFAULT} and {IDS_MAX}");
             faults.push(FieldError::new("/ids", detail));
         }
-        if let Some(reserve) = self.reserve.filter(|reserve| *reserve > self.disk) {
+        if let Some(reserve) =
+            self.reserve.filter(|reserve| self.disk.0 > 0 && *reserve > self.disk)
+        {
             let detail = format!("{reserve} is more than `disk`, which is {}", self.disk);
             let hint = "increase `disk`, or reduce `reserve`";
             faults.push(FieldError::new("/reserve", detail).with_hint(hint));

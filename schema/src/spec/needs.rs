@@ -66,7 +66,11 @@ needs! {
             app, resources, volumes, devices, network, second_network, ingress, egress, proxy, health, backup,
             placement, stop
         )
-        => { SecondNetwork if second_network.is_some(), Volumes if *template == Template::Volume };
+        => {
+            SecondNetwork if second_network.is_some(),
+            Volumes if *template == Template::Volume,
+            AutoSizes if app.is_some() && [resources.cpu.0, resources.memory.0, resources.disk.0].contains(&0)
+        };
     VolumeSpec { size, policy, adopt } uses(placement) => { Volumes if true };
     VolumeMount { name, directory, path, read_only, user, group } => { Volumes if true };
     GrainDevice { source, path, optional } => { Devices if true };

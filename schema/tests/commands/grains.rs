@@ -261,10 +261,14 @@ pub(crate) fn of_applications() -> Vec<Command> {
         cause,
     };
     let outages = vec![report(Some(AT + Span::from_secs(2))), report(None)];
+    let reserved = scrap_schema::spec::Amounts::AUTO_MIN;
+    let resize =
+        Command::ResizeGrain { grain: GRAIN, epoch: EPOCH, reserved, disk_limit: reserved.disk };
     steps
         .into_iter()
         .chain([checked, Command::RecordOutages { node: NODE, outages }])
         .chain(sync_steps())
+        .chain([resize])
         .collect()
 }
 

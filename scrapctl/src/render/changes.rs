@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange};
+use scrap_schema::spec::AUTO;
 use scrap_schema::strict::manifest_pointer;
 use serde_json::Value;
 
@@ -82,7 +83,12 @@ fn change_lines(text: &mut String, change: &FieldChange, theme: Theme) {
     let path = path(&change.pointer);
     let mut side = |sign: char, tone: Tone, value: &Option<Value>| {
         if let Some(value) = value {
-            let line = format!("{sign} {path}: {}", value_text(value));
+            let is_zero = *value == 0 || value == "0B";
+            let is_auto = is_zero
+                && change.pointer.starts_with("/spec/resources/")
+                && !path.ends_with("reserve");
+            let value = if is_auto { AUTO.to_owned() } else { value_text(value) };
+            let line = format!("{sign} {path}: {value}");
             let _ = writeln!(text, "{}", theme.paint(tone, &line));
         }
     };

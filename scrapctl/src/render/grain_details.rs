@@ -156,19 +156,28 @@ fn running_since(status: &GrainStatus, started: Timestamp) -> Option<Timestamp> 
     (!has_ended && !is_down).then_some(since)
 }
 
+/// Returns a used size, with its limit unless that is zero.
+fn used_of(used: Bytes, limit: Bytes) -> String {
+    match limit {
+        Bytes(0) => used.rounded(),
+        _ => format!("{} of {}", used.rounded(), limit.rounded()),
+    }
+}
+
 /// Adds what the grain uses, and what it would lose.
 fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
-    let (resources, status) = (&grain.spec.resources, &grain.status);
+    let (resources, status) = (grain.limits(), &grain.status);
+    let (spec, reserved) = (&grain.spec, grain.reserved());
+    let auto = |is_auto: bool, reserved: String| {
+        if is_auto { format!(" (auto, {reserved} reserved)") } else { String::new() }
+    };
     let mut field = |name: &str, value: &str| field(text, name, value);
     let snapshots = |size: Bytes| {
         format!("{}; to list them: scrapctl snapshots {}", size.rounded(), grain.metadata.name)
     };
     match status.usage {
         Some(used) if grain.spec.is_volume() => {
-            let limit = Some(resources.disk)
-                .filter(|it| it.0 > 0)
-                .map(|it| format!(" of {}", it.rounded()));
-            field("used", &format!("{}{}", used.disk.rounded(), limit.unwrap_or_default()));
+            field("used", &used_of(used.disk, resources.disk));
             field("snapshots", &snapshots(used.snapshots));
         }
         None if grain.spec.is_volume() => {
@@ -177,13 +186,15 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             }
         }
         Some(used) => {
-            field("cpu", &format!("{} of {}", used.cpu, cores(resources.cpu)));
-            let (memory, limit) = (used.memory.rounded(), resources.memory.rounded());
-            field("memory", &format!("{memory} of {limit}"));
+            let note = auto(spec.has_auto_cpu(), reserved.cpu.to_string());
+            field("cpu", &format!("{} of {}{note}", used.cpu, cores(resources.cpu)));
+            let note = auto(spec.has_auto_memory(), reserved.memory.rounded());
+            field("memory", &(used_of(used.memory, resources.memory) + &note));
             if let Some(why) = &status.limits_error {
                 field("limits", &format!("do not apply: {}", clock.localize(why)));
             }
-            field("disk", &format!("{} of {}", used.disk.rounded(), resources.disk.rounded()));
+            let note = auto(spec.has_auto_disk(), reserved.disk.rounded());
+            field("disk", &(used_of(used.disk, resources.disk) + &note));
             field("snapshots", &snapshots(used.snapshots));
             let others = status
                 .last_health_restart
@@ -192,8 +203,8 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             field("restarts", &format!("{}{}", used.restarts, others.unwrap_or_default()));
         }
         None => {
-            let (memory, disk) = (resources.memory.rounded(), resources.disk.rounded());
-            field("reserved", &format!("{}, {memory} memory, {disk} disk", cores(resources.cpu)));
+            let (memory, disk) = (reserved.memory.rounded(), reserved.disk.rounded());
+            field("reserved", &format!("{}, {memory} memory, {disk} disk", cores(reserved.cpu)));
         }
     }
     // The copy lacks only writes for which no client has an answer.

@@ -108,7 +108,7 @@ pub(crate) fn trash(grains: &[GrainView], clock: &LocalClock, theme: Theme) -> G
 
 fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
     let used = grain.status.usage;
-    let resources = &grain.spec.resources;
+    let resources = grain.limits();
     let none = || Cell::empty(theme);
     let lag_tone = if is_replicated(grain) == Some(false) { Tone::Warn } else { Tone::Plain };
     vec![

@@ -98,6 +98,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
         ],
         copies: vec![copy("bob", Some(9_000))],
         lag_ms: Some(9_000),
+        resources: None,
         usage: Some(GrainUsage {
             cpu: MilliCpu(12),
             memory: Bytes(38 * MIB),

@@ -37,6 +37,7 @@ mod power;
 mod recover;
 mod secrets;
 mod shared;
+mod sizes;
 mod snapshots;
 mod sync;
 mod templates;
@@ -270,6 +271,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         }
         Command::VolumesChecked { grain, epoch, has_postgres, seen } => {
             updates::record_volumes(change, *grain, *epoch, *has_postgres, *seen)
+        }
+        Command::ResizeGrain { grain, epoch, reserved, disk_limit } => {
+            sizes::resize(change, (*grain, *epoch), *reserved, *disk_limit)
         }
         Command::RecordOutages { node, outages } => Ok(outages::record(change, *node, outages)),
         Command::DatasetCreated { .. }

@@ -41,6 +41,7 @@ mod objects;
 mod orphan;
 mod outages;
 mod outcome;
+mod sizes;
 mod stage;
 mod sync;
 mod sync_status;
@@ -53,7 +54,7 @@ pub use backups::{
 };
 pub(crate) use epochs::{EPOCH_HISTORY_MAX, EpochLineage};
 pub use epochs::{EpochRejection, FailoverRecord, OwnerEpoch, RejectedEpoch};
-pub use grain::{Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance};
+pub use grain::{AutoSize, Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance};
 pub use key::Key;
 pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
 pub use objects::{

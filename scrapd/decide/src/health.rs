@@ -26,6 +26,7 @@ mod notifiers;
 mod quorum;
 mod routes;
 mod shared;
+mod sizes;
 mod sync;
 mod text;
 mod zones;

@@ -64,6 +64,7 @@ mod host;
 mod leader_plan;
 mod operations;
 mod orphans;
+mod resize;
 mod rules;
 mod stalled_operations;
 mod update;

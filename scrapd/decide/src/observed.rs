@@ -24,12 +24,13 @@ use crate::mutant::{self, Mutant};
 mod contact;
 mod fencing;
 mod not_ready;
+pub(crate) mod sizes;
 mod timers;
 
 pub use contact::LeaderContact;
 pub use fencing::FencingAttempt;
 pub use not_ready::NotReadyReport;
-pub use timers::TimerKey;
+pub use timers::{SizePart, TimerKey};
 
 /// The reports that this leader has received, and the durations that it has measured.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -304,7 +305,8 @@ impl Observed {
                 keep(TimerKey::Ownerless(grain.id));
             }
         }
-        timers::power_timers(cluster).into_iter().for_each(keep);
+        let sizes = self.adjustments(cluster).into_iter().map(|it| it.timer());
+        timers::power_timers(cluster).into_iter().chain(sizes).for_each(keep);
         self.timers = timers;
     }
 

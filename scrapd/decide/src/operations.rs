@@ -9,7 +9,7 @@ use scrap_schema::command::Command;
 use scrap_schema::operation::{Operation, Summary, Work};
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::{Guid, Purpose};
-use scrap_schema::spec::Resources;
+use scrap_schema::spec::Amounts;
 use scrap_schema::unit::Span;
 
 use crate::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
@@ -207,7 +207,7 @@ pub(crate) fn fail_without_place(
         if grain.is_volume() {
             return format!("volume {name} is created as soon as a node can take it; {explain}");
         }
-        let Resources { memory, disk, .. } = grain.spec.resources;
+        let Amounts { memory, disk, .. } = grain.reserved();
         format!(
             "grain {name} starts as soon as a node can take it; {explain}. It reserves {memory} of memory and {disk} of disk; \
              to lower its `resources`: scrapctl edit grain {name}"

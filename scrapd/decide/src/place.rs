@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::spec::{GrainSpec, Labels};
+use scrap_schema::spec::{Amounts, GrainSpec, Labels};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::cluster::{Cluster, Grain, Node, TemplateState};
@@ -72,6 +72,10 @@ impl<'a> PlacementRequest<'a> {
     #[must_use]
     pub fn of(grain: &'a Grain, purpose: PlacementPurpose) -> Self {
         Self { purpose, grain: Some(grain), spec: &grain.spec, labels: &grain.labels }
+    }
+
+    fn reserved(self) -> Amounts {
+        self.grain.map_or_else(|| self.spec.reserved(Amounts::default()), Grain::reserved)
     }
 }
 
@@ -131,14 +135,14 @@ impl Ranking {
     }
 }
 
-/// The resources of a node that are reserved by the specs of its grains and copies.
+/// The resources of a node that are reserved by its grains and copies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Memory of the grains that it owns or is about to own.
     pub memory: Bytes,
     /// Processor time of the same grains.
     pub cpu: MilliCpu,
-    /// Disk limits of the grains that it owns, is about to own, or keeps copies of.
+    /// Disk space of the grains that it owns, is about to own, or keeps copies of.
     pub disk: Bytes,
     /// Number of grains that it owns or is about to own.
     pub grains: u64,
@@ -149,7 +153,7 @@ pub struct NodeLoad {
 pub fn loads(cluster: &Cluster, without: Option<GrainId>) -> BTreeMap<NodeId, NodeLoad> {
     let mut loads: BTreeMap<NodeId, NodeLoad> = BTreeMap::new();
     for grain in cluster.grains.values().filter(|grain| Some(grain.id) != without) {
-        let resources = &grain.spec.resources;
+        let resources = grain.reserved();
         let getting = grain.each_receiver().filter(|node| !grain.standbys.contains(node));
         for node in grain.owner.into_iter().chain(getting) {
             let load = loads.entry(node).or_default();
@@ -220,7 +224,8 @@ impl<'a> PlacementContext<'a> {
     ) -> Self {
         let template = template_for(cluster, wanted.grain, wanted.spec);
         let unlimited = wanted.grain.filter(|it| it.spec.resources.disk.0 == 0);
-        let size = unlimited.map_or(wanted.spec.resources.disk, |it| reported_size(candidates, it));
+        let files = unlimited.map_or(Bytes(0), |it| reported_size(candidates, it));
+        let size = wanted.reserved().disk.max(files);
         Self { cluster, wanted, conflicts, template, size }
     }
 }
@@ -317,7 +322,7 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     if let Some(other) = view.conflicts.get(&node.id) {
         unfit.push(Unfit::Apart { other: other.clone() });
     }
-    let resources = &wanted.spec.resources;
+    let resources = wanted.reserved();
     let memory = load.memory.0.saturating_add(resources.memory.0);
     if memory > node.facts.memory.0 {
         let missing = Bytes(memory.saturating_sub(node.facts.memory.0));
@@ -326,7 +331,8 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     // Processor time may be reserved twice, because it is shared and not used up.
     let cpu = load.cpu.0.saturating_add(resources.cpu.0);
     let limit = node.facts.cpu.0.saturating_mul(2);
-    if cpu > limit {
+    // A grain with automatic CPU runs with what is left.
+    if cpu > limit && !wanted.spec.has_auto_cpu() {
         unfit.push(Unfit::Cpu { missing: MilliCpu(cpu.saturating_sub(limit)) });
     }
 }

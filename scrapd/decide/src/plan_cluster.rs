@@ -1,7 +1,8 @@
 //! Decides for the cluster: which commands the leader should commit next, and why it does not commit others yet. The
 //! plan also contains the requests to cut the power of a node.
 //!
-//! The order is: unresponsive nodes, then operations, then each grain. A grain gets at most one command per round.
+//! The order is: unresponsive nodes, then operations, then each grain. A grain gets at most one command per round,
+//! besides a change of its automatic size.
 //!
 //! **Invariant:** after the commands are applied, the next plan contains no commands unless something else has changed.
 //!
@@ -20,7 +21,7 @@ use crate::place::Loads;
 use crate::rules::{may_run, start_obstacle};
 use crate::{
     arm, backup, battery, drain, fail_over, follow, lease, migrate, operations, orphans, power,
-    replicate, stalled_operations,
+    replicate, resize, stalled_operations,
 };
 
 pub use crate::leader_plan::{Blocked, BlockedReason, ClusterPlan, Subject};
@@ -46,6 +47,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
     for grain in cluster.grains.values() {
         plan_grain(view, grain, &mut loads, &mut moving, &mut plan);
     }
+    resize::decide(view, &mut plan);
     backup::plan_jobs(view, &mut plan);
     stalled_operations::state(view, &mut plan);
     plan

@@ -199,6 +199,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::AssignGrain { .. }
         | Command::DisableGrainLease { .. }
         | Command::SetStandbys { .. }
+        | Command::ResizeGrain { .. }
         | Command::PinCopyBase { .. }
         | Command::BeginMigration { .. }
         | Command::QuiesceGrain { .. }

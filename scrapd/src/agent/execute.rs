@@ -186,7 +186,7 @@ async fn measure_for_gate(local: &Arc<LocalNode>, grain: GrainId) -> ActionResul
 fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {
     local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain);
-        grain.map(|grain| dataset_options(&grain.spec)).unwrap_or_default()
+        grain.map(dataset_options).unwrap_or_default()
     })
 }
 
@@ -298,7 +298,7 @@ async fn write_metadata(local: &LocalNode, grain: GrainId, generation: u64) -> A
     let described = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain)?;
         let manifest = serde_json::to_string(&grain.spec).ok()?;
-        Some((grain.name.to_string(), manifest, dataset_options(&grain.spec)))
+        Some((grain.name.to_string(), manifest, dataset_options(grain)))
     });
     let Some((name, manifest, options)) = described else { return Ok(Vec::new()) };
     let mut properties = BTreeMap::from([

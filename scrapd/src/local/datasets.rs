@@ -5,14 +5,13 @@
 
 pub(crate) mod rescan;
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{OrphanFacts, hold_tag};
 use scrap_host::os::ids::IdRange;
 use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::GrainSpec;
 use scrap_schema::unit::Bytes;
 
 use super::Host;
@@ -121,10 +120,11 @@ pub(crate) fn id_range(cluster: &Cluster, grain: GrainId) -> Option<IdRange> {
     }
 }
 
-/// Returns the dataset options that a spec requires.
-pub(crate) fn dataset_options(spec: &GrainSpec) -> DatasetOptions {
+/// Returns the dataset options that a grain requires.
+pub(crate) fn dataset_options(grain: &Grain) -> DatasetOptions {
+    let spec = &grain.spec;
     DatasetOptions {
-        quota: spec.resources.disk,
+        quota: grain.disk_limit(),
         reservation: spec.resources.reserve.unwrap_or_default(),
         record_size: spec.resources.record_size.unwrap_or_default(),
         is_shared: spec.is_volume(),

@@ -138,7 +138,7 @@ impl<'a> PlanInput<'a> {
             }
             HostAction::SetLimits { grain, limits } => {
                 let known = self.cluster.grains.get(grain);
-                let wanted = known.map(|grain| grain.spec.limits().unwrap_or_default());
+                let wanted = known.map(|grain| self.cluster.limits_of(grain).unwrap_or_default());
                 let is_wanted = self.is_running(*grain) && wanted == Some(*limits);
                 (*grain, unless(is_wanted, "sets limits that the grain should not have"))
             }

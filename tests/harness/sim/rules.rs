@@ -37,6 +37,7 @@ pub(super) fn epoch_of(command: &Command) -> Option<(GrainId, Epoch)> {
         Command::AssignGrain { grain, epoch, .. }
         | Command::DisableGrainLease { grain, epoch }
         | Command::SetStandbys { grain, epoch, .. }
+        | Command::ResizeGrain { grain, epoch, .. }
         | Command::PinCopyBase { grain, epoch, .. }
         | Command::BeginMigration { grain, epoch, .. }
         | Command::QuiesceGrain { grain, epoch, .. }

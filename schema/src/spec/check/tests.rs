@@ -176,7 +176,8 @@ fn container_needs_no_command_and_has_process_limit() {
 fn program_is_limited_by_values_that_differ_from_the_defaults() {
     let limits = |text: Value| serde_json::from_value::<GrainSpec>(text).unwrap().limits();
     let none = Limits::default();
-    let container = Limits { cpu: MilliCpu(100), memory: Bytes(64 << 20), pids: 4096 };
+    let container =
+        Limits { cpu: MilliCpu(100), memory: Bytes(64 << 20), pids: 4096, ..Limits::default() };
     assert_eq!(limits(json!({"template": "debian-13"})), Some(container));
     for (resources, expected) in [
         (json!({}), None),

@@ -187,6 +187,7 @@ fn quorum_report_shows_different_versions() {
             separate networks, devices and secrets for the services of an application
             `start_interval`, options of `tmpfs` and `name` of volumes in compose files
             `stop` and `start` of single services
+            `auto` for the CPU, the memory and the disk of applications
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -16,8 +16,8 @@ use super::names::claim;
 use super::operation_record::{begin, finish_with};
 use super::{app_data, hosts, secrets, shared, sync};
 use crate::cluster::{
-    AppState, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome, Stage,
-    SyncState,
+    AppState, AutoSize, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome,
+    Stage, SyncState,
 };
 use crate::refusal::Refusal;
 use crate::rules::{has_changed_owner, may_run};
@@ -95,6 +95,7 @@ pub(super) fn insert(
         suspended: None,
         backups: GrainBackups::default(),
         app: AppState::default(),
+        size: AutoSize::default(),
         epoch_rejection: EpochRejection::No,
         changed_at: change.index,
     };

@@ -7,8 +7,9 @@ use scrap_schema::command::RestartTarget;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
-use scrap_schema::spec::{GrainNetwork, GrainSpec, Labels};
+use scrap_schema::spec::{Amounts, GrainNetwork, GrainSpec, Labels};
 use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::{AddressPair, GrainAddresses};
@@ -53,6 +54,24 @@ pub struct Maintenance {
     pub until: Timestamp,
     /// The user who began it.
     pub by: String,
+}
+
+/// What the leader has granted for the resources of a grain that are `auto`. It is not part of the spec, so it never
+/// conflicts with a change by a user.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoSize {
+    /// The reservations.
+    pub reserved: Amounts,
+    /// Limit for the files. Zero: there is none yet.
+    pub disk_limit: Bytes,
+    /// Number of changes of `disk_limit`.
+    pub disk_changes: u64,
+}
+
+impl AutoSize {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The first id that a grain can have in a cluster that version 0.1.5 or earlier has formed.
@@ -182,6 +201,9 @@ pub struct Grain {
     /// The versions of an application.
     #[serde(default, skip_serializing_if = "AppState::is_empty")]
     pub app: AppState,
+    /// Its current size, for the resources that are `auto`.
+    #[serde(default, skip_serializing_if = "AutoSize::is_empty")]
+    pub size: AutoSize,
     /// Log index of the last entry that changed the grain or its orphans. [`crate::apply`] rejects a report from a node
     /// that had not applied this entry when it read the state.
     #[serde(default)]

@@ -169,6 +169,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
     for (grain, _) in grains {
         reasons.extend(quota_warning(input, grain));
+        reasons.extend(super::sizes::warnings(input, grain));
         reasons.extend(super::shared::missing_device(input, grain));
         reasons.extend(super::budget::budget_warning(input, grain));
         let code = FindingCode::GrainAboveMemoryLimit;

@@ -27,6 +27,7 @@ mod memory;
 mod platforms;
 mod restarts;
 mod routes;
+mod sizes;
 mod world;
 mod zones;
 

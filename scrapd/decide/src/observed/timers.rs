@@ -33,6 +33,30 @@ pub enum TimerKey {
     PowerBack,
     /// The suspended grains with this `stop.order` start next.
     NextToResume(i32),
+    /// A part of the automatic size of a grain should change.
+    Resize {
+        /// The grain.
+        grain: GrainId,
+        /// The part.
+        part: SizePart,
+        /// Its present value.
+        from: u64,
+        /// Whether it is too low.
+        rises: bool,
+    },
+}
+
+/// A part of an automatic size that the leader adjusts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SizePart {
+    /// The reserved CPU time.
+    Cpu,
+    /// The reserved memory.
+    Memory,
+    /// The reserved disk space.
+    Disk,
+    /// The limit for the files.
+    DiskLimit,
 }
 
 /// Returns the conditions of a power failure that hold now.

@@ -142,7 +142,7 @@ impl<'a> Loads<'a> {
     pub(crate) fn will_run(&mut self, node: NodeId, grain: &Grain) {
         self.placed.insert(grain.id, node);
         let Some(candidate) = self.candidate_mut(node) else { return };
-        let (load, resources) = (&mut candidate.load, &grain.spec.resources);
+        let (load, resources) = (&mut candidate.load, grain.reserved());
         load.memory = Bytes(load.memory.0.saturating_add(resources.memory.0));
         load.cpu.0 = load.cpu.0.saturating_add(resources.cpu.0);
         load.disk = Bytes(load.disk.0.saturating_add(resources.disk.0));
@@ -152,7 +152,7 @@ impl<'a> Loads<'a> {
     /// Records that a node will keep a copy.
     pub(crate) fn will_keep(&mut self, node: NodeId, grain: &Grain) {
         let Some(candidate) = self.candidate_mut(node) else { return };
-        let disk = candidate.load.disk.0.saturating_add(grain.spec.resources.disk.0);
+        let disk = candidate.load.disk.0.saturating_add(grain.reserved().disk.0);
         candidate.load.disk = Bytes(disk);
     }
 }

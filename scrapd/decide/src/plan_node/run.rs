@@ -193,11 +193,11 @@ fn in_restart_backoff(context: GrainContext<'_>) -> bool {
     context.now.boot < stopped + Span::from_ms(rest.min(REST_MAX.ms()))
 }
 
-/// Changes the limits of a running grain that has other ones than its spec. A container keeps the limits of its start
+/// Changes the limits of a running grain that has other ones than it should. A container keeps the limits of its start
 /// until it answers, for a limited time.
 fn set_limits(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let (grain, Some(run)) = (context.grain.id, context.run) else { return };
-    let limits = match context.grain.spec.limits() {
+    let limits = match context.cluster.limits_of(context.grain) {
         Some(limits) => limits,
         // The limits were removed from the spec.
         None if run.limits.is_some() => Limits::default(),

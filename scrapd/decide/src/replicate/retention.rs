@@ -123,7 +123,7 @@ fn ends_of_other_copies<'a>(
 
 /// Returns whether the snapshots of a grain use more space than they may.
 fn takes_too_much(grain: &Grain, data: &DataFacts) -> bool {
-    let limit = grain.spec.resources.disk.0;
+    let limit = grain.disk_limit().0;
     let history = data.used.0.saturating_sub(data.live.0);
     limit > 0 && history > limit.saturating_mul(HISTORY_MAX)
 }

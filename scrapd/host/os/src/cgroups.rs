@@ -212,15 +212,29 @@ impl Cgroup<'_> {
     }
 
     /// Reduces the share of the cgroup to a fifth of the default when processor or disk are short, so that many grains
-    /// leave enough for the daemon. Controllers that do not exist are skipped.
-    pub fn reduce_share(&self) -> io::Result<()> {
+    /// leave enough for the daemon. With `has_low_cpu_weight`, its CPU share is a fifth of that. Controllers
+    /// that do not exist are skipped.
+    pub fn reduce_share(&self, has_low_cpu_weight: bool) -> io::Result<()> {
         for hierarchy in hierarchies()? {
             let folder = hierarchy.base.join(self.path);
-            for (controller, file, share) in reduced_shares(hierarchy.unified) {
+            for (controller, file, share) in reduced_shares(hierarchy.unified, has_low_cpu_weight) {
                 let file = folder.join(file);
                 if hierarchy.controllers.contains(controller) && file.exists() {
                     fs::write(file, share)?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets `oom_score_adj` for all processes of the container. Their children inherit it.
+    pub fn set_oom_score(&self, score: u16) -> io::Result<()> {
+        let system = format!("{}/{SYSTEM}", self.path);
+        // The second pass finds the children that were forked during the first.
+        for _ in 0..2 {
+            for pid in (Cgroup { path: &system }).pids()? {
+                // The process can have ended.
+                let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string());
             }
         }
         Ok(())
@@ -315,11 +329,15 @@ impl Cgroup<'_> {
     }
 }
 
-/// Returns controller, file and value for a fifth of the default share.
-fn reduced_shares(unified: bool) -> [(&'static str, &'static str, &'static str); 2] {
+/// Returns controller, file and value for the shares of a grain.
+fn reduced_shares(
+    unified: bool,
+    has_low_cpu_weight: bool,
+) -> [(&'static str, &'static str, &'static str); 2] {
+    let (weight, shares) = if has_low_cpu_weight { ("4", "41") } else { ("20", "205") };
     match unified {
-        true => [("cpu", "cpu.weight", "20"), ("io", "io.weight", "20")],
-        false => [("cpu", "cpu.shares", "205"), ("blkio", "blkio.bfq.weight", "20")],
+        true => [("cpu", "cpu.weight", weight), ("io", "io.weight", "20")],
+        false => [("cpu", "cpu.shares", shares), ("blkio", "blkio.bfq.weight", "20")],
     }
 }
 

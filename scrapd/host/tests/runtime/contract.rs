@@ -274,7 +274,8 @@ pub(crate) async fn disarming_clears_deadline<B: Bench>() {
 pub(crate) async fn new_limits_need_no_restart<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
-    let limits = Limits { cpu: MilliCpu(500), memory: Bytes(256 << 20), pids: 500 };
+    let limits =
+        Limits { cpu: MilliCpu(500), memory: Bytes(256 << 20), pids: 500, ..Limits::default() };
     r.set_limits(WEB, limits).await.unwrap();
     r.start(bench.order(1)).await.unwrap();
     let before = instance(r).await;

@@ -21,7 +21,7 @@ mod contained_tests {
 }
 
 fn limits(memory_mib: u64, pids: u32) -> Limits {
-    Limits { cpu: MilliCpu(500), memory: Bytes(memory_mib << 20), pids }
+    Limits { cpu: MilliCpu(500), memory: Bytes(memory_mib << 20), pids, ..Limits::default() }
 }
 
 /// Returns the number in the first of these files that the container's cgroup has.

@@ -76,7 +76,8 @@ async fn container_cannot_raise_its_limits() {
 async fn processor_limit_is_lowered_when_nested_cgroups_exceed_it() {
     let bench = LxcBench::new().await;
     start_nested(&bench).await;
-    let limits = Limits { cpu: MilliCpu(500), memory: Bytes(64 << 20), pids: 50 };
+    let limits =
+        Limits { cpu: MilliCpu(500), memory: Bytes(64 << 20), pids: 50, ..Limits::default() };
     bench.runtime.set_limits(WEB, limits).await.unwrap();
     assert_eq!(read(&bench, "cpu.max cpu.cfs_quota_us"), ["50000"]);
     assert_eq!(bench.run_inside(&["nproc"]).await.0, "1\n");

@@ -108,9 +108,11 @@ pub(super) async fn start(
         devices: attached.devices,
     });
     let data = host.datasets.path(grain);
-    let limits = desired.spec.limits();
+    // The agent sets weight and score when the container runs.
+    let limits = local.consensus.read(|cluster| cluster.limits_of(&desired));
+    let limits = limits.map(|it| Limits { has_low_cpu_weight: false, oom_score: 0, ..it });
     let limits = if system.is_some() { limits.map(Limits::during_start) } else { limits };
-    let Limits { cpu, memory, pids } = limits.unwrap_or_default();
+    let Limits { cpu, memory, pids, .. } = limits.unwrap_or_default();
     let mut env = environment(local, &desired, epoch, secrets);
     env.extend(attached.env);
     let order = Start {

@@ -122,7 +122,7 @@ fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
             let grain = |id: &GrainId| {
                 let grain = cluster.grains.get(id).filter(|grain| grain.trashed_until.is_none())?;
                 let used = state.measured.get(id)?;
-                let resources = &grain.spec.resources;
+                let resources = cluster.allowed(grain);
                 Some(RunningGrain {
                     name: grain.name.clone(),
                     cpu_ms: used.cpu_total_ms(),
@@ -150,7 +150,7 @@ fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
         seconds(grain.cpu_ms)
     });
     add("scrap_grain_memory_bytes", Gauge, "Used memory", |grain| grain.memory.0.to_string());
-    add("scrap_grain_memory_limit_bytes", Gauge, "Memory in the specification", |grain| {
+    add("scrap_grain_memory_limit_bytes", Gauge, "Limit for the memory", |grain| {
         grain.memory_limit.0.to_string()
     });
     add("scrap_grain_disk_used_bytes", Gauge, "Disk space of the files", |grain| {

@@ -8,7 +8,7 @@ use scrap_decide::health::{
 use scrap_decide::place::stores_only;
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
-    MaintenanceView, MetadataView, UndoneView, UpdatesView, VolumeUser, VolumeView,
+    MaintenanceView, MetadataView, ResourcesView, UndoneView, UpdatesView, VolumeUser, VolumeView,
 };
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::NodeId;
@@ -92,6 +92,10 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         lag_ms: input.best_lag(grain).map(Span::ms),
         sync: sync_view(input, grain),
         usage: usage(input, grain),
+        resources: grain.spec.has_auto_size().then(|| ResourcesView {
+            reserved: grain.reserved(),
+            limits: input.cluster.allowed(grain),
+        }),
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         routes: route_views(input, grain),
         used_by: users(input, grain),

@@ -259,7 +259,8 @@ fn listing_updates_all_facts_of_a_running_grain() {
 #[test]
 fn limits_of_an_instance_that_this_daemon_has_not_started_are_unknown() {
     let mut state = AgentState::default();
-    let limits = Some(Limits { cpu: MilliCpu(100), memory: Bytes(1 << 20), pids: 9 });
+    let limits =
+        Some(Limits { cpu: MilliCpu(100), memory: Bytes(1 << 20), pids: 9, ..Limits::default() });
     let lock = ActionLock::Limits(WEB);
     state.apply_update(Update::Started(WEB, Epoch(3), false));
     assert_eq!(state.facts.runs[&WEB].limits, None);
@@ -280,7 +281,8 @@ fn limits_of_an_instance_that_this_daemon_has_not_started_are_unknown() {
 #[test]
 fn limits_are_unknown_after_a_failure_to_change_them() {
     let mut state = AgentState::default();
-    let limits = Some(Limits { cpu: MilliCpu(100), memory: Bytes(1 << 30), pids: 9 });
+    let limits =
+        Some(Limits { cpu: MilliCpu(100), memory: Bytes(1 << 30), pids: 9, ..Limits::default() });
     state.apply_update(Update::Started(WEB, Epoch(3), false));
     state.apply_update(Update::Limits(WEB, limits));
     state.record_failure(ActionLock::Limits(WEB), "it uses more memory".to_owned(), BootTime(0));
@@ -293,7 +295,8 @@ fn reported_memory_is_at_most_the_new_limit() {
     state.apply_update(Update::Started(WEB, Epoch(3), false));
     let usage = Usage { memory: Bytes(900 << 20), ..Usage::default() };
     state.apply_update(Update::Usage(WEB, usage, BootTime(0)));
-    let limits = Limits { cpu: MilliCpu(100), memory: Bytes(256 << 20), pids: 9 };
+    let limits =
+        Limits { cpu: MilliCpu(100), memory: Bytes(256 << 20), pids: 9, ..Limits::default() };
     state.apply_update(Update::Limits(WEB, Some(limits)));
     assert_eq!(state.measured[&WEB].memory, limits.memory);
 }

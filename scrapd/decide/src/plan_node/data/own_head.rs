@@ -37,8 +37,9 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
         let name = data.next_name(epoch, Purpose::User(name.clone()));
         actions.push(HostAction::Snapshot { grain, name });
     }
-    if data.described < context.grain.generation && !context.is_being_started(actions) {
-        actions.push(HostAction::WriteMetadata { grain, generation: context.grain.generation });
+    let generation = context.grain.dataset_generation();
+    if data.described < generation && !context.is_being_started(actions) {
+        actions.push(HostAction::WriteMetadata { grain, generation });
     }
 }
 

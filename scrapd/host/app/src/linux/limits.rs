@@ -8,7 +8,6 @@ use scrap_host_os::cgroups::programs::count_oom_kills;
 use scrap_host_os::cgroups::{Hierarchy, hierarchies};
 use scrap_schema::spec::Limits;
 use scrap_schema::spec::app::ServiceProcess;
-use scrap_schema::unit::{Bytes, MilliCpu};
 
 use super::output::log;
 use super::{Context as _, Result};
@@ -19,7 +18,7 @@ fn cgroup_of(hierarchy: &Hierarchy, service: &str) -> PathBuf {
 
 /// Creates the cgroups of a service. Logs each limit that cannot be applied.
 pub(super) fn create(service: &str, process: &ServiceProcess) {
-    let none = Limits { cpu: MilliCpu(0), memory: Bytes(0), pids: 0 };
+    let none = Limits::default();
     let all = [
         ("memory", process.memory.map(|memory| Limits { memory, ..none })),
         ("cpu", process.cpu.map(|cpu| Limits { cpu, ..none })),

@@ -262,7 +262,8 @@ mod tests {
             ("cpu/cpu.cfs_quota_us", "-1"),
             ("pids/pids.max", "max"),
         ];
-        let limits = Limits { cpu: MilliCpu(500), memory: Bytes(64 << 20), pids: 20 };
+        let limits =
+            Limits { cpu: MilliCpu(500), memory: Bytes(64 << 20), pids: 20, ..Limits::default() };
         let only_pids = Limits { pids: 30, ..Limits::default() };
         for (files, names, limited, unlimited) in [
             (

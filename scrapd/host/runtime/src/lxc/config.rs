@@ -311,7 +311,7 @@ impl Description<'_> {
     }
 
     fn limits(&self) -> Limits {
-        Limits { cpu: self.cpu, memory: self.memory, pids: self.system.pids }
+        Limits { cpu: self.cpu, memory: self.memory, pids: self.system.pids, ..Limits::default() }
     }
 }
 

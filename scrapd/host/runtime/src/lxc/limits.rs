@@ -7,7 +7,6 @@ use scrap_host_os::cgroups::limits::{CgroupFile, MemoryLimit, write_limits};
 use scrap_host_os::cgroups::{self, SYSTEM};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
-use scrap_schema::unit::Bytes;
 
 use super::Containers;
 use super::config::{limit_files, replace_limits};
@@ -15,6 +14,9 @@ use super::start::write;
 use crate::keeper::protocol::{KeeperRequest, KeeperState, KeeperStatus};
 use crate::keepers::{blocking, call, io_cause};
 use crate::{CauseResult, RuntimeCause};
+
+/// Beginning of the line with the OOM score, which LXC gives to the init and to each program that it attaches.
+const OOM_SCORE: &str = "lxc.proc.oom_score_adj = ";
 
 impl Containers {
     /// See [`crate::Runtime::set_limits`]. The caller must hold the slot of the grain.
@@ -29,14 +31,25 @@ impl Containers {
             RuntimeCause::NotReady { what: invalid.to_string(), hint }
         })?;
         let config = self.lxc_folder().join(grain.to_string()).join("config");
-        let (memory, written) = (limits.memory, files.clone());
-        let rewritten = blocking(move || rewrite_config(&config, memory, &written)).await;
-        rewritten.map_err(|error| io_cause("cannot write its configuration", error))?;
+        let written = files.clone();
+        let rewritten = blocking(move || rewrite_config(&config, limits, &written)).await;
+        let had_score =
+            rewritten.map_err(|error| io_cause("cannot write its configuration", error))?;
         if self.init(&record).await?.is_none() {
             return self.check_waits_for_restart(grain).await;
         }
         let Some(scope) = record.scope else { return Ok(()) };
-        let set = blocking(move || set_limits(&scope.group, &files)).await;
+        let set = blocking(move || {
+            if let Err(error) = scope.group().reduce_share(limits.has_low_cpu_weight) {
+                tracing::warn!(%grain, %error, "cannot set its CPU and I/O weight");
+            }
+            // The processes of other containers keep the scores that they have chosen.
+            if had_score || limits.oom_score > 0 {
+                scope.group().set_oom_score(limits.oom_score)?;
+            }
+            set_limits(&scope.group, &files)
+        });
+        let set = set.await;
         match set.map_err(|error| io_cause("cannot write to its cgroup", error))? {
             MemoryLimit::Set => Ok(()),
             MemoryLimit::InUse(used) => Err(crate::memory_in_use(used, limits.memory)),
@@ -60,16 +73,20 @@ impl Containers {
     }
 }
 
-/// Replaces the configuration, which LXC can read at any time, in one step.
-fn rewrite_config(path: &Path, memory: Bytes, files: &[CgroupFile]) -> io::Result<()> {
+/// Replaces the configuration, which LXC can read at any time, in one step. Returns whether it had an OOM score.
+fn rewrite_config(path: &Path, limits: Limits, files: &[CgroupFile]) -> io::Result<bool> {
     let old = fs::read_to_string(path)?;
-    let text = replace_limits(&old, memory, files);
-    if text == old {
-        return Ok(());
+    let (scores, others): (Vec<_>, Vec<_>) = old.lines().partition(|it| it.starts_with(OOM_SCORE));
+    let mut text = replace_limits(&others.join("\n"), limits.memory, files);
+    if limits.oom_score > 0 {
+        text.push_str(&format!("{OOM_SCORE}{}\n", limits.oom_score));
     }
-    let new = path.with_extension("new");
-    write(&new, &text)?;
-    fs::rename(&new, path)
+    if text != old {
+        let new = path.with_extension("new");
+        write(&new, &text)?;
+        fs::rename(&new, path)?;
+    }
+    Ok(!scores.is_empty())
 }
 
 /// Writes limits to the cgroup of a running container.
@@ -96,11 +113,28 @@ mod tests {
         let before = fs::metadata(&path).unwrap().ino();
         let set_pids = |pids: &str| {
             let file = CgroupFile { unified: true, name: "pids.max", value: pids.to_owned() };
-            rewrite_config(&path, Bytes(0), &[file]).unwrap();
+            rewrite_config(&path, Limits::default(), &[file]).unwrap();
             fs::read_to_string(&path).unwrap()
         };
         assert_eq!(set_pids("9"), "lxc.cgroup2.pids.max = 9\n");
         assert_eq!(fs::metadata(&path).unwrap().ino(), before);
         assert_eq!(set_pids("10"), "lxc.cgroup2.pids.max = 10\n");
+    }
+
+    #[test]
+    fn configuration_has_only_the_last_oom_score() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("config");
+        fs::write(&path, "a = b\n").unwrap();
+        for (oom_score, had_score, line) in [
+            (900, false, "lxc.proc.oom_score_adj = 900\n"),
+            (5, true, "lxc.proc.oom_score_adj = 5\n"),
+            (0, true, ""),
+            (0, false, ""),
+        ] {
+            let limits = Limits { oom_score, ..Limits::default() };
+            assert_eq!(rewrite_config(&path, limits, &[]).unwrap(), had_score);
+            assert_eq!(fs::read_to_string(&path).unwrap(), format!("a = b\n{line}"));
+        }
     }
 }

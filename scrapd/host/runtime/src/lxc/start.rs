@@ -225,7 +225,7 @@ impl Containers {
         start.env = [("PATH".to_owned(), path_text(&self.lxc_folder())?)].into();
         self.keepers.start_keeper(start, Some(order), Vec::new()).await?;
         self.wait_for_init(grain, &program).await?;
-        if let Err(error) = (Cgroup { path: &self.group(grain)? }).reduce_share() {
+        if let Err(error) = (Cgroup { path: &self.group(grain)? }).reduce_share(false) {
             tracing::warn!(%grain, %error, "cannot lower its CPU and I/O weight");
         }
         Ok(())

@@ -44,7 +44,8 @@ impl Sandbox for Processes {
             return Ok(());
         }
         let groups = self.cgroups.of(order.grain);
-        let limits = Limits { cpu: order.cpu, memory: order.memory, pids: order.pids };
+        let limits =
+            Limits { cpu: order.cpu, memory: order.memory, pids: order.pids, ..Limits::default() };
         // The program also starts if this fails. Then the agent sets the limits again, and reports the error.
         let _ = set_limits(groups.clone(), limits).await;
         self.keepers.start_keeper(order, None, groups).await

@@ -162,7 +162,7 @@ async fn limits_change_and_apply_after_a_restart() {
     bench.runtime.start(Start { memory: Bytes(64 << 20), ..bench.order(1) }).await.unwrap();
     assert_eq!(bench.limits(), ["maxproc:deny=200", "memoryuse:deny=67108864"]);
     wait_until(async || bench.runtime.usage(WEB).await.unwrap().memory > Bytes(4096)).await;
-    let limits = Limits { cpu: MilliCpu(500), memory: Bytes(4096), pids: 300 };
+    let limits = Limits { cpu: MilliCpu(500), memory: Bytes(4096), pids: 300, ..Limits::default() };
     let refused = bench.runtime.set_limits(WEB, limits).await.unwrap_err();
     assert!(refused.cause.to_string().contains("more than the new limit"), "{refused:?}");
     let expected = ["maxproc:deny=300", "memoryuse:deny=67108864", "pcpu:deny=50"];

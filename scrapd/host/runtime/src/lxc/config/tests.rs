@@ -103,7 +103,8 @@ fn unenforceable_limit_is_rejected() {
 
 #[test]
 fn replaced_limits_are_those_of_a_new_configuration() {
-    let limits = Limits { cpu: MilliCpu(250), memory: Bytes(1 << 30), pids: 7 };
+    let limits =
+        Limits { cpu: MilliCpu(250), memory: Bytes(1 << 30), pids: 7, ..Limits::default() };
     let env = BTreeMap::from([("A".to_owned(), "lxc.cgroup.memory.max = 1".to_owned())]);
     for unified in [false, true] {
         let machine = HostFeatures::with(unified);
