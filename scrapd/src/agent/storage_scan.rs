@@ -8,9 +8,11 @@ use std::time::{Duration, Instant};
 
 use scrap_decide::plan_node::ActionLock;
 use scrap_decide::proposal_policy::needs_secrets;
-use scrap_host::storage::datasets::{Dataset, DatasetId, Datasets as _};
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetRole, Datasets as _};
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot};
+use scrap_schema::unit::Bytes;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
@@ -121,6 +123,7 @@ async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
             warn!(error = crate::logging::chain(&error), "cannot list the child datasets of grains")
         }
     }
+    record_sizes(local, &list).await;
     for grain in local.agent.with(|state| changed_grains(state, &list)) {
         // If an action uses the dataset at present, it reads the dataset when it ends.
         let Some(lock) = local.agent.reserve(ActionLock::Dataset(grain)) else { continue };
@@ -146,6 +149,36 @@ async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
         drop(lock);
     }
     local.agent.with(|state| new_orphans(state, list))
+}
+
+/// Records the sizes of the datasets that grains write to. A grain without copies takes no snapshots, so no action
+/// reads its dataset.
+async fn record_sizes(local: &LocalNode, list: &[Dataset]) {
+    for dataset in list.iter().filter(|it| it.role == DatasetRole::Owner) {
+        let DatasetId::Grain(grain) = dataset.id else { continue };
+        let mut live = dataset.live;
+        // This backend has to read all directories for a current size.
+        if matches!(local.host.datasets, AnyDatasets::Dir(_)) && needs_measuring(local, grain) {
+            live = local.host.datasets.written(dataset.id).await.map_or(live, |it| it.head);
+        }
+        let used = Bytes(dataset.used.0.saturating_sub(dataset.live.0).saturating_add(live.0));
+        local.agent.with(|state| {
+            // With other snapshots, an action has read the dataset after the listing.
+            let data = state.facts.data.get_mut(&grain);
+            if let Some(data) = data.filter(|it| it.snapshots == dataset.snapshots) {
+                (data.used, data.live) = (used, live);
+            }
+        });
+    }
+}
+
+fn needs_measuring(local: &LocalNode, grain: GrainId) -> bool {
+    local.consensus.read(|cluster| {
+        cluster
+            .grains
+            .get(&grain)
+            .is_some_and(|it| it.spec.has_auto_disk() && it.standbys.is_empty())
+    })
 }
 
 /// Measures orphans. Logs each failure; the attempt is repeated after a pause.
@@ -230,7 +263,6 @@ mod tests {
     use scrap_host::storage::mem::MemDatasets;
     use scrap_schema::snapshot::{Purpose, SnapshotName};
     use scrap_schema::time::Timestamp;
-    use scrap_schema::unit::Bytes;
 
     use super::*;
 
