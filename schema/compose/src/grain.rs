@@ -7,80 +7,138 @@ use std::path::Path;
 
 use ring::pbkdf2;
 use scrap_schema::id::Name;
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
-use scrap_schema::spec::app::{App, MountKind, PrivateValues};
-use scrap_schema::unit::{Bytes, MilliCpu};
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
+use scrap_schema::spec::Protocol;
+use scrap_schema::spec::app::{App, MountKind, PrivateValues, default_health, named_secrets};
+use scrap_schema::strict::KeyName;
 use serde_json::{Value, json};
 
 use crate::Project;
 
-/// Memory for a service without a limit of its own.
-const SERVICE_MEMORY: Bytes = Bytes(512 << 20);
-/// Limit for the volumes of a new application.
-pub const DISK: Bytes = Bytes(20 << 30);
+/// The keys of `health` that are no check.
+const HEALTH_TIMES: [&str; 3] = ["every", "grace", "timeout"];
 /// Viewers see the name of a secret. These rounds make it slow to guess a password from the name.
 const NAME_ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(99_999);
 
 impl Project {
-    /// Returns whether the grain should get the network of the cluster, because it has none of its own.
+    /// Returns whether the grain should get the network of the cluster, because nothing names its network.
     #[must_use]
     pub fn wants_network(&self, present: Option<&Manifest>) -> bool {
-        present.is_none() && !self.extension.contains_key("network")
+        let has_network = present.is_some_and(
+            |it| matches!(&it.kind, ManifestKind::Grain(spec) if spec.network.is_some()),
+        );
+        match self.extension.get("network") {
+            None => present.is_none(),
+            Some(network) => !has_network && network.is_object() && network.get("name").is_none(),
+        }
+    }
+
+    /// Returns the name of the second network, which cannot be the first one.
+    #[must_use]
+    pub fn second_network(&self) -> Option<&str> {
+        self.extension.get("secondNetwork")?.get("name")?.as_str()
     }
 
     /// Returns the manifest as JSON. Only `x-scrap` can make it invalid. An existing grain keeps all settings that the
-    /// project does not contain.
+    /// project does not contain. `network` is the network of the cluster, if [`Project::wants_network`].
     #[must_use]
     pub fn document(&self, present: Option<&Manifest>, network: Option<&str>) -> Value {
-        let new = || {
-            let spec = json!({"resources": default_resources(&self.app), "network": network.map(|name| json!({"name": name}))});
-            json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": self.name}, "spec": spec})
-        };
+        let new = || json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": self.name}, "spec": {}});
         let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
+        let mut spec = document["spec"].clone();
         let mut services = self.app.clone();
         services.secret = secret_name(&self.name, &identity(self));
-        let before = document.pointer("/spec/app").cloned().unwrap_or_default();
-        services.pull_secret = serde_json::from_value(before["pullSecret"].clone()).ok();
-        services.other_architectures =
-            serde_json::from_value(before["otherArchitectures"].clone()).unwrap_or_default();
-        let secrets =
-            document.pointer("/spec/secrets").and_then(Value::as_array).into_iter().flatten();
-        let secrets: Vec<_> = secrets.filter(|name| **name != before["secret"]).collect();
-        let rest = json!({"secrets": secrets, "ingress": null, "app": null, "volumes": self.volumes, "devices": self.devices});
-        merge(&mut document, &json!({"spec": rest}));
-        merge(&mut document, &json!({"spec": {"app": services}}));
-        if self.extension.contains_key("network") || !document["spec"]["network"].is_null() {
-            let mut open = self.app.clone();
-            for service in open.services.values_mut() {
-                service.ports.retain(|it| !self.local_ports.contains(&(it.port, it.protocol)));
-            }
-            merge(&mut document, &json!({"spec": {"ingress": ingress(&open)}}));
+        let before: App = serde_json::from_value(spec["app"].clone()).unwrap_or_default();
+        services.pull_secret.clone_from(&before.pull_secret);
+        services.other_architectures = before.other_architectures.clone();
+        let replaced: Vec<_> =
+            named_secrets(&before.services).into_iter().chain(before.secret).collect();
+        let secrets = without(&spec["secrets"], &replaced);
+        merge(
+            &mut spec,
+            &json!({"secrets": secrets, "ingress": null, "app": null, "volumes": self.volumes, "devices": self.devices}),
+        );
+        merge(&mut spec, &json!({"app": services}));
+        if let Some(name) = network {
+            merge(&mut spec, &json!({"network": {"name": name}}));
         }
-        merge(&mut document, &json!({"spec": self.extension}));
-        if !self.routes.is_empty() && !document["spec"]["network"].is_null() {
-            let mut rules = document["spec"]["ingress"].as_array().cloned().unwrap_or_default();
+        self.extend(&mut spec);
+        let mut resources = self.default_resources();
+        merge(&mut resources, spec.get("resources").unwrap_or(&json!({})));
+        merge(&mut spec, &json!({"resources": resources}));
+        let named = Vec::from_iter(named_secrets(&self.app.services));
+        if spec.get("secrets").is_none_or(Value::is_array) {
+            let mut secrets = without(&spec["secrets"], &named);
+            secrets.extend(named.iter().map(|name| json!(name)));
+            merge(&mut spec, &json!({"secrets": secrets}));
+        }
+        if !spec["network"].is_null() {
+            self.open_ports(&mut spec);
+        }
+        document["spec"] = spec;
+        document
+    }
+
+    /// Applies `x-scrap` to a spec.
+    fn extend(&self, spec: &mut Value) {
+        let health = self.extension.get("health").and_then(Value::as_object);
+        if spec["health"].is_null()
+            && health.is_some_and(|it| it.keys().all(|key| HEALTH_TIMES.contains(&key.as_str())))
+        {
+            merge(spec, &json!({"health": default_health()}));
+        }
+        for (key, value) in &self.extension {
+            // The spec has the names of manifests, and must not get a key under both names.
+            let renamed = KeyName::of("GrainSpec").find(|it| it.stored == key);
+            merge(spec, &json!({renamed.map_or(key.as_str(), |it| it.manifest): value}));
+        }
+    }
+
+    /// Adds the rules for the ports unless `x-scrap` has its own, and those for the host names.
+    fn open_ports(&self, spec: &mut Value) {
+        if !self.extension.contains_key("ingress") {
+            merge(spec, &json!({"ingress": self.port_rules()}));
+        }
+        if !self.routes.is_empty() {
+            let mut rules = spec["ingress"].as_array().cloned().unwrap_or_default();
             let routes = self.routes.iter().map(|it| json!(it));
             let new: Vec<_> =
                 routes.filter(|it| rules.iter().all(|rule| rule["host"] != it["host"])).collect();
             rules.extend(new);
-            merge(&mut document, &json!({"spec": {"ingress": rules}}));
+            merge(spec, &json!({"ingress": rules}));
         }
-        document
+    }
+
+    /// Returns the rules for all ports that are not local. A service with the mode `grain` can listen on any port.
+    fn port_rules(&self) -> Vec<Value> {
+        let mut services = self.app.services.values();
+        let mut ports = published(&self.app);
+        if services.any(|it| it.network.mode.as_deref() == Some("grain")) {
+            let all = |protocol| (1..=u16::MAX).map(move |port| (protocol, port));
+            ports = all(Protocol::Tcp).chain(all(Protocol::Udp)).collect();
+        }
+        ports.retain(|(protocol, port)| !self.local_ports.contains(&(*port, *protocol)));
+        rules(ports)
     }
 }
 
-/// Returns the resources of a new application.
-fn default_resources(app: &App) -> Value {
-    let memory = app.services.values().map(|it| it.process.memory.unwrap_or(SERVICE_MEMORY).0);
-    let memory = Bytes(memory.fold(0, u64::saturating_add));
-    json!({"cpu": MilliCpu(1000), "memory": memory, "disk": DISK})
+/// Returns the items of a list except these names.
+fn without(list: &Value, names: &[Name]) -> Vec<Value> {
+    let is_kept = |item: &&Value| names.iter().all(|name| *item != name.as_str());
+    list.as_array().into_iter().flatten().filter(is_kept).cloned().collect()
 }
 
 /// Returns the rules that let other machines reach the published ports.
 #[must_use]
 pub fn ingress(app: &App) -> Vec<Value> {
-    let mut ports: Vec<_> =
-        app.services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect();
+    rules(published(app))
+}
+
+fn published(app: &App) -> Vec<(Protocol, u16)> {
+    app.services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect()
+}
+
+fn rules(mut ports: Vec<(Protocol, u16)>) -> Vec<Value> {
     ports.sort();
     let ranges = ports.chunk_by(|one, next| one.0 == next.0 && next.1 - one.1 <= 1);
     let rule = |range: &[(_, u16)]| match range {
@@ -128,6 +186,9 @@ fn identity(project: &Project) -> PrivateValues {
 
 /// Applies a merge patch: `null` removes a key, and lists are replaced.
 fn merge(document: &mut Value, patch: &Value) {
+    if patch.is_object() && !document.is_object() {
+        *document = json!({});
+    }
     let (Value::Object(into), Value::Object(changes)) = (&mut *document, patch) else {
         return document.clone_from(patch);
     };

@@ -18,6 +18,7 @@ pub mod grain;
 mod load;
 mod mounts;
 mod network;
+mod older;
 mod ports;
 mod present;
 mod private;
@@ -27,10 +28,12 @@ mod remarks;
 mod routes;
 mod service;
 mod shared;
+mod sizes;
 mod text;
 mod values;
 mod yaml;
 
+pub use older::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 pub use remarks::Remark;
 
 /// Limit of the memory for documents, the copies of their aliases, and the values of variables.
@@ -84,6 +87,8 @@ pub struct Project {
     pub notices: Vec<Remark>,
     /// Files and variables that the user must supply. `app` is incomplete and must not run unless this is empty.
     pub missing: Vec<Remark>,
+    /// Whether a node of the cluster is older than version 0.1.7.
+    has_older_nodes: bool,
 }
 
 /// Returns whether a text is meant as a compose file, even if it has errors.
@@ -137,6 +142,7 @@ pub fn translate(
                 extension,
                 notices,
                 missing,
+                has_older_nodes: false,
             })
         }
         _ => Err(errors.finish()),

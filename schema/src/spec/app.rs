@@ -16,7 +16,7 @@ mod version;
 
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
 pub use private::{PrivateValues, ProjectFile, escape};
-pub use version::Version;
+pub use version::{Version, named_secrets};
 
 /// The name under which a health check asks for all services of an application.
 pub const ALL_SERVICES: &str = "all-services";

@@ -99,13 +99,13 @@ pub(crate) struct LaunchArgs {
     /// Secret with `user:password` for the registry, or with Docker's `config.json`
     #[arg(long, value_name = "SECRET", requires = "image", add = complete::name(names::SECRET))]
     pub(crate) pull_secret: Option<Name>,
-    /// Limit and reservation of cores, such as `0.5`; by default 1 for a container
+    /// Limit and reservation of cores, such as `0.5`; by default 1 for a container, automatic for an image
     #[arg(long, value_name = "CORES")]
     pub(crate) cpu: Option<MilliCpu>,
-    /// Limit and reservation of memory, such as `256MiB`; by default 512MiB for a container
+    /// Limit and reservation of memory, such as `256MiB`; by default 512MiB for a container, automatic for an image
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<Bytes>,
-    /// Disk quota, such as `4GiB`
+    /// Disk quota, such as `4GiB`; by default automatic for an image
     #[arg(long, value_name = "SIZE")]
     pub(crate) disk: Option<Bytes>,
     /// Number of user and group ids of a container; cannot be changed later; by default 65536

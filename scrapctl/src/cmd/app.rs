@@ -10,6 +10,7 @@ use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::node::{NodeRole, RuntimeKind};
 use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::version::DaemonVersion;
 use serde_json::Value;
 
 use super::kinds::Object as _;
@@ -69,10 +70,22 @@ pub(super) async fn present_grain(
     }
 }
 
-/// Returns the only network of the cluster. `hint` states how the user chooses one of several.
-pub(super) async fn only_network(ctx: &Ctx, hint: &str) -> Result<Option<String>, CommandFailure> {
+/// Returns whether a node of the cluster is older than version 0.1.7.
+pub(super) async fn has_older_nodes(ctx: &Ctx) -> Result<bool, CommandFailure> {
+    let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+    let mut versions = nodes.iter().map(|node| DaemonVersion::parse(&node.status.facts.version));
+    Ok(versions.any(|version| version < Some(DaemonVersion::V0_1_7)))
+}
+
+/// Returns the only network of the cluster besides `except`. `hint` states how the user chooses one of several.
+pub(super) async fn only_network(
+    ctx: &Ctx,
+    except: Option<&str>,
+    hint: &str,
+) -> Result<Option<String>, CommandFailure> {
     let networks: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["networks"])).await?;
     let mut names: Vec<String> = networks.into_iter().map(String::from).collect();
+    names.retain(|name| Some(name.as_str()) != except);
     if names.len() > 1 {
         let message = format!("the cluster has the networks {}", names.join(", "));
         return Err(CommandFailure::usage_with_hint(message, hint));
@@ -83,9 +96,10 @@ pub(super) async fn only_network(ctx: &Ctx, hint: &str) -> Result<Option<String>
 /// Returns the network for a grain that also works without one.
 pub(super) async fn default_network(
     ctx: &Ctx,
+    except: Option<&str>,
     hint: &str,
 ) -> Result<Option<String>, CommandFailure> {
-    let network = only_network(ctx, hint).await?;
+    let network = only_network(ctx, except, hint).await?;
     if network.is_none() {
         ctx.print.note("note: the cluster has no network, so only `scrapctl forward GRAIN PORT` reaches the application");
     }

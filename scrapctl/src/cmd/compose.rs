@@ -105,8 +105,11 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked = read(files, None).and_then(|project| {
-        app::parse_manifest("x-scrap", &project.document(None, Some("any"))).map(|_| project)
+    let checked = read(files, None).and_then(|mut project| {
+        let network = project.wants_network(None).then_some("network-of-the-cluster");
+        let manifest = app::parse_manifest("x-scrap", &project.document(None, network))?;
+        project.note_sizes(None, &manifest);
+        Ok(project)
     });
     let project = match checked {
         Ok(project) => project,
@@ -147,13 +150,17 @@ pub(super) async fn for_cluster(
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
+    if app::has_older_nodes(ctx).await? {
+        project.for_older_nodes();
+    }
     let hint = "add `x-scrap: {network: {name: NAME}}` to the compose file";
     let network = match project.wants_network(present.as_ref()) {
-        true => app::default_network(ctx, hint).await?,
+        true => app::default_network(ctx, project.second_network(), hint).await?,
         false => None,
     };
     let document = project.document(present.as_ref(), network.as_deref());
     let manifest = app::parse_manifest("x-scrap", &document)?;
+    project.note_sizes(present.as_ref(), &manifest);
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
     notices.extend(project.notices.iter().map(Remark::to_string));
     Ok((manifest, project.private))

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use scrap_compose::grain::{DISK, ingress, secret_name};
+use scrap_compose::grain::{ingress, secret_name};
+use scrap_compose::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 use scrap_schema::api::{GrainView, OperationView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
@@ -11,7 +12,7 @@ use scrap_schema::manifest::API_VERSION;
 use scrap_schema::spec::app::{
     App, MountKind, PrivateValues, PublishedPort, Service, ServiceMount, escape,
 };
-use scrap_schema::spec::{Ingress, Protocol, Resources, Template, VolumeMount};
+use scrap_schema::spec::{Amounts, Ingress, Protocol, Resources, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Map, Value, json};
 
@@ -42,7 +43,7 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), Comman
     let has_hosts = !args.host.is_empty();
     if args.network.is_none() && (args.image.is_some() || has_hosts && args.template.is_isolated())
     {
-        let network = app::default_network(ctx, "choose one with `--network`").await?;
+        let network = app::default_network(ctx, None, "choose one with `--network`").await?;
         args.network = network.and_then(|name| name.parse().ok());
     }
     let has_address = has_hosts || args.network.is_some();
@@ -188,7 +189,8 @@ async fn image_manifest(
         }
     }
     app.services.insert(name.to_string(), service);
-    (args.template, args.disk) = (Template::Oci, args.disk.or(Some(DISK)));
+    args.template = Template::Oci;
+    choose_sizes(ctx, &app, &mut args).await?;
     let mut document = launch_manifest(name, args);
     if let Some(Value::Object(spec)) = document.get_mut("spec") {
         rules.extend(spec.get("ingress").and_then(Value::as_array).cloned().unwrap_or_default());
@@ -198,6 +200,22 @@ async fn image_manifest(
     app::pin_images(ctx, &mut manifest, true).await?;
     app::store_secret(ctx, &manifest, &values).await?;
     Ok(json!(manifest))
+}
+
+/// Sets the sizes of an application that the options lack: to `auto`, which is zero, if all nodes support this.
+async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<(), CommandFailure> {
+    let lacks_size = args.cpu.is_none() || args.memory.is_none() || args.disk.is_none();
+    let is_fixed = lacks_size && app::has_older_nodes(ctx).await?;
+    let default = if is_fixed { fixed_sizes(app) } else { Amounts::default() };
+    let sizes = Amounts {
+        cpu: *args.cpu.get_or_insert(default.cpu),
+        memory: *args.memory.get_or_insert(default.memory),
+        disk: *args.disk.get_or_insert(default.disk),
+    };
+    if is_fixed {
+        ctx.print.note(&format!("note: {}\n  hint: {FIXED_SIZES_HINT}", fixed_sizes_note(sizes)));
+    }
+    Ok(())
 }
 
 /// Prints a note if limits of a new program do not apply: on its node, or because one of them is a default value.

@@ -197,7 +197,7 @@ async fn new_grain(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Value, CommandFa
     }
     let network = match &args.network {
         Some(network) => Some(network.to_string()),
-        None => app::only_network(ctx, "choose one with `--network`").await?,
+        None => app::only_network(ctx, None, "choose one with `--network`").await?,
     };
     let Some(network) = network else {
         let hint =

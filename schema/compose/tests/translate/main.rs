@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 mod cases;
 mod docker;
+mod grain;
 mod routes;
 mod shared;
 

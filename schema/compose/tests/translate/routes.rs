@@ -10,7 +10,8 @@ fn rules(keys: &str) -> (String, String) {
     let project = accepted(run(with(keys), &[(".env", "DOMAIN=home.org")]));
     let document = project.document(None, Some("lan"));
     let rule = |rule: &Value| {
-        let values = ["port", "host", "public", "scheme", "auth"].map(|key| rule[key].to_string());
+        let values =
+            ["port", "ports", "host", "public", "scheme", "auth"].map(|key| rule[key].to_string());
         values.into_iter().filter(|it| it != "null").collect::<Vec<_>>().join(" ").replace('"', "")
     };
     let all: Vec<String> =
@@ -45,7 +46,7 @@ fn simple_labels_and_the_extension_give_names() {
         ),
         (labels(&[HOST, PORT, "traefik.enable: false"]), ""),
         (labels(&[HOST, PORT]) + "\nx-scrap: {public: true}", "81 a.org true"),
-        (labels(&[HOST, PORT]) + "\nnetwork_mode: host", "81 a.org"),
+        (labels(&[HOST, PORT]) + "\nnetwork_mode: host", "1-65535, 1-65535, 81 a.org"),
         (
             "x-scrap: {host: a.org, port: 80, auth: b.org}\n|  b: {image: x, ports: ['80:90']}"
                 .to_owned(),

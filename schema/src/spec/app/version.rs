@@ -56,10 +56,13 @@ impl Version {
                 spec.ingress.clone_from(&self.ingress);
             }
         }
-        if app.secret != self.secret {
+        let (before, named) = (named_secrets(&app.services), named_secrets(&self.services));
+        if app.secret != self.secret || before != named {
             let replaced = [&app.secret, &self.secret].map(Option::as_ref);
-            spec.secrets.retain(|name| !replaced.contains(&Some(name)));
-            spec.secrets.extend(self.secret.clone());
+            spec.secrets.retain(|name| {
+                !replaced.contains(&Some(name)) && !before.contains(name) && !named.contains(name)
+            });
+            spec.secrets.extend(named.into_iter().chain(self.secret.clone()));
         }
         app.services.clone_from(&self.services);
         app.networks.clone_from(&self.networks);
@@ -102,4 +105,10 @@ impl Service {
 
 fn published(services: &BTreeMap<String, Service>) -> BTreeSet<(Protocol, u16)> {
     services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect()
+}
+
+/// Returns the secrets of the cluster that services name. They enter and leave the spec together with their version.
+#[must_use]
+pub fn named_secrets(services: &BTreeMap<String, Service>) -> BTreeSet<Name> {
+    services.values().flat_map(|it| &it.secrets).cloned().collect()
 }

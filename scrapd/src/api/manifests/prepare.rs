@@ -15,6 +15,7 @@ use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::FieldError;
 use scrap_schema::spec::app::App;
 use scrap_schema::strict::list;
+use scrap_schema::version::DaemonVersion;
 
 use crate::api::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::input::ApiRequest;
@@ -84,17 +85,22 @@ fn from_compose(
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }
-    let describe = |it: &Remark| match &it.hint {
-        Some(hint) => format!("{}; {hint}", it.message),
-        None => it.message.clone(),
-    };
-    let mut notices: Vec<String> = project.notices.iter().map(describe).collect();
+    if !api.read(|cluster| cluster.all_run(DaemonVersion::V0_1_7)) {
+        project.for_older_nodes();
+    }
+    let mut notices = Vec::new();
     let network = default_network(api, &project, present.as_ref(), &mut notices)?;
     let document = project.document(present.as_ref(), network.as_deref());
     let manifests = parse("x-scrap", &document.to_string()).map_err(|errors| {
         let without_place = |it| FieldError { line: None, column: None, ..it };
         bad_manifest(errors.field_errors().into_iter().map(without_place).collect())
     })?;
+    let describe = |it: &Remark| match &it.hint {
+        Some(hint) => format!("{}; {hint}", it.message),
+        None => it.message.clone(),
+    };
+    manifests.iter().for_each(|manifest| project.note_sizes(present.as_ref(), manifest));
+    let notices = project.notices.iter().map(describe).chain(notices).collect();
     // The stored secret can have the files of bound folders, which its name does not depend on.
     let name = manifests.first().and_then(app_of).and_then(|app| app.secret.clone());
     let name = name.filter(|name| before.is_none_or(|it| it.secret.as_ref() != Some(name)));
@@ -113,6 +119,7 @@ fn default_network(
         return Ok(None);
     }
     let mut names: Vec<_> = api.read(|it| it.networks.keys().map(Name::to_string).collect());
+    names.retain(|name| Some(name.as_str()) != project.second_network());
     if names.len() > 1 {
         let detail =
             format!("the cluster has the networks {}", list(names.iter().map(String::as_str)));

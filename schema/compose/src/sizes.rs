@@ -1,0 +1,98 @@
+//! The sizes of the grain of a project, and the notices about limits of the grain that affect its services.
+//!
+//! **Invariant:** an existing grain keeps each size that `x-scrap` does not set.
+
+use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::spec::{AUTO, Amounts, GrainSpec};
+use scrap_schema::unit::Bytes;
+use serde_json::{Value, json};
+
+use crate::{FIXED_SIZES_HINT, Project, Remark, fixed_sizes, fixed_sizes_note};
+
+const KEYS: [&str; 3] = ["cpu", "memory", "disk"];
+
+fn spec_of(manifest: &Manifest) -> Option<&GrainSpec> {
+    if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None }
+}
+
+impl Project {
+    /// Returns the `resources` for the keys that neither `x-scrap` nor the existing grain has.
+    pub(crate) fn default_resources(&self) -> Value {
+        match self.has_older_nodes {
+            true => json!(fixed_sizes(&self.app)),
+            false => KEYS.into_iter().map(|key| (key, AUTO)).collect(),
+        }
+    }
+
+    /// Adds the notices about fixed limits. `manifest` was made from [`Project::document`] with the same `present`.
+    pub fn note_sizes(&mut self, present: Option<&Manifest>, manifest: &Manifest) {
+        let Some(spec) = spec_of(manifest) else { return };
+        if self.has_older_nodes && present.is_none() && !KEYS.iter().all(|key| self.sets(key)) {
+            self.add_notice(
+                fixed_sizes_note(spec.amounts_or(Amounts::default())),
+                FIXED_SIZES_HINT.to_owned(),
+            );
+        }
+        let (cpu, memory, pids) = (spec.resources.cpu, spec.resources.memory, spec.pids());
+        let mut low = Vec::new();
+        for (name, service) in &self.app.services {
+            let process = &service.process;
+            let mut add = |key, asked: String, limit: String| {
+                low.push((
+                    key,
+                    format!(
+                        "service `{name}` asks for {asked}, but the grain is limited to {limit}"
+                    ),
+                ));
+            };
+            if let Some(asked) = process.cpu.filter(|it| !spec.has_auto_cpu() && *it > cpu) {
+                add("cpu", format!("{asked} cores"), cpu.to_string());
+            }
+            if let Some(asked) = process.memory.filter(|it| !spec.has_auto_memory() && *it > memory)
+            {
+                add("memory", format!("{asked} of memory"), memory.to_string());
+            }
+            if let Some(asked) = process.pids.filter(|it| *it > pids) {
+                add("pids", format!("{asked} processes"), pids.to_string());
+            }
+        }
+        if !spec.has_auto_memory() && low.iter().all(|(key, _)| *key != "memory") {
+            low.extend(
+                self.shared_memory(present.and_then(spec_of), memory).map(|it| ("memory", it)),
+            );
+        }
+        for (key, message) in low {
+            let hint = match key == "pids" || self.has_older_nodes {
+                true => format!("raise `{key}` in `x-scrap.resources`"),
+                false => {
+                    format!("set `x-scrap: {{resources: {{{key}: auto}}}}`, or a higher limit")
+                }
+            };
+            self.add_notice(message, hint);
+        }
+    }
+
+    /// Describes a fixed memory limit that suffices for each service, but maybe not for all of them.
+    fn shared_memory(&self, present: Option<&GrainSpec>, limit: Bytes) -> Option<String> {
+        let limits = self.app.services.values().filter_map(|it| it.process.memory);
+        let sum = Bytes(limits.map(Bytes::get).fold(0, u64::saturating_add));
+        if sum > limit {
+            return Some(format!(
+                "the services ask for {sum} of memory together, but the grain is limited to {limit}"
+            ));
+        }
+        let has_more = self.app.services.len() > present?.app.as_ref()?.services.len();
+        (has_more && !self.sets("memory"))
+            .then(|| format!("further services add no memory: the grain stays limited to {limit}"))
+    }
+
+    /// Returns whether `x-scrap` sets a key of `resources`.
+    fn sets(&self, key: &str) -> bool {
+        self.extension.get("resources").and_then(|it| it.get(key)).is_some_and(|it| !it.is_null())
+    }
+
+    fn add_notice(&mut self, message: String, hint: String) {
+        let file = format!("grain {}", self.name);
+        self.notices.push(Remark { file, line: None, message, hint: Some(hint) });
+    }
+}
