@@ -6,6 +6,7 @@ import type { GrainManifest, Schemas } from '../api/types';
 import { openDialog } from '../parts/dialog';
 import { Check } from '../parts/layout';
 import { Sentence } from '../parts/text';
+import { bytesOf } from '../text/format';
 import { fieldName } from '../text/manifest';
 
 type App = Schemas['App'];
@@ -66,8 +67,9 @@ async function lackOfRoom(grain: GrainManifest): Promise<string[]> {
   const { nodes } = await body(api.POST('/v1/place', { body: grain })).catch(() => ({ nodes: [] }));
   if (nodes.length === 0 || nodes.some((it) => it.score != null)) return [];
   const { memory, disk } = grain.spec.resources ?? {};
+  const amount = (size?: string) => (bytesOf(size) > 0 ? size : 'the minimum');
   const reasons = nodes.map((it) => `${it.node}: ${it.reasons.join(', ')}`).join('; ');
-  return [`no node can run it with ${memory ?? ''} of memory and ${disk ?? 'no limit'} of disk (${reasons})`];
+  return [`no node can run it with ${amount(memory)} of memory and ${amount(disk)} of disk (${reasons})`];
 }
 
 /** Asks the cluster what a text would change, and opens the dialog that applies it. Throws if the text has errors. */

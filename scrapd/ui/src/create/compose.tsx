@@ -37,8 +37,8 @@ function Settings() {
           choices={[['', 'The default'], ...names]} />
       </div>
       <div class="row">
-        <TextField label="Memory" value={memory} pattern={SIZE} help="By default, 512MiB for each service" />
-        <TextField label="Disk" value={disk} pattern={SIZE} help="By default, 20GiB" />
+        <TextField label="Memory" value={memory} pattern={SIZE} help="Automatic, or a limit such as 4GiB" />
+        <TextField label="Disk" value={disk} pattern={SIZE} help="Automatic, or a limit such as 20GiB" />
       </div>
     </div>
   );

@@ -15,7 +15,11 @@ import { LaunchDialog } from './launch';
 import { CONTAINER_RESOURCES, launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
 
 const PORT = '[0-9]{1,5}(:[0-9]{1,5})?(/(tcp|udp))?';
-const DISK = '20GiB';
+/** The type of the API has only the number 0 for an automatic CPU, but requests can have the word. */
+const AUTO = { cpu: 'auto' as unknown as number, memory: 'auto', disk: 'auto' };
+const FIXED = { ...CONTAINER_RESOURCES, disk: '20GiB' };
+const FIXED_NOTE =
+  'a node is older than version 0.1.7, so the default limits are 1 core, 512MiB of memory and 20GiB of disk';
 const NO_RUNTIME = 'no node can run images. Set `runtime = "lxc"` under `[host]` on a Linux node, and install crun.';
 
 function portOf(text: string): Schemas['PublishedPort'] {
@@ -39,7 +43,7 @@ async function completed(manifest: GrainManifest, variables: Labels, report: (pr
   return { ...manifest, spec: { ...manifest.spec, app } };
 }
 
-function Form() {
+function Form({ hasOlderNodes }: { hasOlderNodes: boolean }) {
   const settings = useSettings();
   const [image, portText, volumeText] = [useSignal(''), useSignal(''), useSignal('')];
   const network = useNetwork(settings);
@@ -59,7 +63,7 @@ function Form() {
       app: { services: { [name]: service } },
       network: network ? { name: network } : undefined,
       ingress: network ? [...ports.map(({ port, protocol }) => ({ port, protocol })), ...host.rules] : undefined,
-      resources: { ...CONTAINER_RESOURCES, disk: DISK },
+      resources: hasOlderNodes ? FIXED : AUTO,
     });
     const options = [
       option('--network', network), published.map((it) => ['--publish', it]), volumes.map((it) => ['--volume', it]),
@@ -67,6 +71,7 @@ function Form() {
     ];
     const command = scrapctl('launch', '--image', image.value.trim(), name, launchOptions(settings), options);
     const notes = network ? [] : ['the cluster has no network, so only `scrapctl forward` reaches the application'];
+    if (hasOlderNodes) notes.push(FIXED_NOTE);
     openDialog(
       <LaunchDialog {...{ manifest, command, notes }} prepare={(report) => completed(manifest, variables, report)} />,
     );
@@ -86,7 +91,7 @@ function Form() {
             help="One path in each line, besides those of the image" />
         </div>
         {network && <HostFields settings={settings} ports={tcpPorts} />}
-        <SettingsFields settings={settings} isContainer />
+        <SettingsFields settings={settings} isContainer isAuto={!hasOlderNodes} />
       </div>
       <footer><button class="btn main">Review…</button></footer>
     </form>
@@ -96,7 +101,9 @@ function Form() {
 export function ImageForm() {
   return (
     <Loaded from={useResource(nodes)}>
-      {(all) => (architecturesOf(all).length > 0 ? <Form /> : <p class="card empty"><Sentence text={NO_RUNTIME} /></p>)}
+      {(all) => (architecturesOf(all).length > 0
+        ? <Form hasOlderNodes={all.some((it) => /^0\.1\.[0-6]\b/.test(it.status.facts.version))} />
+        : <p class="card empty"><Sentence text={NO_RUNTIME} /></p>)}
     </Loaded>
   );
 }

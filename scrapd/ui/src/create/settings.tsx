@@ -65,7 +65,15 @@ export function LabelsField({ settings }: { settings: Settings }) {
   return <TextField label="Labels" value={settings.labels} rows={3} help="One KEY=VALUE in each line" />;
 }
 
-export function SettingsFields({ settings, isContainer }: { settings: Settings; isContainer: boolean }) {
+interface FieldsProps {
+  settings: Settings;
+  isContainer: boolean;
+  /** Whether a size without a value is automatic. */
+  isAuto?: boolean;
+}
+
+export function SettingsFields({ settings, isContainer, isAuto }: FieldsProps) {
+  const help = (example: string) => (isAuto ? `Automatic, or a limit such as ${example}` : `Such as ${example}`);
   const allNetworks = useResource(networks).data?.map((it) => it.metadata.name) ?? [];
   const networkChoices = allNetworks.map((it, at): [string, string] => [at === 0 ? '' : it, it]);
   return (
@@ -77,9 +85,9 @@ export function SettingsFields({ settings, isContainer }: { settings: Settings; 
         )}
       </div>
       <div class="row">
-        <TextField label="CPU cores" value={settings.cpu} pattern="[0-9]+(\.[0-9]{1,3})?" help="Such as 0.5" />
-        <TextField label="Memory" value={settings.memory} pattern={SIZE} help="Such as 512MiB" />
-        <TextField label="Disk" value={settings.disk} pattern={SIZE} help="Such as 4GiB" />
+        <TextField label="CPU cores" value={settings.cpu} pattern="[0-9]+(\.[0-9]{1,3})?" help={help('0.5')} />
+        <TextField label="Memory" value={settings.memory} pattern={SIZE} help={help('512MiB')} />
+        <TextField label="Disk" value={settings.disk} pattern={SIZE} help={help('4GiB')} />
       </div>
       <div class="row">
         <TextField label="Variables" value={settings.env} rows={3} help="One KEY=VALUE in each line" />

@@ -153,7 +153,7 @@ export function Summary({ grain }: { grain: Grain }) {
   const notes = Object.entries(annotations ?? {});
   const hasServices = template !== 'process' && ['running', 'unhealthy'].includes(status.state);
   const isReachable = Boolean(status.node) && status.state !== 'lost';
-  const limits = { cpu: resources?.cpu, memory: resources?.memory, disk: resources?.disk };
+  const { limits = resources ?? {}, reserved } = status.resources ?? {};
   return (
     <>
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
@@ -164,7 +164,7 @@ export function Summary({ grain }: { grain: Grain }) {
       {hasServices && may('readServices') && <Services name={name} app={grain.spec.app} />}
       {!isVolume(grain) && (
         <>
-          {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} limits={limits} />}
+          {may('readUsage') && <UsageCharts kind="grains" name={name} now={status.usage} {...{ limits, reserved }} />}
           <div class="two">
             {may('readLogs') && isReachable && <LatestOutput name={name} />}<Downtime grain={grain} />
           </div>

@@ -58,7 +58,7 @@ export function NodeMap({ failure, all }: { failure: Failure; all: Grain[] }) {
   const effects = new Map<string, GrainForecast>(failure.grains.map((it) => [it.name, it]));
   const running = all.filter((it) => it.spec.running !== false);
   const tilesOn = (node: string): Tile[] => running.flatMap(({ metadata: { name }, spec, status }): Tile[] => {
-    const [effect, memory] = [effects.get(name), bytesOf(spec.resources?.memory)];
+    const [effect, memory] = [effects.get(name), bytesOf((status.resources?.reserved ?? spec.resources)?.memory)];
     if (effect?.start?.node === node) return [{ name, memory, kind: 'in' }];
     return status.node === node ? [{ name, memory, kind: effect && !effect.start ? 'stuck' : '' }] : [];
   }).sort((a, b) => Number(a.kind === 'in') - Number(b.kind === 'in'));

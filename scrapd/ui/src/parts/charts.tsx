@@ -24,10 +24,11 @@ interface ChartProps {
   range: Range;
   now?: number;
   limit?: number;
+  reserved?: number;
   format: (value: number) => string;
 }
 
-function Chart({ title, usage, values, range, now, limit, format }: ChartProps) {
+function Chart({ title, usage, values, range, now, limit, reserved, format }: ChartProps) {
   const box = useRef<HTMLDivElement>(null);
   const [pointed, setPointed] = useState<number | null>(null);
   const timeAt = (at: number) => Date.parse(usage.start) + at * usage.stepMs;
@@ -48,6 +49,7 @@ function Chart({ title, usage, values, range, now, limit, format }: ChartProps) 
         <span class="label">{title}</span>
         <span>
           <b>{shown == null ? '–' : format(shown)}</b>{!!limit && <span class="dim"> of {format(limit)}</span>}
+          {!!reserved && reserved !== limit && <span class="dim">, {format(reserved)} reserved</span>}
         </span>
       </figcaption>
       <div class="axis">{pointed === null ? summary : dayAndClock(timeAt(pointed))}</div>
@@ -62,9 +64,10 @@ interface UsageProps {
   name: string;
   now?: Amounts | null;
   limits: Amounts;
+  reserved?: Amounts;
 }
 
-export function UsageCharts({ kind, name, now, limits }: UsageProps) {
+export function UsageCharts({ kind, name, now, limits, reserved }: UsageProps) {
   const [range, setRange] = useState<Range>('2h');
   const read = () => body(api.GET(`/v1/${kind}/{name}/usage`, { params: { path: { name }, query: { range } } }));
   const reading = useRead(read, [kind, name, range], { everyMs: 30_000 });
@@ -80,11 +83,11 @@ export function UsageCharts({ kind, name, now, limits }: UsageProps) {
         {(usage) => (
           <div class="charts">
             <Chart title="CPU cores" {...{ usage, range }} values={usage.cpuMillis} format={cores}
-              now={millis(now?.cpu)} limit={millis(limits.cpu)} />
+              now={millis(now?.cpu)} limit={millis(limits.cpu)} reserved={millis(reserved?.cpu)} />
             <Chart title="Memory" {...{ usage, range }} values={usage.memoryBytes} format={size}
-              now={bytes(now?.memory)} limit={bytes(limits.memory)} />
+              now={bytes(now?.memory)} limit={bytes(limits.memory)} reserved={bytes(reserved?.memory)} />
             <Chart title="Storage" {...{ usage, range }} values={usage.storageBytes} format={size}
-              now={bytes(now?.disk)} limit={bytes(limits.disk)} />
+              now={bytes(now?.disk)} limit={bytes(limits.disk)} reserved={bytes(reserved?.disk)} />
           </div>
         )}
       </Loaded>
