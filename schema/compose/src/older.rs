@@ -6,7 +6,8 @@ use scrap_schema::spec::Amounts;
 use scrap_schema::spec::app::App;
 use scrap_schema::unit::{Bytes, MilliCpu};
 
-use crate::Project;
+use crate::network::merge_networks;
+use crate::{Project, Remark};
 
 /// Memory for a service without a limit of its own.
 const SERVICE_MEMORY: Bytes = Bytes(512 << 20);
@@ -19,6 +20,23 @@ impl Project {
     /// Leaves out what older nodes cannot decode. Call it before [`Project::document`].
     pub fn for_older_nodes(&mut self) {
         self.has_older_nodes = true;
+        let before = self.app.clone();
+        merge_networks(&mut self.app);
+        for service in self.app.services.values_mut() {
+            service.devices.clear();
+            service.health.iter_mut().for_each(|it| it.start_every = None);
+            service.mounts.iter_mut().for_each(|it| (it.options, it.name) = (Vec::new(), None));
+        }
+        if self.app != before {
+            let message = "a node is older than version 0.1.7, so all services share one network and all devices, and \
+                `start_interval` and the options of `tmpfs` have no effect";
+            self.notices.push(Remark {
+                file: self.notices.first().map(|it| it.file.clone()).unwrap_or_default(),
+                line: None,
+                message: message.to_owned(),
+                hint: Some("apply the project again after the upgrade of all nodes".to_owned()),
+            });
+        }
     }
 }
 

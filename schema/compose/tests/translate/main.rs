@@ -5,8 +5,11 @@ use std::io::{self, ErrorKind};
 
 use proptest::prelude::*;
 use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
+use scrap_schema::feature::Feature;
 use scrap_schema::spec::app::App;
+use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::strict::Validate;
+use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 mod cases;
@@ -163,6 +166,17 @@ fn edit_changes_the_manifest_only_for_a_folder_that_no_service_writes_to() {
             |page| accepted(run(&compose, &[("html/index.html", page)])).document(None, None);
         assert_eq!(manifest("first") != manifest("second"), is_change, "{options}");
     }
+}
+
+#[test]
+fn project_for_older_nodes_needs_no_newer_feature() {
+    let keys = "networks: [n]\ntmpfs: /tmp\ndevices: [/dev/fuse]\nvolumes: [v:/v]\nhealthcheck: {start_interval: 1s}\n\
+        |  b: {image: x}\nnetworks: {n: {internal: true}}\nvolumes: {v: {name: w}}";
+    let mut project = accepted(run(with(keys), &[]));
+    assert_eq!(project.app.needs().map(Feature::since), Some(DaemonVersion::V0_1_7));
+    project.for_older_nodes();
+    assert_eq!(project.app.needs(), Some(Feature::Apps));
+    assert!(text(&project.notices).contains("share one network"));
 }
 
 #[test]
