@@ -29,6 +29,7 @@ use scrap_host::runtime::{Device, Mount};
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::app::{App, Service, Version};
+use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +44,7 @@ use crate::logging::{BoxError, chain};
 const RETRY: Duration = Duration::from_secs(15);
 /// The directory in the folder of a grain that stores its writable layers.
 const LAYERS: &str = "layers";
+const LAYERS_WITH_AUTO_DISK: Bytes = Bytes(20 << 30);
 /// Begins the names of the roots that version 0.1.6 has unpacked for each service.
 const OLD_ROOTS: &str = "root.";
 
@@ -143,7 +145,8 @@ pub(crate) async fn stage(
     let staged =
         spawn_blocking(move || app::stage(&inside, &data, &keeper, &plan, wanted.ids.base));
     staged.await?.map_err(|error| format!("cannot prepare the files of the services: {error}"))?;
-    let scratch = Some(desired.spec.resources.disk);
+    let scratch =
+        Some(desired.spec.resources.disk).filter(|it| it.0 > 0).or(Some(LAYERS_WITH_AUTO_DISK));
     mounts.extend([
         Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::LAYERS) },
         Mount::read_only(&folder, app::INSIDE),
