@@ -78,7 +78,9 @@ const PRIVILEGED: [(&str, &str); 5] = [
 ];
 /// Calls for which programs expect `EPERM` in a container.
 const FORBIDDEN: &str = "clock_settime clock_settime64 settimeofday syslog pivot_root move_pages \
-    migrate_pages add_key keyctl request_key io_uring_setup io_uring_enter io_uring_register";
+    migrate_pages add_key keyctl request_key io_uring_setup io_uring_enter io_uring_register bpf \
+    perf_event_open userfaultfd open_by_handle_at init_module finit_module delete_module kexec_load acct swapon \
+    swapoff iopl ioperm vhangup";
 
 const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;

@@ -23,6 +23,8 @@ const CONNECTIONS_MAX: usize = 4;
 const CONNECT_WITHIN: Duration = Duration::from_millis(50);
 /// Parts of the paths of the sockets of PostgreSQL, MariaDB and MySQL.
 const DATABASE_SOCKETS: [&str; 3] = ["/.s.PGSQL.", "/mysqld.sock", "/mysql.sock"];
+/// The flags of a listening socket in `/proc/net/unix`. The connections of a client have the path, too.
+const LISTENS: &str = " 00010000 ";
 const MONGODB_PORT: u16 = 27017;
 const DATABASE_SERVERS: [&str; 5] = ["postgres", "postmaster", "mariadbd", "mysqld", "mongod"];
 
@@ -91,7 +93,8 @@ impl Ports {
         let has_socket = || {
             let sockets = read("net/unix");
             let local = listening_ports(pid.as_raw_pid(), Ipv4Addr::LOCALHOST.into());
-            DATABASE_SOCKETS.iter().any(|it| sockets.contains(it))
+            let mut listening = sockets.lines().filter(|line| line.contains(LISTENS));
+            listening.any(|line| DATABASE_SOCKETS.iter().any(|it| line.contains(it)))
                 || local.is_ok_and(|ports| ports.contains(&MONGODB_PORT))
         };
         !DATABASE_SERVERS.contains(&read("comm").trim())
