@@ -118,7 +118,7 @@ pub(crate) async fn stage(
     let is_alive =
         local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|it| it.alive));
     if !is_alive {
-        release_outdated(local, grain, Some(&wanted)).await?;
+        release_outdated(local, grain, Some(&wanted), false).await?;
     }
     let images = roots::create(local, grain, &wanted.app.services, wanted.ids).await?;
     let mut mounts = roots::mounts(apps, &images, wanted.ids).await;
@@ -161,19 +161,20 @@ async fn release_outdated(
     local: &LocalNode,
     grain: GrainId,
     wanted: Option<&Wanted>,
+    is_alive: bool,
 ) -> Result<(), BoxError> {
     let (folder, mut kept) = (local.host.apps.folder(grain), None);
-    if let Some(Wanted { app, next, ids, owned, is_running }) = wanted {
+    if let Some(Wanted { app, next, ids, owned, .. }) = wanted {
         let ids = roots::ids_on_disk(&local.host.apps, *ids).await;
         let names =
             app.services.values().chain(next.values()).filter_map(|it| roots::name_of(it, ids));
-        kept = Some((names.collect::<BTreeSet<_>>(), owned.is_some(), *is_running));
+        kept = Some((names.collect::<BTreeSet<_>>(), owned.is_some()));
     }
     let removed = spawn_blocking(move || -> io::Result<()> {
-        let Some((names, is_owned, is_running)) = kept else { return app::remove_tree(&folder) };
+        let Some((names, is_owned)) = kept else { return app::remove_tree(&folder) };
         for entry in fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name == LAYERS && !is_owned || name.starts_with(OLD_ROOTS) && !is_running {
+            if name == LAYERS && !is_owned || name.starts_with(OLD_ROOTS) && !is_alive {
                 app::remove_tree(&entry.path())?;
             }
         }
@@ -246,12 +247,12 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
         if may_run {
             let running = wanted.as_ref().filter(|it| it.is_running);
             return if running.is_some() {
-                release_outdated(local, grain, running).await
+                release_outdated(local, grain, running, true).await
             } else {
                 Ok(())
             };
         }
-        release_outdated(local, grain, wanted.as_ref()).await?;
+        release_outdated(local, grain, wanted.as_ref(), false).await?;
         let Some(wanted) = &wanted else { return Ok(()) };
         roots::create(local, grain, &wanted.app.services, wanted.ids).await.map(drop)
     };
