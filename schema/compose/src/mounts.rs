@@ -325,8 +325,10 @@ impl Reader<'_> {
         match self.files.read(&self.expand_home(path)) {
             Ok(Entry::File { mode, content }) => {
                 self.add_file(at, &mount.source, mode, &content);
-                if !mount.read_only {
-                    let message = "these files are copied to the grain, and follow your edits until a service writes to them";
+                if mount.read_only {
+                    self.note_item(at, "these files belong to the user of their service", path, "");
+                } else {
+                    let message = "these files are copied to the grain for the user of their service, and follow your edits until a service writes to them";
                     self.note_item(at, message, path, "add `:ro` to a file that only you edit");
                 }
             }

@@ -113,7 +113,12 @@ impl Reader<'_> {
             "name labels driver driver_opts template_driver",
         );
         let mode = self.mode(item);
-        // The file belongs to root, so the user for which `uid` or `gid` is meant reads it as any other.
+        if mode.is_none() && definition.get("file").is_some() {
+            let message =
+                "these secrets and configs get the mode 0444 instead of that of their file";
+            self.note_item(at, message, &name, "`mode` sets another one");
+        }
+        // The file belongs to the user of the service, so the user for which `uid` or `gid` is meant reads it as any other.
         let has_owner = item.get("uid").or(item.get("gid")).is_some();
         let mode = mode.map(|mode| if has_owner { mode | 0o444 } else { mode });
         let variant = mode.map(|mode| format!("@{mode:o}")).unwrap_or_default();

@@ -78,6 +78,13 @@ impl Reader<'_> {
         self.validate(root, &services);
         let lost = "what a service writes outside of its volumes is also lost when the grain moves";
         self.note(&Node::at(&root.source, 0), lost, "");
+        if services.len() > 1 {
+            self.note(
+                &Node::at(&root.source, 0),
+                "a change of one service restarts all of them",
+                "",
+            );
+        }
         self.check_discovery(root);
         let extension = self
             .entries(root, "x-scrap")
