@@ -102,8 +102,12 @@ const SERVICE_TONES: Record<Schemas['ServiceActivity'], Tone> = {
 
 const SERVICE_VERBS = { start: 'Start', stop: 'Stop', restart: 'Restart' };
 
+/** Services that write more than this outside of their volumes may have data there. */
+const LAYERS_WARNING = 64 * 2 ** 20;
+
 function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) {
   const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
+  const layers = read.data?.writableLayers;
   const button = (verb: keyof typeof SERVICE_VERBS, service: string) => (
     <ActionButton needs={`${verb}Service`} kind="small" about={service} dialog={(
       <Action title={`${SERVICE_VERBS[verb]} ${service} in ${name}`} button={`${SERVICE_VERBS[verb]} now`}
@@ -144,6 +148,12 @@ function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) 
           ]} />
         )}
       </Loaded>
+      {layers && bytesOf(layers.used) >= Math.min(LAYERS_WARNING, bytesOf(layers.limit) / 2) && (
+        <p class="warn">
+          The services have written {size(layers.used)} of at most {size(layers.limit)} outside of their volumes. It has
+          no copy and no backup, and a move loses it. Mount a volume at each directory with data.
+        </p>
+      )}
     </Card>
   );
 }
