@@ -93,14 +93,14 @@ struct Example {
 
 impl Example {
     async fn start(name: &'static str, spec: LabSpec, copies: u32) -> anyhow::Result<Self> {
-        let build = format!("{TESTS}/platform/images/build");
+        let recipe = format!("{TESTS}/platform/images");
         // The lab cannot download packages.
-        run(&mut Command::new(&build)).await?;
+        build_images(&[&recipe]).await?;
         let lab = Lab::start(spec).await?;
         lab.apply(&format!("{NETWORK}---\n{}", policy(copies))).await?;
         let folder = tempfile::tempdir()?;
         let registry = super::apps::start_empty_registry(folder.path()).await?;
-        run(Command::new(&build).arg("127.0.0.1:5000")).await?;
+        build_images(&[&recipe, "127.0.0.1:5000"]).await?;
         let original = format!("{TESTS}/../docs/examples/{name}");
         run(Command::new("cp").args(["-a", &original]).arg(folder.path())).await?;
         let site = WebSite::new(name, WebServer::Busybox, HOST)?;
@@ -242,6 +242,11 @@ async fn check_refusal_without_variables(book: &Example) -> anyhow::Result<()> {
     let refused = book.apply().await.err().context("the project is applied without `.env`")?;
     assert!(format!("{refused:#}").contains("lose their values: `DB_PASSWORD`"), "{refused:#}");
     Ok(std::fs::rename(book.file("away"), book.file(".env"))?)
+}
+
+/// Runs `images/build` with these arguments.
+pub(super) async fn build_images(arguments: &[&str]) -> anyhow::Result<String> {
+    run(Command::new(format!("{TESTS}/platform/images/build")).args(arguments)).await
 }
 
 /// Runs a program in the network of this thread, and returns its output.
