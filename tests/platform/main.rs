@@ -7,6 +7,7 @@ mod announced;
 mod app_backups;
 mod app_restarts;
 mod app_sizes;
+mod applications;
 mod apps;
 mod backups;
 mod by_hand;
