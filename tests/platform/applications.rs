@@ -3,7 +3,8 @@
 //!
 //! An application is a directory in `applications` with these files:
 //!
-//! - `images.sh`, a recipe for `images/build`, with the versions 1 to 3. Version 3 deletes all entries and never listens.
+//! - `images.sh`, a recipe for `images/build`, with the versions 1 to 3. Version 3 deletes all entries and never
+//!   listens.
 //! - `compose.yaml`, which uses the variable `VERSION`. Port 80 serves `version N` at `/`, and the entries of
 //!   [`WebServer::Busybox`].
 //! - `verify VERSION`, which checks the application with its own tools.

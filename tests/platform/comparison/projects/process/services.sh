@@ -32,7 +32,9 @@ see_defaults() {
     can "masked $path" is_masked "$path"
   done
   can 'cgroup is writable' grep -E '^[^ ]+ /sys/fs/cgroup[^ ]* cgroup2? rw' /proc/mounts
-  for name in ip_unprivileged_port_start ip_forward; do see "sysctls $name by default" cat "/proc/sys/net/ipv4/$name"; done
+  for name in ip_unprivileged_port_start ip_forward; do
+    see "sysctls $name by default" cat "/proc/sys/net/ipv4/$name"
+  done
   tool calls
 }
 
