@@ -6,8 +6,8 @@ services:
     environment: {MARIADB_DATABASE: book, MARIADB_USER: book, MARIADB_PASSWORD: "${PASSWORD}"}
     healthcheck:
       test: mariadb-admin ping
-      # On a busy machine, a regular check with a shorter interval can reach the temporary server, as under Docker.
-      interval: 5m
+      # At this interval, regular checks reach the temporary server.
+      interval: 2s
       timeout: 1m
     volumes:
       - db:/var/lib/mysql

@@ -10,8 +10,8 @@ services:
     environment: {POSTGRES_USER: book, POSTGRES_PASSWORD: "${PASSWORD}"}
     healthcheck:
       test: pg_isready -U book
-      # On a busy machine, a regular check with a shorter interval can reach the temporary server, as under Docker.
-      interval: 5m
+      # At this interval, regular checks reach the temporary server.
+      interval: 2s
       timeout: 1m
     volumes:
       - db:/var/lib/postgresql/data
