@@ -27,7 +27,7 @@ pub(crate) const NOT_SHARED: &str =
     "these folders are in the grain, and are not shared with this machine";
 const COPIED_ONCE: &str = "these folders are copied to the grain only at their first use, and are not shared with this machine";
 pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR` and \
-    `scrapctl pull`; to mount a shared volume instead, see docs/volumes.md#compose-files";
+    `scrapctl pull GRAIN:/volumes/_project/DIR .`; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
 fn file(mode: u32, content: &[u8]) -> ProjectFile {
     ProjectFile { mode: mode & 0o777, base64: STANDARD.encode(content) }
