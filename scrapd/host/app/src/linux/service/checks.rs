@@ -87,7 +87,7 @@ impl Checks {
         cannot_run && !self.has_passed && !self.is_in_start_period(now)
     }
 
-    /// Schedules the next check after one that was left out, or whose result says nothing.
+    /// Schedules the next check after one that was left out, or whose result does not count.
     pub(super) fn skip(&mut self, was_regular: bool, now: Instant) {
         if was_regular {
             self.regular = now + self.interval(now);
