@@ -331,6 +331,7 @@ async fn volumes_are_filled_once() {
         lchown(path, Some(33), Some(34)).unwrap();
         fs::set_permissions(path, fs::Permissions::from_mode(0o750)).unwrap();
     }
+    fs::hard_link(&file, file.with_file_name("second")).unwrap();
     let users = bench.add_file("b", "/etc/users", "www:x:33:34::/home/www:/bin/sh\n");
     symlink("/etc/users", users.with_file_name("passwd")).unwrap();
     symlink("/real", bench.path("images/root-b/data")).unwrap();
@@ -340,7 +341,7 @@ async fn volumes_are_filled_once() {
     };
     bench.set_secret(&secret("old\n"));
     bench.start_and_wait(1).await;
-    assert_eq!(bench.shell("a", "cat /other/first").await, "image\n");
+    assert_eq!(bench.shell("a", "cat /other/first; stat -c %h /other/first").await, "image\n2\n");
     assert_eq!(bench.shell("b", "echo \"$KEY\" $HOME; id -g").await, "hidden\n$ /home/www\n34\n");
     bench.shell("b", "echo changed >/data/first && echo kept >/var/state/x && touch /tmp/x").await;
     bench.shell("b", "grep ' / [^ ]* ro,' /proc/mounts").await;
@@ -472,7 +473,11 @@ async fn service_has_its_limits_and_permissions() {
         "capDrop": ["ALL"], "capAdd": ["net_admin", "SYS_MODULE"],
         "ulimits": {"nofile": [100, 200], "memlock": [-1, -1]},
     });
-    let bench = AppBench::new(json!({"one": {"command": script(IDLE), "process": process}})).await;
+    let bench = AppBench::new(json!({
+        "one": {"command": script(IDLE), "process": process},
+        "free": {"command": script(IDLE), "process": {"cpu": 0.5}},
+    }))
+    .await;
     bench.start_and_wait(1).await;
     let text = bench.shell("one", "cat /proc/1/status /proc/mounts; echo files $(ulimit -n)").await;
     for part in ["CapEff:\t0000000000001000", "NoNewPrivs:\t1", "size=1024k", "files 100\n"] {
@@ -480,6 +485,8 @@ async fn service_has_its_limits_and_permissions() {
     }
     let limits = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes pids.max pids/pids.max 2>&-; true";
     assert_eq!(bench.shell("one", limits).await, "67108864\n30\n");
+    let of_grain = bench.shell("free", limits).await;
+    assert!(of_grain.starts_with("536870912\n"), "{of_grain}");
     assert!(bench.log().await.contains("scrap | one runs without SYS_MODULE"));
     let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; \
         do test -w $it && exit 1; done; true";

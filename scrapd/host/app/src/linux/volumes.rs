@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
+use rustix::fs::XattrFlags;
 use rustix::thread::{capabilities, set_capabilities};
 use scrap_schema::spec::app::{MountKind, PrivateValues, ProjectFile, is_volume_path};
 use serde_json::json;
@@ -21,6 +22,7 @@ use crate::{Plan, SHARED};
 const VOLUMES: &str = "/volumes";
 /// Name of a volume while it is filled.
 const UNFINISHED: &str = ".scrap-unfinished";
+const CAPABILITIES: &str = "security.capability";
 const VERSION: &str = "/app.json";
 
 /// A user and a group.
@@ -181,7 +183,7 @@ fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) 
     let (parent, new) = (path.parent().unwrap_or(path), path.with_file_name(UNFINISHED));
     remove(&new).map_err(io::Error::other)?;
     in_parent(path, || match &content.original {
-        Some(original) => copy(original, &new),
+        Some(original) => copy(original, &new, &mut BTreeMap::new()),
         None if content.is_folder_of_project && has_files(values, source) => {
             write_files(values, source, &new, content.owner)
         }
@@ -222,8 +224,9 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode & 0o7777))
 }
 
-/// Copies folders, files and links with their owners, modes and times. Follows no link.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies folders, files and links with their owners, modes, times and file capabilities. Follows no link. `linked` has
+/// the copies of the files with hard links, by their inode.
+fn copy(from: &Path, to: &Path, linked: &mut BTreeMap<u64, PathBuf>) -> io::Result<()> {
     let about = fs::symlink_metadata(from)?;
     let owner = (about.uid(), about.gid());
     let finish = |file: File| {
@@ -234,17 +237,26 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         as_owner(owner, || fs::create_dir(to).and_then(|()| set_mode(to, 0o777)))?;
         let names = fs::read_dir(from)?.map(|entry| Ok(entry?.file_name()));
         for name in names.collect::<io::Result<Vec<_>>>()? {
-            copy(&from.join(&name), &to.join(&name))?;
+            copy(&from.join(&name), &to.join(&name), linked)?;
         }
         as_owner(owner, || finish(File::open(to)?))
     } else if about.is_symlink() {
         let target = fs::read_link(from)?;
         as_owner(owner, || symlink(target, to))
+    } else if let Some(first) = linked.get(&about.ino()) {
+        as_owner(owner, || fs::hard_link(first, to))
     } else if about.is_file() {
+        linked.extend((about.nlink() > 1).then(|| (about.ino(), to.to_owned())));
         let mut original = File::open(from)?;
         as_owner(owner, || {
             let mut file = File::create_new(to)?;
             io::copy(&mut original, &mut file)?;
+            let mut value = [0; 32];
+            if let Ok(length) = rustix::fs::fgetxattr(&original, CAPABILITIES, &mut value[..]) {
+                let value = value.get(..length).unwrap_or_default();
+                // zfs-fuse has no extended attributes.
+                let _ = rustix::fs::fsetxattr(&file, CAPABILITIES, value, XattrFlags::empty());
+            }
             finish(file)
         })
     } else {
