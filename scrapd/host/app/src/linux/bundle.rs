@@ -223,7 +223,7 @@ fn resource_limits(process: &ServiceProcess) -> (Vec<Value>, Vec<String>) {
             None if name == "memlock" => [highest.min(LOCKED_MAX); 2],
             None => continue,
         };
-        if hard > highest {
+        if hard > highest || name == "memlock" && may_lock && highest < u64::MAX {
             notices
                 .push(format!("gets the limit {highest} for `{name}`, which is that of the grain"));
         }

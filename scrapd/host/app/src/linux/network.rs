@@ -101,6 +101,8 @@ pub(super) struct Namespace {
     /// `None` for a service without a network.
     zone: Option<dns::Zone>,
     present: Option<(File, Option<dns::Server>)>,
+    /// The ports of the bridges that lead to it, if other services use it, too.
+    shared_ports: Vec<String>,
 }
 
 impl Namespace {
@@ -113,7 +115,25 @@ impl Namespace {
             records.extend(names::qualified(app, &grain, service, &records));
             dns::Zone { records, upstream: names::upstream(service, &grain_resolv_conf()) }
         });
-        Some(Self { zone, present: None })
+        let mut others = app.services.iter().filter(|(other, _)| *other != name);
+        let is_shared = others.any(|(other, it)| namespace_owner(other, it) == Some(name));
+        let interfaces = layout.interfaces_of(name, service).iter().filter(|_| is_shared);
+        Some(Self {
+            zone,
+            present: None,
+            shared_ports: interfaces.map(|it| it.peer.clone()).collect(),
+        })
+    }
+
+    /// Cuts off the other services in the namespace after its service has ended. Behind a VPN, they would otherwise
+    /// send outside of its tunnel.
+    pub(super) fn disconnect(&self) {
+        for port in &self.shared_ports {
+            // A start that has failed can have left no interface.
+            if nix::net::if_::if_nametoindex(port.as_str()).is_ok() {
+                run("ip", &["link", "set", port, "down"], "").unwrap_or_else(super::output::log);
+            }
+        }
     }
 
     /// Replaces the namespace by an empty one with a DNS server.

@@ -147,17 +147,17 @@ impl Unit {
 
     /// Returns whether another service can join its network.
     pub(super) fn has_network(&self) -> bool {
-        self.has_started && !self.is_launching() && self.start_error.is_none()
+        self.pid().is_some()
     }
 
-    /// Returns whether a service that depends on this one can start. One that a user has stopped delays no other.
+    /// Returns whether a service that depends on this one can start.
     pub(super) fn has_reached(&self, state: Dependency) -> bool {
         let is_reached = match state {
-            Dependency::Started => self.has_started,
+            Dependency::Started => self.has_started || self.is_stopped,
             Dependency::Healthy => matches!(self.phase, Phase::Running(_)) && self.run.is_healthy(),
             Dependency::Completed => false,
         };
-        self.is_stopped || !self.must_restart && (is_reached || self.phase == Phase::Completed)
+        !self.must_restart && (is_reached || self.phase == Phase::Completed)
     }
 
     /// Returns when [`Self::advance`] has work to do, unless a process ends before.
@@ -311,6 +311,7 @@ impl Unit {
     }
 
     fn end(&mut self, succeeded: bool, how: String) {
+        self.namespace.iter().for_each(Namespace::disconnect);
         if let Some(pid) = std::mem::replace(&mut self.run, Run::new(None)).check_pid() {
             let _ = kill_process(pid, Signal::KILL);
         }

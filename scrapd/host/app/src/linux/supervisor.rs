@@ -1,6 +1,7 @@
 //! The first process of the container. Its main thread sleeps until a process ends or writes, a client sends a request,
 //! or a deadline of a service is reached.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -186,15 +187,38 @@ impl Supervisor {
         }
     }
 
+    /// Returns the services for which a service has to wait.
+    fn all_awaited<'a>(&'a self, unit: &'a Unit) -> impl Iterator<Item = &'a Unit> {
+        self.units.iter().filter(|other| {
+            let mut states = unit.depends_on.iter().filter(|(name, _)| *name == other.name);
+            states.any(|(_, state)| !other.has_reached(*state))
+                || unit.network_owner.as_ref() == Some(&other.name) && !other.has_network()
+        })
+    }
+
     /// Returns the first dependency of a service that is not met.
-    fn awaited<'a>(&self, unit: &'a Unit) -> Option<&'a str> {
-        let is_met = |name: &str, state| {
-            self.units.iter().any(|it| it.name == name && it.has_reached(state))
-        };
-        let lacks_network =
-            |owner: &&str| self.units.iter().any(|it| it.name == *owner && !it.has_network());
-        let unmet = unit.depends_on.iter().find(|(name, state)| !is_met(name, *state));
-        unmet.map(|(name, _)| name.as_str()).or(unit.network_owner.as_deref().filter(lacks_network))
+    fn awaited<'a>(&'a self, unit: &'a Unit) -> Option<&'a str> {
+        self.all_awaited(unit).next().map(|other| other.name.as_str())
+    }
+
+    /// Returns the state of each service. One that waits for a stopped service, directly or through others, is
+    /// inactive, so that a move or an update of the grain does not wait for it.
+    fn states(&self) -> Vec<State> {
+        let mut stopped: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut states = Vec::new();
+        stopped
+            .extend(self.units.iter().filter(|it| it.is_stopped).map(|it| (&*it.name, &*it.name)));
+        for unit in &self.units {
+            let mut state = unit.state(self.awaited(unit));
+            let cause = self.all_awaited(unit).find_map(|it| stopped.get(&*it.name).copied());
+            if let Some(cause) = cause.filter(|_| unit.is_waiting() && !unit.is_stopped) {
+                stopped.insert(&unit.name, cause);
+                (state.activity, state.words) =
+                    (Activity::Inactive, format!("waiting for {cause}, which is stopped"));
+            }
+            states.push(state);
+        }
+        states
     }
 
     fn advance(&mut self) {
@@ -241,7 +265,7 @@ impl Supervisor {
     }
 
     fn publish(&mut self) {
-        let mut states: Vec<_> = self.units.iter().map(|it| it.state(self.awaited(it))).collect();
+        let mut states = self.states();
         states.push(status::combine(&states));
         if states != self.published && status::publish(&states) {
             self.published = states;

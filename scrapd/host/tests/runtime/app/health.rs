@@ -91,6 +91,9 @@ async fn stopped_service_stays_stopped_until_it_is_started() {
     let bench = AppBench::new(json!({
         "db": {"command": script(IDLE)},
         "web": {"command": script(IDLE), "dependsOn": {"db": "started"}},
+        "migrate": {"command": ["true"], "restart": "never", "dependsOn": {"db": "healthy"}},
+        "worker": {"command": script(IDLE), "dependsOn": {"migrate": "completed"}},
+        "side": {"command": script(IDLE), "network": {"mode": "service:db"}},
     }))
     .await;
     bench.start_and_wait(1).await;
@@ -99,9 +102,14 @@ async fn stopped_service_stays_stopped_until_it_is_started() {
     bench.stop().await;
     bench.start_and_wait(2).await;
     assert_eq!([bench.starts("db").await, bench.starts("web").await], [1, 2]);
+    for name in ["migrate", "worker", "side"] {
+        bench.wait_for(name, Activity::Inactive, "waiting for db, which is stopped").await;
+    }
     bench.change("start", "db").await;
     bench.change("start", "web").await;
-    bench.wait_for("db", Activity::Active, "running").await;
+    for name in ["worker", "side"] {
+        bench.wait_for(name, Activity::Active, "running").await;
+    }
     assert_eq!([bench.starts("db").await, bench.starts("web").await], [2, 2]);
     bench.stop().await;
 }

@@ -108,7 +108,10 @@ async fn restart_gives_a_clean_namespace_to_all_services_in_it() {
     bench.shell("vpn", "ip route del default && echo nameserver 127.0.0.1 >/etc/resolv.conf").await;
     let view = "ip route | grep -c default; cat /etc/resolv.conf";
     assert_eq!(bench.shell("client", view).await, "0\nnameserver 127.0.0.1\n");
-    bench.change("restart", "vpn").await;
+    // Without the VPN, its client has no link.
+    bench.change("stop", "vpn").await;
+    bench.shell("client", "test $(cat /sys/class/net/eth0/carrier) = 0").await;
+    bench.change("start", "vpn").await;
     wait_until(async || bench.starts("client").await == 2).await;
     assert_eq!(bench.shell("client", view).await, "1\nnameserver 127.0.0.1\n");
     bench.stop().await;
