@@ -82,6 +82,9 @@ impl Reader<'_> {
             let name = name.strip_prefix("CAP_").unwrap_or(&name);
             if name == "ALL" || is_among(name, CAPABILITIES) {
                 names.insert(name.to_owned());
+                if name == "SYS_NICE" && key == "cap_add" {
+                    self.note(at, "cannot raise its priority, although it has `SYS_NICE`", "");
+                }
             } else if !is_among(name, OF_THE_NODE) {
                 let hint = suggest(name, CAPABILITIES.split(' '), "remove it");
                 self.invalid(at, &format!("`{written}` is not a capability"), &hint);

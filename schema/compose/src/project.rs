@@ -85,6 +85,14 @@ impl Reader<'_> {
                 "",
             );
         }
+        if root.get("x-scrap").and_then(|it| it.get("egress")).is_none() {
+            let hint = "to allow it, add `x-scrap: {egress: [{to: any}]}`";
+            self.note(
+                &Node::at(&root.source, 0),
+                "by default, services reach the internet but not the local network",
+                hint,
+            );
+        }
         self.check_discovery(root);
         let extension = self
             .entries(root, "x-scrap")
