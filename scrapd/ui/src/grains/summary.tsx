@@ -107,7 +107,7 @@ const LAYERS_WARNING = 64 * 2 ** 20;
 
 function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) {
   const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
-  const layers = read.data?.writableLayers;
+  const layers = read.data?.writable_layers;
   const button = (verb: keyof typeof SERVICE_VERBS, service: string) => (
     <ActionButton needs={`${verb}Service`} kind="small" about={service} dialog={(
       <Action title={`${SERVICE_VERBS[verb]} ${service} in ${name}`} button={`${SERVICE_VERBS[verb]} now`}
