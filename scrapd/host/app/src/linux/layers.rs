@@ -42,6 +42,10 @@ pub(super) fn mount_all<'a>(plan: &'a Plan, values: &PrivateValues) -> Result<BT
         (name.as_str(), Path::new(LAYERS).join(format!("{name}.{hash}")))
     };
     let layers: BTreeMap<_, _> = plan.app.services.iter().map(layer_of).collect();
+    if !Path::new(LAYERS).exists() {
+        let reason = "the daemon of this node is older than its installed programs";
+        return Err(format!("{reason}: restart `scrapd`, and then the grain"));
+    }
     for entry in fs::read_dir(LAYERS).cannot(format_args!("read {LAYERS}"))?.flatten() {
         let path = entry.path();
         if !layers.values().any(|layer| *layer == path) && !path.ends_with("lost+found") {
