@@ -54,6 +54,18 @@ async fn s6_keeps_its_entries() -> anyhow::Result<()> {
     keeps_its_entries("s6").await
 }
 
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn redis_keeps_its_entries() -> anyhow::Result<()> {
+    keeps_its_entries("redis").await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn mosquitto_keeps_its_entries() -> anyhow::Result<()> {
+    keeps_its_entries("mosquitto").await
+}
+
 async fn keeps_its_entries(name: &str) -> anyhow::Result<()> {
     let recipe = format!("{APPLICATIONS}/{name}");
     // The lab cannot download packages.
