@@ -37,6 +37,8 @@ use super::verifier::NodeVerifier;
 /// Number of idle connections that stay open to each node. A new connection takes longer than most calls, and this node
 /// forwards many requests of its clients to the leader.
 const IDLE_CONNECTIONS: usize = 32;
+/// By default, a node closes a connection that has been idle for 15 s. A request that is sent at this moment is lost.
+const IDLE_MAX: Duration = Duration::from_secs(10);
 
 fn tls_error(what: &'static str) -> impl Fn(rustls::Error) -> TrustError {
     move |source| TrustError::Tls { what, source }
@@ -271,7 +273,9 @@ impl Trust {
             .dangerous()
             .with_custom_certificate_verifier(self.server_verifier()?)
             .with_client_cert_resolver(Arc::new(OwnCertificate(Arc::clone(&self.certified_key))));
-        Ok(scrap_wire::client(config).pool_max_idle_per_host(IDLE_CONNECTIONS))
+        Ok(scrap_wire::client(config)
+            .pool_max_idle_per_host(IDLE_CONNECTIONS)
+            .pool_idle_timeout(IDLE_MAX))
     }
 
     /// Returns the same client without authentication, for a node whose certificate has expired.
