@@ -79,7 +79,20 @@ pub(crate) fn parse(
 fn help_as_option(mut words: Vec<OsString>) -> Vec<OsString> {
     let root = ScrapctlArgs::command();
     let mut command = &root;
-    for (at, word) in words.iter().enumerate().skip(1) {
+    let mut rest = words.iter().enumerate().skip(1);
+    while let Some((at, word)) = rest.next() {
+        let is_it = |option: &&clap::Arg| {
+            let long = option.get_long().map(|long| format!("--{long}"));
+            long.into_iter()
+                .chain(option.get_short().map(|it| format!("-{it}")))
+                .any(|it| *word == *it)
+        };
+        if let Some(option) = root.get_arguments().find(is_it) {
+            if option.get_action().takes_values() {
+                rest.next();
+            }
+            continue;
+        }
         match command.find_subcommand(word) {
             Some(found) => command = found,
             None if word == "help" && command.has_subcommands() => {

@@ -120,6 +120,8 @@ fn help_can_be_written_as_a_command() {
         ("help", "--help"),
         ("help node drain", "node drain --help"),
         ("node help drain", "node drain --help"),
+        ("--timeout 5s --quiet help apply", "--timeout 5s --quiet apply --help"),
+        ("--context help ls", "--context help ls"),
         ("ls help", "ls help"),
         ("info help", "info help"),
         ("exec web -- help", "exec web -- help"),
