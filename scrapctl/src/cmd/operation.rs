@@ -167,8 +167,8 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
 /// its log does not exist, or if the user may not read it.
 async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let (_, grain) = operation.target.split_once('/')?;
-    let text = read_log(ctx, grain, LOG_LINES, "lastStart").await?;
-    let lines = text.lines().map(str::to_owned).collect();
+    let text = read_log(ctx, grain, SEARCHED_LOG_LINES, "lastStart").await?;
+    let lines = relevant_lines(text.lines().map(str::to_owned).collect(), operation);
     Some(LogEnd { grain: grain.to_owned(), of: "", lines })
 }
 
@@ -183,7 +183,14 @@ async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogE
         let at = time.parse::<Timestamp>().ok()?;
         there.contains(&at).then(|| line.to_owned())
     });
-    let mut lines: Vec<String> = written_there.collect();
+    let lines = relevant_lines(written_there.collect(), operation);
+    let of =
+        if operation.kind == "update" { " with the new version" } else { " on the other node" };
+    (!lines.is_empty()).then(|| LogEnd { grain: grain.to_owned(), of, lines })
+}
+
+/// Returns the last lines of a log for the error of an operation.
+fn relevant_lines(mut lines: Vec<String>, operation: &OperationView) -> Vec<String> {
     // The other services of an application can write much more than those that have failed.
     let has_failed = |line: &String| {
         let service = line.split_once(" | ").map(|(service, _)| format!(" {service} is "));
@@ -193,9 +200,7 @@ async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogE
         lines.retain(has_failed);
     }
     lines.drain(..lines.len().saturating_sub(LOG_LINES));
-    let of =
-        if operation.kind == "update" { " with the new version" } else { " on the other node" };
-    (!lines.is_empty()).then(|| LogEnd { grain: grain.to_owned(), of, lines })
+    lines
 }
 
 /// Requests the last lines of the log of a grain, with one more option switched on.
