@@ -276,7 +276,10 @@ impl Endpoint {
                 };
                 ("access is denied", format!("check the name of the image{hint}"))
             }
-            404 => ("the image or a part of it is missing", "check its name and its tag".into()),
+            404 => (
+                "the image or a part of it is missing",
+                "check its name and its tag or digest".into(),
+            ),
             429 => (
                 "the registry limits the number of pulls",
                 format!("try again {wait}, or use a login or a mirror"),
