@@ -47,8 +47,8 @@ impl Project {
         let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
         let mut spec = document["spec"].clone();
         let mut services = self.app.clone();
-        services.secret = secret_name(&self.name, &identity(self));
         let before: App = serde_json::from_value(spec["app"].clone()).unwrap_or_default();
+        services.secret = name_of_secret(self, &before);
         services.pull_secret.clone_from(&before.pull_secret);
         services.other_architectures = before.other_architectures.clone();
         let replaced: Vec<_> =
@@ -168,20 +168,33 @@ pub fn secret_name(grain: &Name, values: &PrivateValues) -> Option<Name> {
     format!("{}-{:016x}", start.trim_end_matches('-'), u64::from_be_bytes(hash)).parse().ok()
 }
 
-/// Returns the values that determine the name of the secret. A bound folder that services write to is only copied at its
-/// first use, so a change of its files is no new version.
-fn identity(project: &Project) -> PrivateValues {
+/// Returns the name of the secret of a project that replaces `before`. A bound folder that services write to is only
+/// copied at its first use, so a change of its files is no new version.
+fn name_of_secret(project: &Project, before: &App) -> Option<Name> {
     let mounts = || project.app.services.values().flat_map(|service| &service.mounts);
-    let mut values = project.private.clone();
-    values.files.retain(|path, _| {
+    let mut without_folders = project.private.clone();
+    without_folders.files.retain(|path, _| {
         mounts().any(|it| it.kind == MountKind::Project && Path::new(path).starts_with(&it.source))
             || project.private.followed.iter().any(|it| Path::new(path).starts_with(it))
     });
-    if values.files.len() < project.private.files.len() {
-        let folders = mounts().filter(|it| it.kind == MountKind::Folder);
-        values.variables.extend(folders.map(|it| (format!("/{}", it.source), String::new())));
+    let folders = || mounts().filter(|it| it.kind == MountKind::Folder);
+    let mut with_folders = without_folders.clone();
+    with_folders.variables.extend(folders().map(|it| (format!("/{}", it.source), String::new())));
+    let (own, other) = match without_folders.files.len() < project.private.files.len() {
+        true => (with_folders, without_folders),
+        false => (without_folders, with_folders),
+    };
+    // The folders can have become empty, or have got their first files.
+    let existed = |source: &String| {
+        before.services.values().flat_map(|it| &it.mounts).any(|it| it.source == *source)
+    };
+    if own != other
+        && folders().all(|it| existed(&it.source))
+        && secret_name(&project.name, &other) == before.secret
+    {
+        return before.secret.clone();
     }
-    values
+    secret_name(&project.name, &own)
 }
 
 /// Applies a merge patch: `null` removes a key, and lists are replaced.

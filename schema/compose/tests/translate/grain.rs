@@ -146,3 +146,14 @@ fn host_network_opens_all_ports_except_local_ones() {
         assert_eq!(rules.collect::<Vec<_>>().join(","), expected, "{rest}");
     }
 }
+
+#[test]
+fn first_or_last_file_of_a_writable_folder_is_no_new_version() {
+    let compose = with("volumes: [./inbox:/inbox]");
+    let (empty, filled) = (&[][..], &[("inbox/scan.pdf", "text")][..]);
+    for (before, after) in [(empty, filled), (filled, empty)] {
+        let first = apply(&mut accepted(run(&compose, before)), None);
+        let second = apply(&mut accepted(run(&compose, after)), Some(&first));
+        assert_eq!(spec(&first), spec(&second));
+    }
+}
