@@ -237,6 +237,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(nodes::battery::power))
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
+        .add(OPERATOR, routes!(secrets::diff))
         .add_kind::<kind::Policies>(VIEWER, ADMIN)
         .add_kind::<kind::Networks>(VIEWER, ADMIN)
         .add_kind::<kind::Notifiers>(VIEWER, ADMIN)

@@ -2,14 +2,15 @@
 //! secrets.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
-use scrap_schema::api::{GrainView, ImageView, NodeView};
+use scrap_schema::api::{ApplyResult, ApplyView, FieldChange, GrainView, ImageView, NodeView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::node::{NodeRole, RuntimeKind};
 use scrap_schema::problem::{Code, FieldError};
-use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::spec::app::{App, MountKind, PrivateValues};
 use scrap_schema::version::DaemonVersion;
 use serde_json::Value;
 
@@ -37,6 +38,33 @@ pub(super) async fn store_secret(
         ctx.client.send(&call.bytes("application/octet-stream", json)).await?;
     }
     Ok(())
+}
+
+/// Adds the variables and files that differ to the result of a dry run, in which only the name of the secret changes.
+pub(super) async fn add_edits(
+    ctx: &Ctx,
+    applied: &mut ApplyView,
+    manifest: &Manifest,
+    values: &PrivateValues,
+) {
+    let is_it = |it: &&mut ApplyResult| it.kind == "Grain" && it.name == manifest.metadata.name;
+    let Some((item, app)) = applied.items.iter_mut().find(is_it).zip(app_of(manifest)) else {
+        return;
+    };
+    let secret = item.changes.iter().find(|it| it.pointer == "/spec/app/secret");
+    let Some(old) = secret.and_then(|it| it.before.as_ref()?.as_str()) else { return };
+    let json = serde_json::to_vec(values).unwrap_or_default();
+    let call = ApiCall::post(&["secrets", old, "diff"]).bytes("application/octet-stream", json);
+    // Older nodes lack this route, and a token for single grains may not use it.
+    let edits: Vec<FieldChange> = ctx.client.send_for_json(&call).await.unwrap_or_default();
+    let mounts =
+        app.services.values().flat_map(|it| &it.mounts).filter(|it| it.kind == MountKind::Folder);
+    let copied_once: Vec<_> =
+        mounts.map(|it| &it.source).filter(|it| !values.followed.contains(it)).collect();
+    item.changes.extend(edits.into_iter().filter(|edit| {
+        let file = edit.pointer.strip_prefix("/files/").unwrap_or_default().replace("~1", "/");
+        !copied_once.iter().any(|folder| Path::new(&file.replace("~0", "~")).starts_with(folder))
+    }));
 }
 
 fn app_of(manifest: &Manifest) -> Option<&App> {

@@ -9,6 +9,7 @@ use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::operation::OperationState;
 use scrap_schema::problem::{Exit, FieldError};
+use scrap_schema::spec::app::PrivateValues;
 use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 
 use super::{Ctx, app, changed_grain, compose, operation, show};
@@ -19,7 +20,7 @@ use crate::render::changes;
 
 /// Applies the manifests in one change.
 pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFailure> {
-    let (call, notices) = call(ctx, &args.files, args.dry_run).await?;
+    let Request { call, notices, .. } = request(ctx, &args.files, args.dry_run).await?;
     let mut call = call.query_if("checkIndex", args.check_index);
     if args.dry_run {
         call = call.query("dryRun", true);
@@ -99,8 +100,11 @@ pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
 
 /// Shows what `apply` would change.
 pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailure> {
-    let (call, notices) = call(ctx, &args.files, true).await?;
-    let applied: ApplyView = ctx.client.send_for_json(&call.query("dryRun", true)).await?;
+    let Request { call, notices, secrets } = request(ctx, &args.files, true).await?;
+    let mut applied: ApplyView = ctx.client.send_for_json(&call.query("dryRun", true)).await?;
+    for (manifest, values) in &secrets {
+        app::add_edits(ctx, &mut applied, manifest, values).await;
+    }
     print_notes(ctx, &applied);
     match ctx.settings.output {
         Output::Table | Output::Wide => {
@@ -116,13 +120,15 @@ pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailur
     if applied.changed { Err(CommandFailure::Status(Exit::Failed.code())) } else { Ok(()) }
 }
 
+/// The call that applies some files, with the notices and the secrets of the compose projects among them.
+struct Request {
+    call: ApiCall,
+    notices: Vec<String>,
+    secrets: Vec<(Manifest, PrivateValues)>,
+}
+
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
-/// Also returns the notices of compose projects.
-async fn call(
-    ctx: &Ctx,
-    files: &FilesArgs,
-    is_dry: bool,
-) -> Result<(ApiCall, Vec<String>), CommandFailure> {
+async fn request(ctx: &Ctx, files: &FilesArgs, is_dry: bool) -> Result<Request, CommandFailure> {
     let (composed, texts): (Vec<_>, _) = read_texts(&files.file, files.recursive)?
         .into_iter()
         .partition(|(_, text)| is_compose(text));
@@ -140,7 +146,8 @@ async fn call(
         app::store_secret(ctx, manifest, values).await?;
     }
     let prune = files.prune.as_ref().map(|(key, value)| format!("{key}={value}"));
-    Ok((ApiCall::post(&["apply"]).json(&manifests).query_if("prune", prune), notices))
+    let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", prune);
+    Ok(Request { call, notices, secrets })
 }
 
 /// Groups compose files into projects. A file with a default name begins a project, and other files of the command line

@@ -81,6 +81,19 @@ pub(crate) fn diff(applied: &ApplyView, theme: Theme) -> String {
 
 fn change_lines(text: &mut String, change: &FieldChange, theme: Theme) {
     let path = path(&change.pointer);
+    // The variables and files of an application are secret, so the change has only their names.
+    let private = [("variables.", "variable"), ("files.", "file")];
+    if let Some((kind, name)) =
+        private.iter().find_map(|(start, kind)| Some((kind, path.strip_prefix(start)?)))
+    {
+        let (sign, tone, word) = match (&change.before, &change.after) {
+            (None, _) => ('+', Tone::Good, "added"),
+            (_, None) => ('-', Tone::Bad, "removed"),
+            (Some(_), Some(_)) => ('~', Tone::Warn, "changed"),
+        };
+        let _ = writeln!(text, "{}", theme.paint(tone, &format!("{sign} {kind} {name}: {word}")));
+        return;
+    }
     let mut side = |sign: char, tone: Tone, value: &Option<Value>| {
         if let Some(value) = value {
             let is_zero = *value == 0 || value == "0B";

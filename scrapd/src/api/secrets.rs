@@ -1,13 +1,16 @@
 //! `/v1/secrets`: secrets of grains, for example passwords and keys. The API accepts their values but never returns
 //! them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::cluster::{Cluster, SecretState};
-use scrap_schema::api::SecretView;
+use scrap_schema::api::{FieldChange, SecretView};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
+use scrap_schema::spec::app::PrivateValues;
 
 use super::error::{ApiError, ApiResult};
 use super::input::{ApiRequest, Head, Named};
@@ -64,6 +67,47 @@ pub(super) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
         let secret = secret.ok_or_else(|| ApiError::not_found("secret", &name))?;
         Ok(json_response(cluster.index, view(cluster, &name, secret)))
     })
+}
+
+/// Lists the variables and files in which the secret of an application differs from new content.
+///
+/// The pointers begin with `/variables/` or `/files/`. In place of the values, `before` is `old` and `after` is `new`.
+#[utoipa::path(post, path = "/v1/secrets/{name}/diff", operation_id = "diff_secret", tag = "secrets",
+    request_body(content = String, description = "The new value of the secret", content_type = "application/octet-stream"),
+    responses((status = 200, description = "The differences", body = [FieldChange])))]
+pub(super) async fn diff(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let name: Name = name.parse()?;
+    let sealed = api.read(|cluster| cluster.secrets.get(&name).map(|it| it.sealed.clone()));
+    let sealed = sealed.ok_or_else(|| ApiError::not_found("secret", &name))?;
+    let sealer = api.daemon.certificates.files.sealer().ok().flatten();
+    let stored = sealer.and_then(|sealer| sealer.open(&name, &sealed));
+    let stored =
+        stored.ok_or_else(|| ApiError::unavailable("the leader cannot decrypt the secret"))?;
+    // The message of the parser could contain a part of the secret.
+    let parse = |what: &str, bytes: &[u8]| {
+        serde_json::from_slice::<PrivateValues>(bytes).map_err(|_| {
+            ApiError::new(Code::BadRequest, format!("{what} is not the secret of an application"))
+                .hint("compare `spec.app.secret` with `secret.value` of `POST /v1/apply/prepare`")
+        })
+    };
+    let (old, new) = (parse(&format!("`{name}`"), &stored)?, parse("the body", &request.body)?);
+    let variables = differences("variables", &old.variables, &new.variables);
+    Ok(api.json([variables, differences("files", &old.files, &new.files)].concat()))
+}
+
+fn differences<T: PartialEq>(
+    kind: &str,
+    old: &BTreeMap<String, T>,
+    new: &BTreeMap<String, T>,
+) -> Vec<FieldChange> {
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let change = |name: &String| FieldChange {
+        pointer: format!("/{kind}/{}", name.replace('~', "~0").replace('/', "~1")),
+        before: old.get(name).map(|_| "old".into()),
+        after: new.get(name).map(|_| "new".into()),
+    };
+    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(change).collect()
 }
 
 /// Removes a secret that no grain uses.

@@ -143,6 +143,11 @@ async fn prepared_project_has_its_values_only_in_the_secret_and_keeps_its_digest
     let path = format!("/v1/secrets/{}", secret["name"].as_str().unwrap());
     lab.send("PUT", &path, &[], secret["value"].as_str().unwrap()).await.ok(200);
     lab.post("/v1/apply", &new["manifests"].to_string()).await.ok(200);
+    let edited =
+        json!({"files": {"a/b": {"mode": 420, "base64": ""}}, "variables": {"A": "other"}});
+    let changes = lab.post(&format!("{path}/diff"), &edited.to_string()).await.ok(200).json();
+    assert_eq!(changes[0], json!({"pointer": "/variables/A", "before": "old", "after": "new"}));
+    assert_eq!(changes[2], json!({"pointer": "/files/a~1b", "after": "new"}), "{changes}");
     let digest_in =
         |view: &Value| view["manifests"][0]["spec"]["app"]["services"]["web"]["digest"].clone();
     let again = prepare(&lab, &body, 200).await;

@@ -54,6 +54,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("POST", "/v1/orphans/{id}/view"), ("DELETE", "/v1/orphans/{id}/view"),
     ("GET", "/v1/tokens"), ("POST", "/v1/tokens"), ("DELETE", "/v1/tokens/{name}"), ("GET", "/v1/authority"),
     ("GET", "/v1/audit"), ("GET", "/v1/secrets"), ("PUT", "/v1/secrets/{name}"), ("DELETE", "/v1/secrets/{name}"),
+    ("POST", "/v1/secrets/{name}/diff"),
     ("GET", "/v1/targets"), ("GET", "/v1/targets/{name}"), ("PUT", "/v1/targets/{name}"), ("DELETE", "/v1/targets/{name}"),
     ("POST", "/v1/targets/{name}/init"), ("POST", "/v1/targets/{name}/verify"),
     ("POST", "/v1/targets/{name}/unlock"), ("GET", "/v1/policies/{name}/simulation"),
