@@ -479,6 +479,13 @@ async fn service_has_its_limits_and_permissions() {
     }))
     .await;
     bench.start_and_wait(1).await;
+    // The mounts of a running service must not affect the start of another one.
+    bench.change("restart", "one").await;
+    let mounts = bench.lxc.run_inside(&["cat", "/proc/1/mountinfo"]).await.0;
+    assert!(
+        !mounts.contains(" shared:") && !mounts.contains("/sys/fs/cgroup/memory.max"),
+        "{mounts}"
+    );
     let text = bench.shell("one", "cat /proc/1/status /proc/mounts; echo files $(ulimit -n)").await;
     for part in ["CapEff:\t0000000000001000", "NoNewPrivs:\t1", "size=1024k", "files 100\n"] {
         assert!(text.contains(part), "{part}: {text}");

@@ -103,7 +103,7 @@ pub(super) fn oom_kills(service: &str) -> u64 {
 
 /// Moves this process into the cgroups of a service. The programs of crun stay in the cgroups of their caller.
 pub(super) fn enter(service: &str) -> Result<()> {
-    for hierarchy in hierarchies().unwrap_or_default() {
+    for hierarchy in hierarchies().cannot("find the cgroups of the grain")? {
         let file = cgroup_of(&hierarchy, service).join("cgroup.procs");
         if file.exists() {
             fs::write(&file, "0").cannot(format_args!("enter the cgroup {}", file.display()))?;

@@ -10,6 +10,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -106,6 +107,9 @@ impl Supervisor {
         // Each service needs seven files.
         let maximum = rustix::process::getrlimit(Resource::Nofile).maximum;
         let _ = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        // LXC makes all mounts shared. With crun 1.21, those of a service would then appear here and in other services.
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_SLAVE, None::<&str>)
+            .cannot("separate the mounts of the services")?;
         DirBuilder::new().mode(0o700).create(RUN).cannot(format_args!("create {RUN}"))?;
         let listener = UnixListener::bind(SOCKET).cannot(format_args!("listen on {SOCKET}"))?;
         listener.set_nonblocking(true).cannot(format_args!("listen on {SOCKET}"))?;
