@@ -29,7 +29,8 @@ pub(super) struct Record {
 pub(super) struct SeenPorts {
     /// The digest of its image.
     pub(super) image: Option<String>,
-    /// The ports that the image declares, and on which it listened.
+    /// The ports that the image declares, and on which it listened. Without declared or published ports: all on which it
+    /// listened.
     pub(super) declared: BTreeSet<u16>,
     /// The published ports that accepted no connections.
     pub(super) closed: BTreeSet<u16>,

@@ -27,6 +27,10 @@ use ports::Ports;
 const STABLE: Duration = Duration::from_secs(10);
 /// Number of ends in a row at which a service has failed.
 const ENDS_MAX: u32 = 3;
+/// For this time after their first start, other services can be waiting for a service that is not up.
+const COMES_UP_WITHIN: Duration = Duration::from_secs(300);
+/// The same for a service that is up, but does not listen on the ports of its image. Some never do.
+const LISTENS_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,6 +147,29 @@ impl Unit {
 
     pub(super) fn has_processes(&self) -> bool {
         matches!(self.phase, Phase::Launching(_) | Phase::Running(_) | Phase::Stopping(..))
+    }
+
+    /// Returns whether it is in its first start, and does not accept clients yet.
+    pub(super) fn is_coming_up(&self) -> bool {
+        let age = self.run.since.elapsed();
+        let is_unready = |pid| {
+            !self.run.is_up()
+                || self.restart == RestartPolicy::Never
+                || self.ports.has_temporary_database(pid)
+                || age < LISTENS_WITHIN && self.ports.awaits_declared(pid)
+        };
+        self.last_end.is_empty()
+            && (self.is_launching() || age < COMES_UP_WITHIN && self.pid().is_some_and(is_unready))
+    }
+
+    /// Returns whether it has ended, and waits for its restart.
+    pub(super) fn is_pausing(&self) -> bool {
+        matches!(self.phase, Phase::Pausing(_)) && self.ends > 0
+    }
+
+    /// Does not count its ends so far.
+    pub(super) fn forget_ends(&mut self) {
+        self.ends = 0;
     }
 
     /// Returns whether another service can join its network.

@@ -226,6 +226,10 @@ impl Supervisor {
     }
 
     fn advance(&mut self) {
+        // Many programs end while their database starts, and rely on their restart.
+        if self.units.iter().any(Unit::is_pausing) && self.units.iter().any(Unit::is_coming_up) {
+            self.units.iter_mut().filter(|it| it.is_pausing()).for_each(Unit::forget_ends);
+        }
         for index in 0..self.units.len() {
             let Some(unit) = self.units.get(index) else { continue };
             let can_start = self.awaited(unit).is_none();

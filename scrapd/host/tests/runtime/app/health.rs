@@ -7,6 +7,7 @@ mod contained_tests {
         check_does_not_pass_against_a_temporary_database_server
         check_that_cannot_run_fails_at_once_and_restarts_nothing
         new_version_is_up_only_with_the_ports_of_the_old_one
+        service_may_end_repeatedly_while_another_one_starts
         stopped_service_stays_stopped_until_it_is_started
     }
 }
@@ -65,24 +66,45 @@ async fn new_version_is_up_only_with_the_ports_of_the_old_one() {
     let mut bench = AppBench::new(json!({
         "web": {"command": script(&format!("httpd -p 80; {IDLE}")), "ports": [{"port": 80, "target": 80}]},
         "fpm": {"command": script(&format!("httpd -p 9000; {IDLE}")), "config": config},
+        "host": {"command": script(&format!("httpd -p 8123; {IDLE}")), "network": {"mode": "grain"}},
     }))
     .await;
     bench.start_and_wait(1).await;
     bench.shell("fpm", "until nc 127.0.0.1 9000 </dev/null; do :; done").await;
+    bench.shell("host", "until nc 127.0.0.1 8123 </dev/null; do :; done").await;
     bench.stop().await;
     bench.plan.is_on_trial = true;
-    for name in ["web", "fpm"] {
+    for name in ["web", "fpm", "host"] {
         bench.service(name).command = serde_json::from_value(script(IDLE)).unwrap();
         bench.service(name).digest = Some(format!("sha256:{}", "1".repeat(64)));
     }
     bench.start(1).await;
-    for (name, port) in [("web", 80), ("fpm", 9000)] {
+    for (name, port) in [("web", 80), ("fpm", 9000), ("host", 8123)] {
         bench
             .wait_for(name, Activity::Changing, &format!("its port {port} accepts no connections"))
             .await;
         // Clients cannot reach a server on the loopback interface.
         bench.shell(name, &format!("httpd -p 127.0.0.1:{port} && httpd -p $(grep -w {name} /etc/hosts | grep -o '^[0-9.]*'):{port}")).await;
     }
+    bench.wait_for(ALL_SERVICES, Activity::Active, "up").await;
+    bench.stop().await;
+}
+
+async fn service_may_end_repeatedly_while_another_one_starts() {
+    let config = json!({"ExposedPorts": {"5432/tcp": {}}});
+    let bench = AppBench::new(json!({
+        "db": {"command": script(IDLE), "config": config},
+        "web": {"command": script(&format!("nc db 5432 </dev/null || exit 1; {IDLE}"))},
+    }))
+    .await;
+    bench.start(1).await;
+    wait_until(async || {
+        let states = bench.lxc.runtime.services(WEB).await.unwrap_or_default();
+        assert!(states.iter().all(|it| it.activity != Activity::Failed), "{states:?}");
+        bench.starts("web").await > 4
+    })
+    .await;
+    bench.shell("db", "httpd -p 5432").await;
     bench.wait_for(ALL_SERVICES, Activity::Active, "up").await;
     bench.stop().await;
 }

@@ -25,6 +25,8 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(50);
 const DATABASE_SOCKETS: [&str; 3] = ["/.s.PGSQL.", "/mysqld.sock", "/mysql.sock"];
 /// The flags of a listening socket in `/proc/net/unix`. The connections of a client have the path, too.
 const LISTENS: &str = " 00010000 ";
+/// The first of the ports that the kernel assigns at random.
+const EPHEMERAL: u16 = 32768;
 const MONGODB_PORT: u16 = 27017;
 const DATABASE_SERVERS: [&str; 5] = ["postgres", "postmaster", "mariadbd", "mysqld", "mongod"];
 
@@ -85,6 +87,16 @@ impl Ports {
         }
     }
 
+    /// Returns whether its image declares ports, and it listens on none of them.
+    pub(super) fn awaits_declared(&self, pid: Pid) -> bool {
+        !self.declared.is_empty() && !self.listens(pid)
+    }
+
+    /// Returns whether nothing names the ports of the service, as is usual with `network_mode: host`.
+    fn has_unknown_ports(&self) -> bool {
+        self.declared.is_empty() && self.published.is_empty()
+    }
+
     /// Returns whether an entrypoint runs a database server that only local clients can reach. The usual images
     /// initialise their data with such a server, and health checks pass against it.
     pub(super) fn has_temporary_database(&self, pid: Pid) -> bool {
@@ -124,6 +136,12 @@ impl Ports {
         // This detects a new version of a backend, such as PHP-FPM, that never gets as far as the old one.
         if self.is_on_trial && seen.image != self.image {
             awaited.extend(&(&seen.declared & &self.declared) - &listening);
+            if self.has_unknown_ports()
+                && !has_check
+                && listening.range(..EPHEMERAL).next().is_none()
+            {
+                awaited.extend(&seen.declared);
+            }
         }
         let has_open_port = self.published.iter().any(|it| !closed.contains(&it.1));
         let is_late = !self.is_on_trial && age >= ALL_WITHIN;
@@ -136,7 +154,9 @@ impl Ports {
 
     /// Remembers the ports of a service that is up.
     pub(super) fn remember(&mut self, pid: Pid, closed: &BTreeSet<u16>) {
-        let declared = &self.listening(pid) & &self.declared;
+        let mut declared = self.listening(pid);
+        declared
+            .retain(|it| self.declared.contains(it) || self.has_unknown_ports() && *it < EPHEMERAL);
         self.seen = Some(SeenPorts { image: self.image.clone(), declared, closed: closed.clone() });
     }
 }
