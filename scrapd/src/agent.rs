@@ -136,7 +136,11 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         for action in others {
             let tracker = match action.lock() {
                 // A stop can take minutes. A daemon that ends with its grains waits for it when it stops them all.
-                ActionLock::Run(_) if matches!(action, HostAction::Stop { .. }) => &works,
+                ActionLock::Run(_)
+                    if matches!(action, HostAction::Stop { .. } | HostAction::Pause { .. }) =>
+                {
+                    &works
+                }
                 ActionLock::Run(_) => &starts,
                 ActionLock::Copy(..)
                 | ActionLock::Service(_)

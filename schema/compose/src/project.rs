@@ -78,12 +78,12 @@ impl Reader<'_> {
         self.validate(root, &services);
         let lost = "what a service writes outside of its volumes is also lost when the grain moves";
         self.note(&Node::at(&root.source, 0), lost, "");
-        if services.len() > 1 {
-            self.note(
-                &Node::at(&root.source, 0),
-                "a change of one service restarts all of them",
-                "",
-            );
+        let with_several = [
+            "a change also restarts the services that depend on it, and those with volumes except databases",
+            "DNS also resolves stopped services, and a reverse lookup returns the name of the service",
+        ];
+        for notice in with_several.into_iter().filter(|_| services.len() > 1) {
+            self.note(&Node::at(&root.source, 0), notice, "");
         }
         if root.get("x-scrap").and_then(|it| it.get("egress")).is_none() {
             let hint = "to allow it, add `x-scrap: {egress: [{to: any}]}`";

@@ -36,7 +36,15 @@ fn restart_note(item: &ApplyResult, theme: Theme) -> String {
         return String::new();
     }
     let fields: Vec<String> = item.restart.iter().map(|pointer| path(pointer)).collect();
-    let note = format!("restarts the grain ({})", fields.join(", "));
+    let of_version = ["/spec/app/services", "/spec/app/secret"];
+    let is_update =
+        item.changes.iter().any(|it| of_version.iter().any(|start| it.pointer.starts_with(start)))
+            && item.restart.iter().all(|it| it == "/spec/app" || it == "/spec/secrets");
+    let note = format!(
+        "restarts {} ({})",
+        if is_update { "services" } else { "the grain" },
+        fields.join(", ")
+    );
     format!(", {}", theme.paint(Tone::Warn, &note))
 }
 

@@ -13,7 +13,9 @@ mod lease;
 
 pub use actions::{ActionLock, HostAction, StopReason};
 pub use copies::CopyFacts;
-pub use facts::{ActionFailure, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts, RunFacts};
+pub use facts::{
+    ActionFailure, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts, Pause, RunFacts,
+};
 pub use gate::GateFacts;
 pub use lease::{Lease, LeaseHolder};
 pub use scrap_schema::node::DatasetRole;

@@ -39,7 +39,7 @@ use crate::cluster::Cluster;
 
 pub use crate::host::{
     ActionFailure, ActionLock, CleanSince, CopyFacts, DataFacts, DatasetRole, Dirty, GateFacts,
-    HostAction, HostFacts, OrphanFacts, RunFacts, StopReason,
+    HostAction, HostFacts, OrphanFacts, Pause, RunFacts, StopReason,
 };
 pub use crate::replicate::OrphanAction;
 pub use crate::rules::{stop_duration, sync_copy_after_stop};

@@ -5,6 +5,7 @@
 //! **Never:** decide whether an action is useful.
 
 mod apps;
+mod pause;
 mod run;
 
 use std::collections::BTreeMap;
@@ -152,6 +153,8 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
             run::start(local, grain, epoch, deadline).await
         }
         HostAction::Stop { grain, grace, why } => run::stop(local, grain, grace, why).await,
+        HostAction::Pause { grain, grace } => pause::pause(local, grain, grace).await,
+        HostAction::Resume { grain, grace } => pause::resume(local, grain, grace).await,
         HostAction::Arm { grain, deadline } => run::arm(host, grain, deadline).await,
         HostAction::Disarm { grain } => run::disarm(host, grain).await,
         HostAction::SetLimits { grain, limits } => run::set_limits(host, grain, limits).await,

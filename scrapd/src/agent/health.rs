@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scrap_decide::plan_node::RunFacts;
+use scrap_decide::plan_node::{Pause, RunFacts};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Activity, Runtime, ServiceState};
 use scrap_schema::id::{Epoch, GrainId};
@@ -45,7 +45,9 @@ pub(super) fn start_watchers(
 ) {
     let new: Vec<(GrainId, Epoch, u64)> = local.agent.with(|state| {
         let mut new = Vec::new();
-        for (grain, run) in state.facts.runs.iter().filter(|(_, run)| run.alive) {
+        for (grain, run) in
+            state.facts.runs.iter().filter(|(_, run)| run.alive && run.pause.is_none())
+        {
             let start = state.starts.get(grain).copied().unwrap_or(0);
             if state.watched.get(grain) != Some(&(run.epoch, start)) {
                 new.push((*grain, run.epoch, start));
@@ -117,6 +119,10 @@ async fn watch_grain(
     start: u64,
     shutdown: CancellationToken,
 ) {
+    if scrap_host::app::has_next_plan(&local.host.apps.folder(grain)) {
+        local.agent.with(|state| state.apply_update(Update::Paused(grain, Pause::Interrupted)));
+        return local.agent.wake();
+    }
     let (mut watcher, mut restarts) = (Watcher::new(grain, start), RestartReporter::new(grain));
     loop {
         let run = local.agent.with(|state| {

@@ -11,25 +11,22 @@ pub(crate) mod databases;
 pub(crate) mod images;
 mod logins;
 mod roots;
+mod stage;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::backup::awaited_backup;
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::ActionLock;
-use scrap_host::app::{self, Plan};
+use scrap_host::app;
 use scrap_host::os::ids::IdRange;
-use scrap_host::runtime::{Device, Mount};
-use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::app::{App, Service, Version};
-use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -40,11 +37,12 @@ use crate::local::datasets::id_range;
 use crate::local::host_alerts::report_problem;
 use crate::logging::{BoxError, chain};
 
+pub(crate) use stage::{stage, stage_again, stage_next};
+
 /// Pause before a preparation is repeated that has failed or had to wait.
 const RETRY: Duration = Duration::from_secs(15);
 /// The directory in the folder of a grain that stores its writable layers.
 const LAYERS: &str = "layers";
-const LAYERS_WITH_AUTO_DISK: Bytes = Bytes(20 << 30);
 /// Begins the names of the roots that version 0.1.6 has unpacked for each service.
 const OLD_ROOTS: &str = "root.";
 
@@ -102,57 +100,6 @@ pub(crate) async fn unpack(
     let _lock = local.host.apps.lock(grain).await;
     let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
     roots::create(local, grain, &version.services, wanted.ids).await.map(drop)
-}
-
-/// Prepares the start of an application. Returns the command and the mounts of its container.
-pub(crate) async fn stage(
-    local: &LocalNode,
-    desired: &Grain,
-    devices: &[Device],
-) -> Result<(Vec<String>, Vec<Mount>), BoxError> {
-    let (apps, grain) = (&local.host.apps, desired.id);
-    let _lock = apps.lock(grain).await;
-    let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
-    let (folder, epoch) = (apps.folder(grain), wanted.owned.unwrap_or_default());
-    // A start can replace an older epoch that still runs.
-    let is_alive =
-        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|it| it.alive));
-    if !is_alive {
-        release_outdated(local, grain, Some(&wanted), false).await?;
-    }
-    let images = roots::create(local, grain, &wanted.app.services, wanted.ids).await?;
-    let mut mounts = roots::mounts(apps, &images, wanted.ids).await;
-    let restored = local.agent.with(|state| state.facts.data.get(&grain)?.restored);
-    // The secret of the application has the variables of all its services.
-    let private = desired.spec.app.iter().chain([&wanted.app]).flat_map(|app| &app.secret);
-    let private: Vec<_> = private.collect();
-    let secrets = desired.spec.secrets.iter().filter(|name| !private.contains(name));
-    let secrets = secrets.map(ToString::to_string).collect();
-    let mut plan = Plan {
-        app: wanted.app,
-        images,
-        generation: format!("{epoch} {}", restored.map(|it| it.to_string()).unwrap_or_default()),
-        is_on_trial: desired.app.present.on_trial,
-        volumes: desired.spec.volumes.clone(),
-        devices: devices.iter().map(|it| it.name.clone()).collect(),
-        secrets,
-        ..Plan::default()
-    };
-    super::proxy::prepare(local, grain, &mut plan)
-        .map_err(|error| format!("cannot write the routes of the proxy: {error}"))?;
-    let (data, keeper, inside) =
-        (local.host.datasets.path(grain), apps.keeper.clone(), folder.clone());
-    let staged =
-        spawn_blocking(move || app::stage(&inside, &data, &keeper, &plan, wanted.ids.base));
-    staged.await?.map_err(|error| format!("cannot prepare the files of the services: {error}"))?;
-    let scratch =
-        Some(desired.spec.resources.disk).filter(|it| it.0 > 0).or(Some(LAYERS_WITH_AUTO_DISK));
-    mounts.extend([
-        Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::LAYERS) },
-        Mount::read_only(&folder, app::INSIDE),
-        Mount::read_only(Path::new("/usr"), "/usr"),
-    ]);
-    Ok(([app::PROGRAM, "supervise"].map(str::to_owned).to_vec(), mounts))
 }
 
 /// Releases the roots of other images, and removes the layers of a grain that this node does not own. Without `wanted`,

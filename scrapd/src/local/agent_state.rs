@@ -217,6 +217,8 @@ impl AgentState {
                 }
             }
             Update::Stopped(grain, why, outcome) => self.record_stop(grain, why, outcome),
+            Update::Paused(grain, pause) => self.record_pause(grain, pause),
+            Update::Resumed(grain) => self.record_resume(grain),
             Update::Health(grain, checked) => self.record_health(grain, checked),
             Update::ServiceRestarted(grain, service, _) => {
                 self.record_service_restart(grain, service);

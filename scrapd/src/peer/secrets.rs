@@ -40,17 +40,19 @@ pub enum SecretError {
     Place(#[source] std::io::Error),
 }
 
-/// Returns the encrypted secrets of a grain from the replicated state.
+/// Returns the encrypted secrets of a grain from the replicated state. They include that of an update, in which the
+/// supervisor finds out which services change.
 fn encrypted_secrets(
     cluster: &Cluster,
     grain: GrainId,
 ) -> Result<Vec<(Name, String)>, SecretError> {
-    let names = cluster.grains.get(&grain).map(|grain| grain.spec.secrets.clone());
+    let Some(grain) = cluster.grains.get(&grain) else { return Ok(Vec::new()) };
+    let next = grain.app.pending.iter().flat_map(|it| &it.version.secret);
     let sealed = |name: Name| match cluster.secrets.get(&name) {
         Some(secret) => Ok((name, secret.sealed.clone())),
         None => Err(SecretError::Missing(name)),
     };
-    names.unwrap_or_default().into_iter().map(sealed).collect()
+    grain.spec.secrets.iter().chain(next).cloned().map(sealed).collect()
 }
 
 /// Decrypts the secrets of a grain. Returns `None` if this node does not have the CA key.

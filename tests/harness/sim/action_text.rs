@@ -13,6 +13,8 @@ pub fn action(name: impl Fn(GrainId) -> String, action: &HostAction) -> Option<S
             Some(format!("start {}, epoch {epoch}, {how}", name(*grain)))
         }
         HostAction::Stop { grain, why, .. } => Some(format!("stop {}: {why}", name(*grain))),
+        HostAction::Pause { grain, .. } => Some(format!("pause {}", name(*grain))),
+        HostAction::Resume { grain, .. } => Some(format!("resume {}", name(*grain))),
         HostAction::RestartService { grain, service } => {
             Some(format!("restart service {service} in {}", name(*grain)))
         }

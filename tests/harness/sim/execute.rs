@@ -64,7 +64,7 @@ impl Sim {
                     .map_or(0, SimDataset::writes_since_snapshot);
             }
             HostAction::Snapshot { grain, .. } => self.machines[at].gates.begin_snapshot(*grain),
-            HostAction::Stop { grain, .. } => {
+            HostAction::Stop { grain, .. } | HostAction::Pause { grain, .. } => {
                 if let Some(run) = self.machines[at].runs.get_mut(grain) {
                     run.stopping.get_or_insert(now.wall);
                 }
@@ -101,6 +101,7 @@ impl Sim {
             | HostAction::Destroy { .. } => 100,
             HostAction::Restore { .. }
             | HostAction::Start { .. }
+            | HostAction::Resume { .. }
             | HostAction::RestartService { .. } => 200,
             HostAction::LoadBackup { .. }
             | HostAction::PrepareUpdate { .. }
@@ -115,7 +116,7 @@ impl Sim {
                 let size = self.committed.templates.get(template).map_or(0, |it| it.size.0);
                 (size * 1000 / self.rate).max(self.stream_ms)
             }
-            HostAction::Stop { grain, grace, .. } => {
+            HostAction::Stop { grain, grace, .. } | HostAction::Pause { grain, grace } => {
                 self.slow_stops.get(grain).copied().unwrap_or(STOP_MS).min(grace.ms()).max(50)
             }
             HostAction::Send { grain, node, from, to } => {
@@ -281,6 +282,8 @@ impl Sim {
             }
             HostAction::Start { .. }
             | HostAction::Stop { .. }
+            | HostAction::Pause { .. }
+            | HostAction::Resume { .. }
             | HostAction::RestartService { .. }
             | HostAction::Arm { .. }
             | HostAction::Disarm { .. }

@@ -1,6 +1,6 @@
 //! Simulates faults of machines and of the network, and the health checks of grains.
 
-use scrap_decide::plan_node::{HostAction, RunFacts};
+use scrap_decide::plan_node::{HostAction, Pause, RunFacts};
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, GrainId};
 use scrap_schema::unit::Span;
@@ -35,7 +35,9 @@ impl Sim {
         }
         let now = self.now;
         let boot = machine.clock.read(now);
-        for (grain, run) in machine.runs.iter_mut().filter(|(_, run)| run.alive) {
+        for (grain, run) in
+            machine.runs.iter_mut().filter(|(_, run)| run.alive && run.pause.is_none())
+        {
             let is_broken = machine.instances.get(grain).is_some_and(|it| it.version.is_broken);
             let failing_health = machine.failing_health.get(grain).or(is_broken.then_some(&now));
             let on_trial =
@@ -193,7 +195,8 @@ impl Sim {
                 alive: true,
                 up: true,
                 armed: instance.deadline.is_some(),
-                ready: Some(wall),
+                ready: (!instance.is_paused).then_some(wall),
+                pause: instance.is_paused.then_some(Pause::Interrupted),
                 since,
                 ..RunFacts::default()
             };

@@ -132,7 +132,7 @@ impl Sim {
             let mut written = BTreeSet::new();
             for (grain, instance) in &machine.instances {
                 let is_quiet = self.log_start > 0 && self.quiet.contains(grain);
-                if machine.never_ready.contains(grain) || is_quiet {
+                if machine.never_ready.contains(grain) || is_quiet || instance.is_paused {
                     continue;
                 }
                 let Some(dataset) = machine.datasets.get_mut(grain) else {

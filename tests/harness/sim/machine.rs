@@ -70,6 +70,8 @@ pub struct SimInstance {
     pub version: super::updates::SimVersion,
     /// The volumes that it has mounted.
     pub volumes: Vec<GrainId>,
+    /// Whether it is frozen for an update.
+    pub is_paused: bool,
 }
 
 /// An action in progress.

@@ -2,7 +2,7 @@
 //! rules for changed facts. Does not use the code that decides.
 
 use scrap_decide::cluster::{Cluster, EpochRejection, Grain, Stage};
-use scrap_decide::plan_node::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
+use scrap_decide::plan_node::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, Pause};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};
@@ -163,7 +163,14 @@ impl<'a> PlanInput<'a> {
         });
         let is_allowed = !is_final || keeps_running || self.is_stopped(id);
         let has_same_epoch = self.data(id).is_none_or(|data| data.epoch == name.epoch);
+        let is_before_update = name.to_string().contains("before-update-");
+        let writes =
+            self.host.runs.get(&id).is_some_and(|it| it.alive && it.pause != Some(Pause::Complete));
         unless(is_allowed, "takes the final snapshot of a running grain")
+            .or(unless(
+                !(is_before_update && writes),
+                "takes the snapshot for an undo while the grain writes",
+            ))
             .or(unless(has_same_epoch, "names a snapshot after the wrong epoch"))
     }
 
@@ -311,7 +318,8 @@ impl<'a> PlanInput<'a> {
                 .or(unless(self.lease_held(), "reports the lease as enabled without a valid lease"))
             }
             Command::GrainStarted { .. } => {
-                let is_true = run.is_some_and(|run| run.alive && run.epoch == epoch);
+                let is_true =
+                    run.is_some_and(|run| run.alive && run.epoch == epoch && run.pause.is_none());
                 unless(is_true, "reports a grain as started that does not run")
             }
             Command::GrainStopped { .. } => not_stopped,
@@ -365,10 +373,11 @@ impl<'a> PlanInput<'a> {
                         self.host.busy.iter().copied().chain(actions.iter().map(HostAction::lock));
                     !locks.any(|lock| work.contains(&lock))
                 }
-                Stage::Released { .. }
-                | Stage::Restarting { .. }
-                | Stage::Restoring { .. }
-                | Stage::Updating { .. } => true,
+                Stage::Updating { .. } => {
+                    let pauses = |it: &HostAction| matches!(it, HostAction::Pause { grain, .. } if grain == id);
+                    run.pause != Some(Pause::Complete) && !actions.iter().any(pauses)
+                }
+                Stage::Released { .. } | Stage::Restarting { .. } | Stage::Restoring { .. } => true,
                 Stage::Unplaced
                 | Stage::Stable
                 | Stage::PreCopy { .. }

@@ -23,6 +23,17 @@ impl Sim {
                 self.stop_instance(at, *grain, *why);
                 Ok(())
             }
+            HostAction::Pause { grain, .. } | HostAction::Resume { grain, .. } => {
+                // The supervisor refuses some changes: here, those in every fifth second.
+                if (self.now / 1000).is_multiple_of(5)
+                    || !self.machines[at].instances.contains_key(grain)
+                {
+                    self.stop_instance(at, *grain, StopReason::Restarts);
+                } else {
+                    self.set_paused(at, *grain, matches!(action, HostAction::Pause { .. }));
+                }
+                Ok(())
+            }
             HostAction::RestartService { grain, service } => {
                 self.restart_service(at, *grain, service);
                 Ok(())
@@ -121,9 +132,10 @@ impl Sim {
         let names = known.into_iter().flat_map(|it| it.spec.volume_names());
         let volumes: Vec<_> =
             names.filter_map(|name| Some(machine.cluster.grain_named(name)?.id)).collect();
-        machine
-            .instances
-            .insert(grain, SimInstance { epoch, deadline, started: now.wall, version, volumes });
+        machine.instances.insert(
+            grain,
+            SimInstance { epoch, deadline, started: now.wall, version, volumes, is_paused: false },
+        );
         let previous = machine.runs.remove(&grain).unwrap_or_default();
         let run = RunFacts {
             epoch,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use scrap_decide::plan_node::HostAction;
+use scrap_decide::plan_node::{HostAction, Pause};
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::GrainSpec;
@@ -35,7 +35,10 @@ impl SimVersion {
     /// Returns the application with this version.
     pub(super) fn app(self) -> App {
         let image = format!("{}:{}", if self.is_broken { "broken" } else { "good" }, self.number);
-        let services = [(SERVICE.to_owned(), Service { image, ..Service::default() })].into();
+        let service = Service { image, ..Service::default() };
+        // Only an application with several services is paused for its update.
+        let names = [SERVICE].into_iter().chain((self.number % 4 == 3).then_some("second"));
+        let services = names.map(|name| (name.to_owned(), service.clone())).collect();
         App { services, architecture: Some("x86_64".to_owned()), ..App::default() }
     }
 }
@@ -98,6 +101,27 @@ impl Sim {
             .into_iter()
             .for_each(|it| it.action = HostAction::PrepareUpdate { grain, operation });
         Ok(())
+    }
+
+    /// Freezes a running application, or lets it continue with the version of its spec.
+    pub(super) fn set_paused(&mut self, at: usize, grain: GrainId, is_paused: bool) {
+        let now = self.machines[at].now(self.now).boot;
+        let machine = &mut self.machines[at];
+        let (Some(instance), Some(run), Some(known)) = (
+            machine.instances.get_mut(&grain),
+            machine.runs.get_mut(&grain),
+            machine.cluster.grains.get(&grain),
+        ) else {
+            return;
+        };
+        instance.is_paused = is_paused;
+        (run.ready, run.healthy, run.failing, run.stopping) = (None, None, 0, None);
+        (run.pause, run.stopped) = (is_paused.then_some(Pause::Complete), is_paused.then_some(now));
+        if !is_paused {
+            let version = SimVersion::of(&known.spec);
+            (instance.version, run.since) = (version, now);
+            self.judge_version(at, grain, version);
+        }
     }
 
     pub(super) fn judge_version(&mut self, at: usize, grain: GrainId, version: SimVersion) {

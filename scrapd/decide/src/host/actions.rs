@@ -57,6 +57,11 @@ pub enum HostAction {
     Start { grain: GrainId, epoch: Epoch, deadline: Option<BootTime> },
     /// Stop the grain and verify that it is stopped.
     Stop { grain: GrainId, grace: Span, why: StopReason },
+    /// Stop the services that the update of an application touches, and freeze the others. If this is not possible,
+    /// stop the grain.
+    Pause { grain: GrainId, grace: Span },
+    /// Thaw a paused application, and start the missing services of its spec. If this is not possible, stop the grain.
+    Resume { grain: GrainId, grace: Span },
     /// Restart a service in a running container.
     RestartService { grain: GrainId, service: String },
     /// Set a deadline for a grain that runs without the lease.
@@ -105,6 +110,8 @@ impl HostAction {
             | Self::Hold { grain, node, .. } => ActionLock::Copy(*grain, *node),
             Self::Start { grain, .. }
             | Self::Stop { grain, .. }
+            | Self::Pause { grain, .. }
+            | Self::Resume { grain, .. }
             | Self::Arm { grain, .. }
             | Self::Disarm { grain } => ActionLock::Run(*grain),
             Self::SetLimits { grain, .. } => ActionLock::Limits(*grain),
@@ -196,6 +203,8 @@ impl fmt::Display for HostAction {
             }
             Self::Start { grain, epoch, .. } => write!(f, "start {grain}, epoch {epoch}"),
             Self::Stop { grain, why, .. } => write!(f, "stop {grain}: {why}"),
+            Self::Pause { grain, .. } => write!(f, "pause {grain} for its update"),
+            Self::Resume { grain, .. } => write!(f, "resume {grain}"),
             Self::RestartService { grain, service } => {
                 write!(f, "restart service {service} in {grain}")
             }

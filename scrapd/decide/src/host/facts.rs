@@ -189,6 +189,15 @@ impl OrphanFacts {
     }
 }
 
+/// Why not all services of an application run, although its container does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pause {
+    /// The services that an update touches are stopped, and the others are frozen. Nothing writes.
+    Complete,
+    /// An earlier daemon has begun a pause and has not ended it.
+    Interrupted,
+}
+
 /// A grain that runs here or has run here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RunFacts {
@@ -240,7 +249,9 @@ pub struct RunFacts {
     pub unhealthy_restarts: u32,
     /// When the order to stop it was given.
     pub stopping: Option<Timestamp>,
-    /// When it was verified to be stopped.
+    /// Its pause for an update.
+    pub pause: Option<Pause>,
+    /// When it was verified to be stopped or paused.
     pub stopped: Option<BootTime>,
     /// Whether it was killed then, because it had not ended in time.
     pub killed: bool,

@@ -7,7 +7,7 @@ use scrap_schema::snapshot::Purpose;
 use super::context::{GrainContext, last_state};
 use super::failed_start;
 use crate::cluster::Stage;
-use crate::host::{ActionLock, HostAction};
+use crate::host::{ActionLock, HostAction, Pause};
 use crate::place::can_run;
 use crate::rules::{snapshot_before, undo_snapshot};
 
@@ -32,13 +32,25 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     }
 }
 
-/// Returns the purpose of the snapshot that an update waits for, when the grain has stopped.
+/// Returns whether an update that needs its snapshot can pause the grain instead of stopping it.
+pub(super) fn may_pause(context: GrainContext<'_>) -> bool {
+    let grain = context.grain;
+    let Some((app, pending)) = grain.spec.app.as_ref().zip(grain.app.pending.as_ref()) else {
+        return false;
+    };
+    let has_several_services = app.services.len().max(pending.version.services.len()) > 1;
+    has_several_services
+        && context.is_up()
+        && (pending.before.is_none() || context.pause() == Some(Pause::Complete))
+}
+
+/// Returns the purpose of the snapshot that an update waits for, when the grain has stopped or is paused.
 pub(super) fn awaited_snapshot(context: GrainContext<'_>) -> Option<Purpose> {
     let grain = context.grain;
     let is_due = matches!(grain.stage, Stage::Updating { .. })
         && grain.app.pending.as_ref()?.before.is_none()
         && context.holds_head()
-        && !context.is_alive()
+        && (!context.is_alive() || context.pause() == Some(Pause::Complete))
         && !context.host.busy.contains(&ActionLock::Run(grain.id));
     snapshot_before(context.operation().filter(|_| is_due)?)
 }

@@ -7,7 +7,7 @@ use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, Grain};
-use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, RunFacts};
+use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, Pause, RunFacts};
 
 /// Longest time for which a grain that has not answered yet takes precedence over other work.
 const WARM_UP_MAX: Span = Span::from_secs(3);
@@ -79,6 +79,11 @@ impl GrainContext<'_> {
         self.run.is_some_and(|run| {
             run.alive && run.ready.is_none() && self.now.boot.since(run.since) < WARM_UP_MAX
         })
+    }
+
+    /// Returns the pause of a grain that is alive.
+    pub(crate) fn pause(self) -> Option<Pause> {
+        self.run.filter(|run| run.alive)?.pause
     }
 
     /// Returns whether its program runs here now.

@@ -109,7 +109,7 @@ fn run_change(context: GrainContext<'_>) -> Option<Command> {
     if context.grain.started.is_some() {
         return None;
     }
-    let run = context.run.filter(|run| run.epoch == epoch && run.alive)?;
+    let run = context.run.filter(|run| run.epoch == epoch && run.alive && run.pause.is_none())?;
     let at = started_at(context, run)?;
     Some(Command::GrainStarted { grain, epoch, at, seen })
 }

@@ -5,11 +5,12 @@ use scrap_schema::command::RestartTarget;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Span;
 
+use super::apps::may_pause;
 use super::context::GrainContext;
 use super::failed_start::needs_new_attempt;
 use super::health::restart_target;
 use crate::cluster::{EpochRejection, Stage};
-use crate::host::{ActionLock, HostAction, StopReason};
+use crate::host::{ActionLock, HostAction, Pause, StopReason};
 use crate::mutant::{self, Mutant};
 use crate::place::other_system;
 use crate::rules::lacks_offer;
@@ -18,6 +19,9 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     match (should_run(context), context.is_alive()) {
         (Err(why), true) => stop(context, why, actions),
         (Ok(()), true) if is_of_old_epoch(context) => stop(context, StopReason::OldEpoch, actions),
+        (Ok(()), true) if is_updating(context) || context.pause().is_some() => {
+            pause_or_resume(context, actions);
+        }
         // The program has ended and is in the pause before its restart.
         (Ok(()), true) if !context.is_up() && needs_new_attempt(context) => {
             stop(context, StopReason::Restarts, actions);
@@ -38,6 +42,21 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         }
         (Ok(()), false) => start(context, actions),
         (Err(_), false) => (),
+    }
+}
+
+fn is_updating(context: GrainContext<'_>) -> bool {
+    matches!(context.grain.stage, Stage::Updating { .. })
+}
+
+/// Pauses an application while its update needs the snapshot, and resumes it with the spec that it has afterwards.
+fn pause_or_resume(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+    let (grain, grace) = (context.grain.id, context.grain.spec.stop_timeout());
+    match context.pause() {
+        None => actions.push(HostAction::Pause { grain, grace }),
+        Some(Pause::Interrupted) => stop(context, StopReason::Restarts, actions),
+        Some(Pause::Complete) if is_updating(context) => (),
+        Some(Pause::Complete) => actions.push(HostAction::Resume { grain, grace }),
     }
 }
 
@@ -84,6 +103,7 @@ fn should_run(context: GrainContext<'_>) -> Result<(), StopReason> {
     }
     match context.grain.stage {
         Stage::Stable | Stage::PreCopy { .. } | Stage::Starting { .. } => (),
+        Stage::Updating { .. } if context.is_alive() && may_pause(context) => (),
         Stage::Quiescing { .. } | Stage::Released { .. } => return Err(StopReason::Moves),
         Stage::Restarting { .. } | Stage::Restoring { .. } | Stage::Updating { .. } => {
             return Err(StopReason::Restarts);

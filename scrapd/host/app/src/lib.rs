@@ -9,6 +9,7 @@
 //! | `supervise` | sets up roots, volumes, networks and cgroups; starts, checks, restarts and stops the services |
 //! | `service exec [--user USER] [--env K=V]… NAME -- COMMAND…` | runs a program in a service |
 //! | `service start NAME`, `service stop NAME`, `service restart NAME` | changes one service, and waits for the result |
+//! | `service pause`, `service resume` | stops the services that an update touches, and starts those of the new plan |
 //! | `service run NAME`, `service check NAME` | started by the supervisor |
 //! | `service init COMMAND…`, `service link DEV NAME…` | started by crun |
 //!
@@ -17,12 +18,15 @@
 //! **Never:** write the value of a secret to a disk, or pass it to crun as an argument.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
 use scrap_schema::spec::VolumeMount;
-use scrap_schema::spec::app::App;
+use scrap_schema::spec::app::{App, is_volume_path};
+use scrap_schema::strict::Validate as _;
 use serde::{Deserialize, Serialize};
 
 #[cfg(target_os = "linux")]
@@ -45,6 +49,11 @@ pub const PROGRAM: &str = "/run/app/scrap-keeper";
 /// The file in that folder with further lines for `/etc/hosts` of the services. The node can replace it at any time.
 pub const NAMES: &str = "names";
 
+/// Name of the plan in [`INSIDE`].
+const PLAN: &str = "plan.json";
+/// Name of the plan of an update. It exists from the beginning of a pause until its end, or until the next start.
+const NEXT_PLAN: &str = "next.json";
+
 #[cfg(not(target_os = "linux"))]
 const NEEDS_LINUX: &str = "applications from OCI images run only on Linux";
 
@@ -58,6 +67,9 @@ pub struct Plan {
     /// Changes when the data of the grain are replaced, or come from another node. This discards the writable layers.
     #[serde(default)]
     pub generation: String,
+    /// Changes with the settings that the container gets only at its start.
+    #[serde(default)]
+    pub container: String,
     /// Whether this is the first start of a new version, in which all ports must open.
     #[serde(default)]
     pub is_on_trial: bool,
@@ -101,6 +113,61 @@ pub fn stage(folder: &Path, data: &Path, keeper: &Path, plan: &Plan, base: u32) 
         let _ = (folder, data, keeper, plan, base);
         Err(io::Error::new(io::ErrorKind::Unsupported, NEEDS_LINUX))
     }
+}
+
+/// Writes the plan that `service pause` compares with the present one. Blocks.
+///
+/// # Errors
+/// If the plan is invalid, or cannot be written.
+pub fn write_next_plan(folder: &Path, plan: &Plan) -> io::Result<()> {
+    plan.write(&folder.join(NEXT_PLAN))
+}
+
+/// Replaces the plan of a paused application, which `service resume` then runs. Blocks.
+///
+/// # Errors
+/// If the plan is invalid, or cannot be written.
+pub fn write_plan(folder: &Path, plan: &Plan) -> io::Result<()> {
+    plan.write(&folder.join(PLAN))
+}
+
+/// Returns whether a pause has begun since the last start, and has not ended.
+#[must_use]
+pub fn has_next_plan(folder: &Path) -> bool {
+    folder.join(NEXT_PLAN).exists()
+}
+
+/// Records the end of a pause.
+///
+/// # Errors
+/// Returns the error of the file system.
+pub fn remove_next_plan(folder: &Path) -> io::Result<()> {
+    scrap_host_os::tmpfs::ignore_not_found(fs::remove_file(folder.join(NEXT_PLAN)))
+}
+
+impl Plan {
+    fn write(&self, path: &Path) -> io::Result<()> {
+        if let Some(fault) = self.app.validate().first() {
+            return Err(io::Error::other(format!("the application is invalid: {}", fault.detail)));
+        }
+        for name in self.app.services.keys() {
+            let root = self.images.get(name).map(|image| image.root.as_str()).unwrap_or_default();
+            if !is_volume_path(root) || root.contains('/') {
+                return Err(io::Error::other(format!("service `{name}` has no unpacked image")));
+            }
+        }
+        put(path, &serde_json::to_vec(self)?)
+    }
+}
+
+/// Replaces a file in one step.
+fn put(path: &Path, content: &[u8]) -> io::Result<()> {
+    let new = path.with_file_name(".new");
+    scrap_host_os::tmpfs::ignore_not_found(fs::remove_file(&new))?;
+    let mut file = fs::File::create_new(&new)?;
+    file.write_all(content)?;
+    file.set_permissions(fs::Permissions::from_mode(0o644))?;
+    fs::rename(&new, path)
 }
 
 /// Removes a folder that a grain has written to, if it exists. `rm` handles any depth of folders, unlike the standard

@@ -9,10 +9,10 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use scrap_schema::spec::app::{MountKind, PrivateValues, Service, ServiceMount};
+use scrap_schema::spec::app::{ALL_SERVICES, MountKind, PrivateValues, Service, ServiceMount};
 use serde::de::DeserializeOwned;
 
-use crate::{INSIDE, Plan};
+use crate::{INSIDE, PLAN, Plan};
 
 mod bundle;
 mod commands;
@@ -35,8 +35,6 @@ mod watcher;
 use image::Image;
 pub(crate) use stage::{missing_programs, stage};
 
-/// Name of the plan in [`INSIDE`].
-const PLAN: &str = "plan.json";
 /// The folder of the supervisor. It is in memory, and empty at each start of the container.
 const RUN: &str = "/run/supervisor";
 /// The folder with the secrets of the grain.
@@ -74,6 +72,7 @@ pub(crate) fn main() -> Option<ExitCode> {
         ["supervise"] => return Some(supervisor::main()),
         ["service", "exec", rest @ ..] => commands::exec(rest),
         ["service", verb @ ("start" | "stop" | "restart"), name] => commands::change(verb, name),
+        ["service", verb @ ("pause" | "resume")] => commands::change(verb, ALL_SERVICES),
         ["service", "run", name] => commands::run(name),
         ["service", "check", name] => commands::check(name),
         ["service", "init", program, args @ ..] => init::run(program, args),
@@ -111,6 +110,15 @@ impl Plan {
         let all = image.declared_volumes(name).chain(shared).chain(service.mounts.iter().cloned());
         let by_target = all.map(|mount| (PathBuf::from(&mount.target), mount));
         by_target.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// Returns the secrets of the grain that a service names, and those that no service names.
+    fn secrets_of(&self, service: &Service) -> impl Iterator<Item = &String> {
+        let names =
+            |service: &Service, name: &str| service.secrets.iter().any(|it| it.as_str() == name);
+        self.secrets.iter().filter(move |name| {
+            names(service, name) || !self.app.services.values().any(|it| names(it, name))
+        })
     }
 
     fn private_values(&self) -> Result<PrivateValues> {

@@ -100,6 +100,7 @@ impl Runtime for AnyRuntime {
         fn extend(&self, deadline: BootTime) -> Result<Vec<RuntimeError>, RuntimeCause>;
         fn set_limits(&self, grain: GrainId, limits: Limits) -> crate::Result<()>;
         fn set_devices(&self, grain: GrainId, devices: &[Device]) -> crate::Result<()>;
+        fn set_images(&self, grain: GrainId, images: &[crate::Mount], ids: IdRange) -> crate::Result<()>;
         fn copy_in_volume(
             &self, volume: GrainId, data: &Path, copy: &FileCopy
         ) -> crate::Result<ExecChild>;

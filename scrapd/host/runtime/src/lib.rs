@@ -48,7 +48,9 @@ mod terminal;
 
 pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, no_services};
 pub use error::{Result, RuntimeCause, RuntimeError};
-pub use mounts::{DEVICE_FOLDER, Device, Mount, SharedOwners, can_map_owners, device_links};
+pub use mounts::{
+    DEVICE_FOLDER, Device, IMAGE_FOLDER, Mount, SharedOwners, can_map_owners, device_links,
+};
 pub use service_action::ServiceAction;
 
 /// Parameters of a start.
@@ -295,6 +297,20 @@ pub trait Runtime: Send + Sync + 'static {
         _devices: &[Device],
     ) -> impl Future<Output = Result<()>> + Send {
         std::future::ready(Ok(()))
+    }
+
+    /// Replaces the shared mounts in [`IMAGE_FOLDER`] of a running container. Fails if it was started without one.
+    fn set_images(
+        &self,
+        grain: GrainId,
+        _images: &[Mount],
+        _ids: IdRange,
+    ) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Err(RuntimeError {
+            work: "change the images of",
+            grain,
+            cause: no_services(),
+        }))
     }
 
     /// Returns the resources that an instance uses.

@@ -67,6 +67,9 @@ pub fn can_map_owners(folder: &Path) -> bool {
     }
 }
 
+/// The folder of a container in which shared mounts can be added and removed while it runs.
+pub const IMAGE_FOLDER: &str = "/run/images";
+
 /// The folder of a container with the devices of [`System::devices`]. Links in `/dev` lead to it.
 pub const DEVICE_FOLDER: &str = "/dev/.node";
 

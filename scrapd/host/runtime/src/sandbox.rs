@@ -51,6 +51,15 @@ pub(crate) trait Sandbox: Clone + Send + Sync + 'static {
         ready(Ok(()))
     }
 
+    fn set_images(
+        &self,
+        _grain: GrainId,
+        _images: &[crate::Mount],
+        _ids: IdRange,
+    ) -> impl Work<()> {
+        ready(Err(crate::no_services()))
+    }
+
     fn usage(&self, grain: GrainId) -> impl Work<Usage>;
 
     fn usage_of_all(

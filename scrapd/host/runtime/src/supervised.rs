@@ -82,6 +82,15 @@ impl<S: Sandbox> Runtime for Supervised<S> {
         locked(&self.0, "change the devices of", grain, self.0.set_devices(grain, devices)).await
     }
 
+    async fn set_images(
+        &self,
+        grain: GrainId,
+        images: &[crate::Mount],
+        ids: IdRange,
+    ) -> Result<()> {
+        locked(&self.0, "change the images of", grain, self.0.set_images(grain, images, ids)).await
+    }
+
     async fn usage(&self, grain: GrainId) -> Result<Usage> {
         self.0.usage(grain).await.map_err(runtime_error("read the usage of", grain))
     }

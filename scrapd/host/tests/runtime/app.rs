@@ -12,8 +12,8 @@ use scrap_host::app::{
 };
 use scrap_host::net::{GATEWAY4, Interface};
 use scrap_host::runtime::{
-    Activity, Device, Exec, Listener, Mount, Runtime, ServiceState, Start, StopOutcome, System,
-    Window,
+    Activity, Device, Exec, Listener, Mount, Runtime, ServiceState, SharedOwners, Start,
+    StopOutcome, System, Window,
 };
 use scrap_schema::spec::app::{ALL_SERVICES, App, Service};
 use scrap_schema::unit::{Bytes, Span};
@@ -28,6 +28,7 @@ mod confinement;
 mod files;
 mod health;
 mod networks;
+mod updates;
 
 /// A program that runs until it gets SIGTERM.
 const IDLE: &str = "trap 'exit 0' TERM; sleep 1000 & wait";
@@ -110,6 +111,15 @@ impl AppBench {
         path
     }
 
+    fn images(&self) -> Vec<Mount> {
+        let shared = Some(SharedOwners { root: self.lxc.ids.base, ..SharedOwners::default() });
+        let mount = |PlannedImage { root, .. }: &PlannedImage| Mount {
+            shared,
+            ..Mount::read_only(self.path("images").join(root), &format!("{IMAGES}/{root}"))
+        };
+        self.plan.images.values().map(mount).collect()
+    }
+
     async fn start(&self, epoch: u64) {
         let (folder, data, ids) = (self.path("app"), self.lxc.data(), self.lxc.ids);
         shift_owners(&self.path("images"), ids.base);
@@ -117,13 +127,12 @@ impl AppBench {
         self.lxc.runtime.prepare(WEB, &data, ids).await.unwrap();
         let scratch = Some(Bytes(64 << 20));
         let mut mounts = vec![
-            Mount::read_only(self.path("images"), IMAGES),
             Mount { is_writable: true, scratch, ..Mount::read_only(self.path("layers"), LAYERS) },
             Mount::read_only(folder, INSIDE),
             Mount::read_only("/usr", "/usr"),
             Mount::read_only(self.path("secrets"), "/run/secrets"),
         ];
-        mounts.extend(self.mounts.iter().cloned());
+        mounts.extend(self.images().into_iter().chain(self.mounts.iter().cloned()));
         let (interface, devices) = (self.interface.clone(), self.devices.clone());
         let system = System { mounts, interface, devices, ..self.lxc.system() };
         let order = start(&[PROGRAM, "supervise"], &data, epoch);

@@ -88,13 +88,7 @@ pub(super) async fn start(
     prepare(local, grain).await?;
     names::write(local, grain).await;
     let users = local.consensus.read(|cluster| id_range(cluster, grain));
-    let secrets = match desired.spec.secrets.is_empty() {
-        true => None,
-        false => Some(
-            secrets::deliver(&local.certificates, &host.secrets, grain, users.map(|ids| ids.base))
-                .await?,
-        ),
-    };
+    let secrets = deliver_secrets(local, &desired).await?;
     mounts.extend(secrets.iter().map(|folder| Mount::read_only(folder, INSIDE)));
     mounts.extend(attached.mounts);
     // The firewall rules must exist before the interface does.
@@ -137,6 +131,21 @@ pub(super) async fn start(
     Ok(vec![Update::Started(grain, epoch, deadline.is_some()), Update::Limits(grain, limits)])
 }
 
+/// Writes the secrets of a grain to memory, and returns their folder. An application always has one, because an update
+/// can add secrets while its container runs.
+pub(super) async fn deliver_secrets(
+    local: &LocalNode,
+    grain: &Grain,
+) -> Result<Option<PathBuf>, BoxError> {
+    let place = &local.host.secrets;
+    let root = local.consensus.read(|cluster| id_range(cluster, grain.id)).map(|ids| ids.base);
+    Ok(match (grain.spec.secrets.is_empty(), &grain.spec.app) {
+        (true, None) => None,
+        (true, Some(_)) => Some(place.write_grain(grain.id, root, &BTreeMap::new())?),
+        (false, _) => Some(secrets::deliver(&local.certificates, place, grain.id, root).await?),
+    })
+}
+
 /// Returns the environment of a grain. `secrets` is the folder with its secrets on this node.
 fn environment(
     local: &LocalNode,
@@ -165,7 +174,7 @@ fn environment(
 
 /// Records when the start of a grain begins, and where its output begins in the log. `index` is the log index of the
 /// replicated state with which it is started.
-async fn begin_start(local: &LocalNode, desired: &Grain, index: u64) {
+pub(super) async fn begin_start(local: &LocalNode, desired: &Grain, index: u64) {
     let began = clock::boot_time();
     // A grain that has not run on this node has no log yet.
     let log = local.host.runtime.logs(desired.id, u64::MAX, None, 0).await;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{ActionLock, RunFacts, StopReason};
+use scrap_decide::plan_node::{ActionLock, Pause, RunFacts, StopReason};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Instance, InstanceState, Listing, RuntimeError, StopOutcome};
 use scrap_schema::id::{Epoch, GrainId, OperationId};
@@ -74,6 +74,27 @@ impl AgentState {
             ..RunFacts::default()
         };
         self.facts.runs.insert(grain, run);
+    }
+
+    /// Records the pause of an application. Its earlier health checks do not count any more.
+    pub(super) fn record_pause(&mut self, grain: GrainId, pause: Pause) {
+        self.record_change(grain);
+        let starts = self.starts.entry(grain).or_default();
+        *starts = starts.saturating_add(1);
+        if let Some(run) = self.facts.runs.get_mut(&grain) {
+            (run.ready, run.healthy, run.failing, run.health_error) = (None, None, 0, None);
+            (run.pause, run.stopping, run.stopped) = (Some(pause), None, Some(clock::boot_time()));
+        }
+        self.watched.remove(&grain);
+    }
+
+    /// Records the end of a pause, with which the grace period of a start begins.
+    pub(super) fn record_resume(&mut self, grain: GrainId) {
+        self.record_change(grain);
+        if let Some(run) = self.facts.runs.get_mut(&grain) {
+            (run.pause, run.stopped, run.since) = (None, None, clock::boot_time());
+            run.start_index = self.start_indexes.get(&grain).copied();
+        }
     }
 
     /// Records the limits of a running grain. An earlier failure to set them does not matter any more.

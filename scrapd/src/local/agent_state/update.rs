@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::plan_node::{Dirty, OrphanFacts, StopReason};
+use scrap_decide::plan_node::{Dirty, OrphanFacts, Pause, StopReason};
 use scrap_host::os::processes::Usage;
 use scrap_host::runtime::{Listing, StopOutcome};
 use scrap_host::storage::datasets::Dataset;
@@ -55,6 +55,10 @@ pub enum Update {
     Stopping(GrainId, Timestamp),
     /// A grain is verified to be stopped, with the reason of the stop, and whether the grain was killed.
     Stopped(GrainId, StopReason, StopOutcome),
+    /// An application is paused for an update.
+    Paused(GrainId, Pause),
+    /// A paused application runs the version of its spec.
+    Resumed(GrainId),
     /// The result of a health check.
     Health(GrainId, HealthCheckResult),
     /// The restart of a service in a grain has ended, successfully or with an error.

@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::fs::{DirEntryExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use nix::mount::{MsFlags, mount};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use scrap_schema::spec::app::{PrivateValues, Service};
 
 use super::image::Image;
@@ -35,8 +35,19 @@ fn short_hash(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex().chars().take(32).collect()
 }
 
-/// Removes the outdated layers, and mounts all roots. Returns the services that have a new layer.
-pub(super) fn mount_all<'a>(plan: &'a Plan, values: &PrivateValues) -> Result<BTreeSet<&'a str>> {
+/// Unmounts the root of a service that does not run.
+pub(super) fn unmount(service: &str) -> Result<()> {
+    umount2(&root_of(service), MntFlags::MNT_DETACH)
+        .cannot(format_args!("unmount the files of service `{service}`"))
+}
+
+/// Removes the outdated layers, and mounts the roots of all services except those that are `running`. Returns the
+/// services that have a new layer.
+pub(super) fn mount_all<'a>(
+    plan: &'a Plan,
+    values: &PrivateValues,
+    running: &BTreeSet<String>,
+) -> Result<BTreeSet<&'a str>> {
     let layer_of = |(name, service): (&'a String, &Service)| {
         let hash = short_hash(&(definition_hash(service, values) + &plan.generation));
         (name.as_str(), Path::new(LAYERS).join(format!("{name}.{hash}")))
@@ -56,7 +67,7 @@ pub(super) fn mount_all<'a>(plan: &'a Plan, values: &PrivateValues) -> Result<BT
         }
     }
     let mut new = BTreeSet::new();
-    for (name, layer) in layers {
+    for (name, layer) in layers.into_iter().filter(|(name, _)| !running.contains(*name)) {
         new.extend((!layer.exists()).then_some(name));
         mount_root(name, &plan.service(name)?.1, &layer)
             .cannot(format_args!("mount the files of service `{name}`"))?;

@@ -35,6 +35,13 @@ pub(super) fn create(service: &str, process: &ServiceProcess) {
     }
 }
 
+/// Removes the cgroups of a service that does not run. One that is still busy keeps its limits until they are set again.
+pub(super) fn remove(service: &str) {
+    for hierarchy in hierarchies().unwrap_or_default() {
+        let _ = fs::remove_dir(cgroup_of(&hierarchy, service));
+    }
+}
+
 fn hierarchy_of(controller: &str) -> io::Result<Hierarchy> {
     let found = hierarchies()?.into_iter().find(|it| it.controllers.contains(controller));
     found.ok_or_else(|| io::Error::other("the grain has no such controller"))

@@ -1,9 +1,9 @@
 //! Sets up the networks of the services: a bridge for each network, and a new namespace for each start of a service.
 //! The supervisor creates the namespace, and the process that launches the service connects it.
 //!
-//! The bridges have IPv6 if the grain has. A client that uses IPv6 reaches only services that listen on IPv6, because a
-//! proxy would hide its address.
+//! The bridges have IPv6 if the grain has.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -23,11 +23,13 @@ use super::{Context as _, RUN, Result, command, folder_of, read_json, remove, wr
 mod dns;
 mod layout;
 mod names;
+mod relay;
 mod rules;
 
-use layout::{Interface, ipv6};
-pub(super) use layout::{Layout, namespace_owner};
+use layout::Interface;
+pub(super) use layout::{Layout, ipv6, namespace_owner};
 pub(super) use names::hostname;
+pub(super) use relay::Relay;
 
 const OWN_NAMESPACE: &str = "/proc/thread-self/ns/net";
 
@@ -58,7 +60,7 @@ fn grain_resolv_conf() -> String {
     fs::read_to_string("/etc/resolv.conf").unwrap_or_default()
 }
 
-/// Creates the bridges, the rules, and the files with names.
+/// Creates the bridges.
 pub(super) fn create(app: &App) -> Result<Layout> {
     let resolv_conf = grain_resolv_conf();
     let interfaces = nix::ifaddrs::getifaddrs().cannot("read the addresses of the grain")?;
@@ -68,7 +70,6 @@ pub(super) fn create(app: &App) -> Result<Layout> {
         v4.or(address.as_sockaddr_in6().map(|it| IpAddr::V6(it.ip())))
     });
     let layout = Layout::new(app, &own.chain(names::servers_in(&resolv_conf)).collect::<Vec<_>>())?;
-    write(&layout_file(), serde_json::to_vec(&layout).cannot("encode the networks")?)?;
     let mut commands = String::new();
     for bridge in &layout.bridges {
         // Without a fixed address, the bridge would take that of one of its ports.
@@ -84,16 +85,30 @@ pub(super) fn create(app: &App) -> Result<Layout> {
     if layout.has_ipv6 {
         set("net.ipv6.conf.all.forwarding", "1");
     }
-    set_sysctls(app, None);
     mount_sysfs(&sysfs_of(None)).cannot("mount sysfs")?;
-    run("nft", &["-f", "-"], &rules::of_grain(app, &layout))?;
+    Ok(layout)
+}
+
+/// Sets the rules, and writes the files with names. The services that are `running` keep their `resolv.conf`.
+pub(super) fn configure(app: &App, layout: &Layout, running: &BTreeSet<String>) -> Result<()> {
+    write(&layout_file(), serde_json::to_vec(&layout).cannot("encode the networks")?)?;
+    set_sysctls(app, None);
+    run("nft", &["-f", "-"], &rules::of_grain(app, layout))?;
     for (name, service) in &app.services {
         let folder = folder_of(name);
-        write(&folder.join("hosts"), names::hosts(app, &layout, name, service))?;
-        write(&folder.join("hostname"), format!("{}\n", hostname(app, name)))?;
-        write(&folder.join("resolv.conf"), names::resolv_conf(service, &resolv_conf))?;
+        write(&folder.join("hosts"), names::hosts(app, layout, name, service))?;
+        if !running.contains(name) {
+            write(&folder.join("hostname"), format!("{}\n", hostname(app, name)))?;
+            write(&folder.join("resolv.conf"), names::resolv_conf(service, &grain_resolv_conf()))?;
+        }
     }
-    Ok(layout)
+    Ok(())
+}
+
+/// Resets the connections to published ports that were opened before this pause. While it is not over, also rejects
+/// new ones.
+pub(super) fn cut_connections(pause: u32, is_over: bool) -> Result<()> {
+    run("nft", &["-f", "-"], &rules::of_pause(pause, is_over))
 }
 
 /// The network namespace of a service, which exists until its next start.
@@ -123,6 +138,14 @@ impl Namespace {
             present: None,
             shared_ports: interfaces.map(|it| it.peer.clone()).collect(),
         })
+    }
+
+    /// Takes the names and the users of another version, in which its service is the same.
+    pub(super) fn adopt(&mut self, new: Self) {
+        if let (Some((_, Some(server))), Some(zone)) = (&self.present, &new.zone) {
+            server.set_records(zone.records.clone());
+        }
+        (self.zone, self.shared_ports) = (new.zone, new.shared_ports);
     }
 
     /// Cuts off the other services in the namespace after its service has ended. Behind a VPN, they would otherwise

@@ -30,7 +30,8 @@ pub(super) fn is_kept(plan: &Plan, values: &PrivateValues, source: &str) -> bool
         && mounts.any(|it| it.kind == MountKind::Project && it.source == source && !it.read_only)
 }
 
-/// Brings the changes of the project into the dataset. The volumes must exist, and no service may run.
+/// Brings the changes of the project into the dataset. The volumes must exist. No service may run whose
+/// files change.
 pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
     let before: Hashes = record::load(RECORD);
     let mut hashes = before.clone();

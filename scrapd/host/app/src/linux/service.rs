@@ -100,6 +100,7 @@ impl Unit {
         let signal = signals.map(|it| it.to_uppercase()).find(|it| !it.is_empty());
         let (definition, address) =
             (layers::definition_hash(service, values), layout.address(name, service));
+        let has_ipv6 = layout.has_ipv6 && namespace_owner(name, service).is_some();
         let has_own_check = service.health.as_ref().is_some_and(|it| it.command.is_some());
         Ok(Self {
             name: name.to_owned(),
@@ -116,7 +117,12 @@ impl Unit {
             restart: service.restart,
             timing: image.timing(service),
             restarts_if_unhealthy: has_own_check && service.restart != RestartPolicy::Never,
-            ports: Ports::new((service, &image), address, record.ports, plan.is_on_trial),
+            ports: Ports::new(
+                (service, &image),
+                (address, has_ipv6),
+                record.ports,
+                plan.is_on_trial,
+            ),
             namespace: Namespace::of(&plan.app, layout, name, service),
             stop_signal: signal.as_deref().unwrap_or("TERM").trim_start_matches("SIG").to_owned(),
             stop_timeout: duration(service.process.stop_timeout()),
@@ -128,6 +134,29 @@ impl Unit {
             restarts: None,
             oom_kills: 0,
         })
+    }
+
+    /// Takes from a new unit of the same service what depends on the other services.
+    pub(super) fn adopt(&mut self, new: Self) {
+        self.depends_on = new.depends_on;
+        if let Some((own, new)) = self.namespace.as_mut().zip(new.namespace) {
+            own.adopt(new);
+        }
+    }
+
+    /// Returns whether it runs, and no request ends that.
+    pub(super) fn is_running(&self) -> bool {
+        self.pid().is_some() && !self.must_restart && !self.is_stopped
+    }
+
+    /// Returns whether it is a database server, which keeps all that it has acknowledged on its disk.
+    pub(super) fn is_database(&self) -> bool {
+        self.pid().is_some_and(ports::is_database)
+    }
+
+    /// Kills its check, which would exceed its time limit while the grain is frozen.
+    pub(super) fn cancel_check(&mut self) {
+        self.run.cancel_check();
     }
 
     pub(super) fn record(&self) -> Record {
@@ -188,10 +217,10 @@ impl Unit {
     }
 
     /// Returns when [`Self::advance`] has work to do, unless a process ends before.
-    pub(super) fn deadline(&self, is_ending: bool) -> Option<Instant> {
+    pub(super) fn deadline(&self, is_held: bool) -> Option<Instant> {
         match self.phase {
             Phase::Stopping(_, kill_at) => kill_at,
-            _ if is_ending || self.is_stopped => None,
+            _ if is_held || self.is_stopped => None,
             Phase::Running(_) => {
                 let stable = (self.ends > 0 && self.run.is_up()).then(|| self.run.since + STABLE);
                 self.run.deadline().into_iter().chain(stable).min()
@@ -201,8 +230,8 @@ impl Unit {
         }
     }
 
-    /// Does the work that is due. `can_start`: its dependencies are met. `is_ending`: the grain stops.
-    pub(super) fn advance(&mut self, can_start: bool, is_ending: bool) {
+    /// Does the work that is due. `can_start`: its dependencies are met. `is_held`: the grain stops or is paused.
+    pub(super) fn advance(&mut self, can_start: bool, is_held: bool) {
         let now = Instant::now();
         let is_due = match self.phase {
             Phase::Stopping(pid, Some(kill_at)) if kill_at <= now => {
@@ -212,7 +241,7 @@ impl Unit {
                 self.phase = Phase::Stopping(pid, None);
                 false
             }
-            _ if is_ending => false,
+            _ if is_held => false,
             Phase::Running(pid) => return self.watch(pid),
             Phase::Launching(_) | Phase::Stopping(..) => false,
             Phase::Waiting => can_start,
@@ -339,9 +368,7 @@ impl Unit {
 
     fn end(&mut self, succeeded: bool, how: String) {
         self.namespace.iter().for_each(Namespace::disconnect);
-        if let Some(pid) = std::mem::replace(&mut self.run, Run::new(None)).check_pid() {
-            let _ = kill_process(pid, Signal::KILL);
-        }
+        std::mem::replace(&mut self.run, Run::new(None)).cancel_check();
         let _ = fs::remove_file(folder_of(&self.name).join("pid"));
         let pause = Duration::from_secs(1 << self.ends.min(6)).min(PAUSE_MAX);
         (self.ends, self.last_end) = (self.ends.saturating_add(1), how);

@@ -1,7 +1,7 @@
 //! Prepares the files of an application on the node.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
@@ -9,11 +9,9 @@ use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdir
 use rustix::io::Errno;
 use scrap_host_os::ids::IDS_FILE;
 use scrap_host_os::run::find_program;
-use scrap_schema::spec::app::is_volume_path;
-use scrap_schema::strict::Validate as _;
 
-use super::{Context as _, PATH, PLAN, Result, remove};
-use crate::Plan;
+use super::{Context as _, PATH, Result, remove};
+use crate::{Plan, put, remove_next_plan, write_plan};
 
 const FOLDERS: [&str; 8] = ["dev", "etc", "proc", "run", "sys", "tmp", "usr", "volumes"];
 /// Links to the folders of these names in `/usr`.
@@ -36,25 +34,18 @@ pub(crate) fn stage(
     plan: &Plan,
     base: u32,
 ) -> Result<()> {
-    if let Some(fault) = plan.app.validate().first() {
-        return Err(format!("the application is invalid: {}", fault.detail));
-    }
-    for name in plan.app.services.keys() {
-        let root = plan.images.get(name).map(|image| image.root.as_str()).unwrap_or_default();
-        if !is_volume_path(root) || root.contains('/') {
-            return Err(format!("service `{name}` has no unpacked image"));
-        }
-    }
     let created = fs::create_dir_all(folder)
         .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o750)))
         .and_then(|()| chown(folder, Some(0), Some(base)));
     created.cannot(format_args!("create {}", folder.display()))?;
-    let json = serde_json::to_vec(plan).cannot("encode the plan")?;
-    put(&folder.join(PLAN), &json)?;
+    write_plan(folder, plan).and_then(|()| remove_next_plan(folder)).cannot("write the plan")?;
     let (rules, zone) = time_zone();
     for (name, content) in [("localtime", rules), ("timezone", zone.map(String::into_bytes))] {
         let path = folder.join(name);
-        content.map_or_else(|| remove(&path), |content| put(&path, &content))?;
+        content.map_or_else(
+            || remove(&path),
+            |content| put(&path, &content).cannot(format_args!("write {name}")),
+        )?;
     }
     put_program(keeper, &folder.join("scrap-keeper"))?;
     create_root(data, base).cannot(format_args!("create the root folder in {}", data.display()))
@@ -66,18 +57,6 @@ fn time_zone() -> (Option<Vec<u8>>, Option<String>) {
     let name = link.to_str().and_then(|path| path.split_once("zoneinfo/"));
     let name = name.map(|(_, name)| format!("{name}\n"));
     (fs::read("/etc/localtime").ok(), name.or_else(|| fs::read_to_string("/etc/timezone").ok()))
-}
-
-/// Replaces a file in one step.
-fn put(path: &Path, content: &[u8]) -> Result<()> {
-    let new = path.with_file_name(".new");
-    remove(&new)?;
-    let written = File::create_new(&new).and_then(|mut file| {
-        file.write_all(content)?;
-        file.set_permissions(Permissions::from_mode(0o644))?;
-        fs::rename(&new, path)
-    });
-    written.cannot(format_args!("write {}", path.display()))
 }
 
 /// Links the program if possible, so that all supervisors share its memory with the keepers.

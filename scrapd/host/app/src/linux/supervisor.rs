@@ -1,7 +1,7 @@
 //! The first process of the container. Its main thread sleeps until a process ends or writes, a client sends a request,
 //! or a deadline of a service is reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
@@ -22,11 +22,12 @@ use super::record::{self, Records};
 use super::service::Unit;
 use super::status::{self, Activity, State};
 use super::watcher::Watcher;
-use super::{
-    Context as _, RUN, Result, SOCKET, bundle, folder_of, layers, limits, network, project_files,
-    read_pid, volumes,
-};
-use crate::Plan;
+use super::{Context as _, RUN, Result, SOCKET, read_pid};
+
+mod pause;
+mod setup;
+
+use setup::Setup;
 
 /// Time for which a failed setup is reported. Then the supervisor ends, and the keeper starts the container again.
 const REPORT_FAILURE: Duration = Duration::from_secs(10);
@@ -45,6 +46,11 @@ struct Supervisor {
     watcher: Watcher,
     /// The records as they were last stored.
     records: Records,
+    setup: Setup,
+    /// During the pause for an update: the services that keep running.
+    pause: Option<BTreeSet<String>>,
+    /// Number of pauses so far.
+    pauses: u32,
 }
 
 enum Request {
@@ -53,6 +59,10 @@ enum Request {
     Exec(u32),
     /// The client waits until this service has started or stopped.
     Change(String),
+    /// The client waits until the services that an update touches have stopped.
+    Pause,
+    /// The client waits until the services of the new plan can start.
+    Resume,
 }
 
 pub(super) fn main() -> ExitCode {
@@ -113,40 +123,21 @@ impl Supervisor {
         DirBuilder::new().mode(0o700).create(RUN).cannot(format_args!("create {RUN}"))?;
         let listener = UnixListener::bind(SOCKET).cannot(format_args!("listen on {SOCKET}"))?;
         listener.set_nonblocking(true).cannot(format_args!("listen on {SOCKET}"))?;
-        let plan = Plan::load()?;
-        let values = plan.private_values()?;
-        volumes::record_version(&plan)?;
-        for (name, service) in &plan.app.services {
-            fs::create_dir_all(folder_of(name)).cannot(format_args!("create a folder in {RUN}"))?;
-            limits::create(name, &service.process);
-            for notice in bundle::notices(&service.process) {
-                log(format_args!("{name} {}", super::output::summary(&notice)));
-            }
-        }
-        let renewed = layers::mount_all(&plan, &values)?;
-        volumes::create_missing(&plan, &values, &renewed)?;
-        project_files::update(&plan, &values)?;
-        let (layout, records) =
-            (network::create(&plan.app)?, record::load::<Records>(record::SERVICES));
-        let units = plan.app.start_order().into_iter().map(|name| {
-            Unit::new(
-                name,
-                (&plan, &values),
-                &layout,
-                records.get(name).cloned().unwrap_or_default(),
-            )
-        });
-        let units = units.collect::<Result<_>>()?;
-        let (clients, unclaimed, published) = (Vec::new(), Vec::new(), Vec::new());
+        let setup = Setup::first()?;
+        let (mut units, records) = (Vec::new(), record::load::<Records>(record::SERVICES));
+        setup.create_units(&mut units, &records)?;
         Ok(Self {
             units,
             listener,
-            clients,
-            unclaimed,
-            published,
+            clients: Vec::new(),
+            unclaimed: Vec::new(),
+            published: Vec::new(),
             is_ending: false,
-            watcher: Watcher::new(&plan)?,
+            watcher: Watcher::new(&setup.plan)?,
             records,
+            setup,
+            pause: None,
+            pauses: 0,
         })
     }
 
@@ -160,11 +151,12 @@ impl Supervisor {
             self.watcher.read();
             self.reap();
             self.read_requests();
+            let answer = self.pause_or_resume();
             self.advance();
             self.store_records();
             // The status comes first, so that no client sees the state from before its restart.
             self.publish();
-            self.answer_changes();
+            self.answer_clients(answer);
             if self.is_ending && !self.units.iter().any(Unit::has_processes) {
                 return;
             }
@@ -174,8 +166,18 @@ impl Supervisor {
             let files = files.chain(self.clients.iter().map(|(socket, _)| socket.as_fd()));
             let files =
                 files.chain((self.clients.len() < CLIENTS_MAX).then(|| self.listener.as_fd()));
-            wait(files, self.units.iter().filter_map(|it| it.deadline(self.is_ending)).min());
+            wait(files, self.units.iter().filter_map(|it| it.deadline(self.is_held())).min());
         }
+    }
+
+    /// Returns whether no service may start.
+    fn is_held(&self) -> bool {
+        self.is_ending || self.pause.is_some()
+    }
+
+    /// Returns whether a service has to stop for an update.
+    fn is_touched(&self, unit: &Unit) -> bool {
+        self.pause.as_ref().is_some_and(|kept| !kept.contains(&unit.name))
     }
 
     fn reap(&mut self) {
@@ -220,6 +222,10 @@ impl Supervisor {
                 (state.activity, state.words) =
                     (Activity::Inactive, format!("waiting for {cause}, which is stopped"));
             }
+            if self.is_touched(unit) && !unit.has_processes() {
+                (state.activity, state.words) =
+                    (Activity::Changing, "stopped for an update".to_owned());
+            }
             states.push(state);
         }
         states
@@ -233,13 +239,14 @@ impl Supervisor {
         for index in 0..self.units.len() {
             let Some(unit) = self.units.get(index) else { continue };
             let can_start = self.awaited(unit).is_none();
-            let must_stop = self.is_ending && !self.is_needed(unit);
+            let must_stop = (self.is_ending || self.is_touched(unit)) && !self.is_needed(unit);
+            let is_held = self.is_held();
             let Some(unit) = self.units.get_mut(index) else { continue };
             if must_stop {
                 unit.stop();
             }
             let was_launching = unit.is_launching();
-            unit.advance(can_start, self.is_ending);
+            unit.advance(can_start, is_held);
             let Some(name) = (unit.is_launching() && !was_launching).then(|| unit.name.clone())
             else {
                 continue;
@@ -262,13 +269,13 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether a service with processes depends on this one, directly or through others.
+    /// Returns whether a service that has yet to stop depends on this one, directly or through others.
     fn is_needed(&self, unit: &Unit) -> bool {
         let mut names = vec![&unit.name];
         self.units.iter().any(|other| {
             let depends = other.depends_on.iter().any(|(name, _)| names.contains(&name));
             names.extend(depends.then_some(&other.name));
-            depends && other.has_processes()
+            depends && other.has_processes() && (self.is_ending || self.is_touched(other))
         })
     }
 
@@ -310,21 +317,31 @@ impl Supervisor {
                     }
                     *request = Request::Change(name.to_owned());
                 }
+                (Request::Unread, Some(("pause", _))) => *request = Request::Pause,
+                (Request::Unread, Some(("resume", _))) => *request = Request::Resume,
                 (Request::Exec(client), _) => {
                     end_exec(*client);
                     return false;
                 }
-                (Request::Unread | Request::Change(_), _) => return false,
+                (Request::Unread | Request::Change(_) | Request::Pause | Request::Resume, _) => {
+                    return false;
+                }
             }
             true
         });
     }
 
-    fn answer_changes(&mut self) {
+    /// Responds to the requests that are complete. `of_update` is the result of a pause or a resume.
+    fn answer_clients(&mut self, of_update: Option<Result<()>>) {
+        let of_update = of_update.map(|result| result.err().unwrap_or_else(|| DONE.to_owned()));
         let mut clients = std::mem::take(&mut self.clients);
         clients.retain_mut(|(socket, request)| {
-            let Request::Change(name) = request else { return true };
-            let Some(answer) = self.change_result(name) else { return true };
+            let answer = match request {
+                Request::Change(name) => self.change_result(name),
+                Request::Pause | Request::Resume => of_update.clone(),
+                Request::Unread | Request::Exec(_) => None,
+            };
+            let Some(answer) = answer else { return true };
             let _ = socket.write_all(answer.as_bytes());
             false
         });

@@ -92,7 +92,7 @@ fn without_links(path: PathBuf) -> Result<PathBuf> {
 }
 
 /// Creates the volumes that do not exist yet, outer ones first. `renewed` are the services with a new layer. No service
-/// may run.
+/// may run that has an empty volume in common with another one.
 pub(super) fn create_missing(
     plan: &Plan,
     values: &PrivateValues,
@@ -135,7 +135,7 @@ fn has_entries(path: &Path) -> bool {
     fs::read_dir(path).is_ok_and(|mut all| all.next().is_some())
 }
 
-fn is_empty_folder(path: &Path) -> bool {
+pub(super) fn is_empty_folder(path: &Path) -> bool {
     fs::read_dir(path).is_ok_and(|mut all| all.next().is_none())
 }
 

@@ -77,6 +77,16 @@ impl Sandbox for Containers {
         blocking("cannot create its devices", move || stage.set_devices(&devices)).await
     }
 
+    async fn set_images(
+        &self,
+        grain: GrainId,
+        images: &[crate::Mount],
+        ids: IdRange,
+    ) -> CauseResult<()> {
+        let (stage, images) = (self.stage(grain), images.to_vec());
+        blocking("cannot mount its images", move || Ok(stage.set_images(&images, ids))).await?
+    }
+
     /// Also removes a cgroup that could not be removed when the grain ended.
     async fn forget(&self, grain: GrainId) -> CauseResult<()> {
         self.keepers.forget(grain).await?;

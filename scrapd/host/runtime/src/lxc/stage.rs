@@ -6,7 +6,7 @@
 //!
 //! **Never:** read or change the files of a volume. A start does not depend on their number.
 
-use std::ffi::CString;
+use std::ffi::{CString, OsStr};
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -23,7 +23,7 @@ use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::api::LayerUsage;
 
 use crate::keepers::io_cause;
-use crate::{CauseResult, Device, Mount, RuntimeCause, SharedOwners, System};
+use crate::{CauseResult, Device, IMAGE_FOLDER, Mount, RuntimeCause, SharedOwners, System};
 
 mod devices;
 mod owners;
@@ -53,6 +53,7 @@ impl Stage {
         self.mount_folder(system.ids).map_err(failed)?;
         self.set_devices(&system.devices)
             .map_err(|error| io_cause("cannot create its devices", error))?;
+        let images: Vec<_> = system.mounts.extract_if(.., |it| image_name(it).is_some()).collect();
         for (number, mount) in system.mounts.iter_mut().enumerate() {
             if let Some(owners) = mount.shared {
                 let path = self.0.join(number.to_string());
@@ -62,6 +63,36 @@ impl Stage {
                 scratch::mount(&mount.source, size, system.ids.base, &self.scratch())
                     .map_err(|error| io_cause(format!("cannot mount {}", mount.target), error))?;
                 mount.source = self.scratch();
+            }
+        }
+        if let Some(first) = images.first() {
+            create_shared_folder(&self.images()).map_err(failed)?;
+            self.set_images(&images, system.ids)?;
+            system.mounts.push(Mount {
+                shared: first.shared,
+                ..Mount::read_only(self.images(), IMAGE_FOLDER)
+            });
+        }
+        Ok(())
+    }
+
+    fn images(&self) -> PathBuf {
+        self.0.join("images")
+    }
+
+    /// Makes these the only mounts in [`IMAGE_FOLDER`]. A name must always stand for the same files.
+    pub(super) fn set_images(&self, wanted: &[Mount], ids: IdRange) -> CauseResult<()> {
+        let failed = |error| io_cause(format!("cannot change {}", self.images().display()), error);
+        for entry in fs::read_dir(self.images()).map_err(failed)? {
+            let path = entry.map_err(failed)?.path();
+            if !wanted.iter().filter_map(image_name).any(|name| path.ends_with(name)) {
+                unmount_and_remove(&path).map_err(failed)?;
+            }
+        }
+        for mount in wanted {
+            let path = image_name(mount).map(|name| self.images().join(name));
+            if let Some((path, owners)) = path.filter(|it| !it.exists()).zip(mount.shared) {
+                attach(mount, owners, ids, &path)?;
             }
         }
         Ok(())
@@ -80,10 +111,7 @@ impl Stage {
         let options = CString::new(format!("mode=710,gid={},size=1m", ids.base))?;
         mount("scrap", &self.0, "tmpfs", MountFlags::NOSUID | MountFlags::NOEXEC, &*options)?;
         mount_change(&self.0, MountPropagationFlags::PRIVATE)?;
-        // Later mounts in this folder also appear in the container.
-        devices::create_folder(&self.devices())?;
-        mount_bind(self.devices(), self.devices())?;
-        Ok(mount_change(self.devices(), MountPropagationFlags::SHARED)?)
+        create_shared_folder(&self.devices())
     }
 
     /// Makes these the only device files. Does nothing if the container was started without this folder.
@@ -100,11 +128,30 @@ impl Stage {
     /// Removes all mounts. Without the folder, they also disappear from the namespaces that have copied them.
     pub(super) fn remove(&self) -> io::Result<()> {
         self.set_devices(&[])?;
-        match unmount(&self.0, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
-            Ok(()) | Err(Errno::INVAL | Errno::NOENT) => ignore_not_found(fs::remove_dir(&self.0)),
-            Err(error) => Err(error.into()),
-        }
+        unmount_and_remove(&self.0)
     }
+}
+
+/// Creates a folder whose later mounts also appear in the container.
+fn create_shared_folder(path: &Path) -> io::Result<()> {
+    devices::create_folder(path)?;
+    mount_bind(path, path)?;
+    Ok(mount_change(path, MountPropagationFlags::SHARED)?)
+}
+
+fn unmount_and_remove(path: &Path) -> io::Result<()> {
+    match unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW) {
+        Ok(()) | Err(Errno::INVAL | Errno::NOENT) => ignore_not_found(fs::remove_dir(path)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the name of a shared mount in [`IMAGE_FOLDER`].
+fn image_name(mount: &Mount) -> Option<&OsStr> {
+    let target = Path::new(&mount.target);
+    target
+        .file_name()
+        .filter(|_| mount.shared.is_some() && target.parent() == Some(IMAGE_FOLDER.as_ref()))
 }
 
 /// Mounts shared files at `path`, with all file systems below them.

@@ -1,5 +1,8 @@
 //! Separate networks, DNS, and the namespaces of services.
 
+use std::net::Ipv6Addr;
+
+use scrap_host::net::GATEWAY6;
 use tokio::net::UdpSocket;
 
 use super::*;
@@ -9,6 +12,7 @@ mod contained_tests {
         services_reach_only_those_in_their_networks
         dns_server_forwards_other_names_to_the_servers_of_the_service
         restart_gives_a_clean_namespace_to_all_services_in_it
+        client_with_ipv6_reaches_a_service_that_listens_only_on_ipv4
     }
 }
 
@@ -114,5 +118,32 @@ async fn restart_gives_a_clean_namespace_to_all_services_in_it() {
     bench.change("start", "vpn").await;
     wait_until(async || bench.starts("client").await == 2).await;
     assert_eq!(bench.shell("client", view).await, "1\nnameserver 127.0.0.1\n");
+    bench.stop().await;
+}
+
+async fn client_with_ipv6_reaches_a_service_that_listens_only_on_ipv4() {
+    let mut services = json!({"four": web_server(8004), "both": web_server(8006)});
+    services["four"]["command"] = json!(["httpd", "-f", "-h", "/www", "-p", "0.0.0.0:80"]);
+    let mut bench = AppBench::new(services).await;
+    // The tests have a network namespace of their own.
+    fs::write("/proc/sys/net/ipv6/conf/all/forwarding", "1").unwrap();
+    crate::bench::output_of("ip", &["address", "replace", "fd00:45::1/128", "dev", "lo"]);
+    let grain: Ipv6Addr = "fd00:45::2".parse().unwrap();
+    bench.connect();
+    bench
+        .interface
+        .iter_mut()
+        .for_each(|it| (it.v6, it.gateway6) = (Some((grain, 128)), Some(GATEWAY6)));
+    for name in ["four", "both"] {
+        bench.add_file(name, "/www/index.html", name);
+    }
+    bench.start_and_wait(1).await;
+    assert_eq!(get(TcpStream::connect((grain, 8004)).await.unwrap()).await, "four");
+    // A service that listens on IPv6 needs no relay, so it sees the address of its client.
+    let connection = TcpStream::connect((grain, 8006)).await.unwrap();
+    let client = connection.local_addr().unwrap();
+    assert_eq!(get(connection).await, "both");
+    wait_until(async || bench.log().await.contains(&format!("]:{}", client.port()))).await;
+    assert!(bench.log().await.contains(&format!("both | [{}", client.ip())));
     bench.stop().await;
 }

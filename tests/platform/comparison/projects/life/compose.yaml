@@ -37,5 +37,11 @@ services:
   untouched:
     <<: *service
     command: [life, keep, untouched]
+  stateless: &stateless
+    image: probe:1
+    command: [life, remember]
+  dependent:
+    <<: *stateless
+    depends_on: [upgraded]
 
 volumes: {out: {}, emptied: {}}

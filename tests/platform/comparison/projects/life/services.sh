@@ -30,6 +30,11 @@ keep() {
   idle
 }
 
+remember() {
+  echo start >>/tmp/starts
+  idle
+}
+
 crash() { kill -HUP 1; }
 starts() { echo "db $(count db.starts), web $(count web.starts), untouched $(count untouched.starts)"; }
 

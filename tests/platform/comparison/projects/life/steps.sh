@@ -29,5 +29,7 @@ started web 4
 started upgraded 2
 inside web kept 'change of a variable'
 see 'change of an image' inside upgraded cat /version /tmp/layer
-inside db can 'change restarts other services' has untouched.starts 2
+inside db can 'change restarts other services with a volume' has untouched.starts 2
+see 'change and a service without a volume' inside stateless cat /tmp/starts
+see 'change restarts dependent services' inside dependent cat /tmp/starts
 inside untouched can 'change keeps the files of other services' grep -x 1 /tmp/layer

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use scrap_schema::spec::app::{MountKind, Service, ServiceMount};
+use scrap_schema::spec::app::{MountKind, ServiceMount};
 use serde_json::{Value, json};
 
 use super::Bundle;
@@ -32,7 +32,7 @@ impl Bundle<'_> {
         for path in &self.plan.shared {
             binds.insert(path.clone(), Some(bind(Path::new(path), path, true)));
         }
-        for name in self.secrets() {
+        for name in self.plan.secrets_of(self.service) {
             let Account { user, group, .. } = self.image.account(self.service, None)?;
             let (path, copy) = (format!("{SECRETS}/{name}"), files.join("secrets").join(name));
             volumes::copy_secret(Path::new(&path), &copy, (user, group))
@@ -87,15 +87,6 @@ impl Bundle<'_> {
         names.sort_unstable();
         names.dedup();
         (format!("{DEVICES}/{own}"), names)
-    }
-
-    /// Returns the secrets of the grain that this service names, and those that no service names.
-    fn secrets(&self) -> impl Iterator<Item = &String> {
-        let names =
-            |service: &Service, name: &str| service.secrets.iter().any(|it| it.as_str() == name);
-        self.plan.secrets.iter().filter(move |name| {
-            names(self.service, name) || !self.plan.app.services.values().any(|it| names(it, name))
-        })
     }
 
     /// Returns a mount of the spec. `spare` is a path in memory for its files.

@@ -8,8 +8,8 @@ use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use rustix::net::{RecvFlags, Shutdown, recvfrom};
@@ -44,7 +44,8 @@ pub(super) struct Zone {
 pub(super) struct Server(Arc<Shared>);
 
 struct Shared {
-    zone: Zone,
+    records: RwLock<Vec<Record>>,
+    upstream: Vec<IpAddr>,
     udp: UdpSocket,
     tcp: TcpListener,
     is_stopped: AtomicBool,
@@ -55,10 +56,20 @@ impl Server {
     pub(super) fn start(zone: Zone) -> io::Result<Self> {
         let (udp, tcp) = (UdpSocket::bind((ADDRESS, PORT))?, TcpListener::bind((ADDRESS, PORT))?);
         let is_stopped = AtomicBool::new(false);
-        let server = Self(Arc::new(Shared { zone, udp, tcp, is_stopped }));
+        let server = Self(Arc::new(Shared {
+            records: zone.records.into(),
+            upstream: zone.upstream,
+            udp,
+            tcp,
+            is_stopped,
+        }));
         server.0.spawn(Shared::serve_datagrams)?;
         server.0.spawn(Shared::serve_connections)?;
         Ok(server)
+    }
+
+    pub(super) fn set_records(&self, records: Vec<Record>) {
+        *self.0.records.write().unwrap_or_else(PoisonError::into_inner) = records;
     }
 }
 
@@ -121,7 +132,7 @@ impl Shared {
     }
 
     fn answer(&self, query: &Query) -> Option<Vec<u8>> {
-        query.answer(&self.zone.records).or_else(|| {
+        query.answer(&self.records.read().unwrap_or_else(PoisonError::into_inner)).or_else(|| {
             let names = fs::read_to_string(Path::new(INSIDE).join(NAMES)).ok()?;
             query.answer(&parse_hosts(&names).collect::<Vec<_>>())
         })
@@ -129,7 +140,7 @@ impl Shared {
 
     /// Asks the upstream servers in their order, until one of them neither fails nor refuses.
     fn forward(&self, query: &Query, ask: fn(SocketAddr, &[u8]) -> io::Result<Vec<u8>>) -> Vec<u8> {
-        let servers = self.zone.upstream.iter();
+        let servers = self.upstream.iter();
         let mut responses = servers.filter_map(|it| ask((*it, 53).into(), query.bytes()).ok());
         responses.find(|it| query.is_answered_by(it)).unwrap_or_else(|| query.failure())
     }

@@ -1,5 +1,5 @@
-//! Assigns the subnets of an application and the addresses of its services. The result depends only on the application
-//! and on the addresses of the grain, so a service keeps its addresses when it restarts.
+//! Assigns the subnets of an application and the addresses of its services. A service keeps its addresses while the
+//! container runs, also when an update adds or removes others.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,7 +19,9 @@ const SUBNET6: Ipv6Addr = Ipv6Addr::new(0xfd5c, 0x7a90, 0xa995, 0, 0, 0, 0, 0);
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::linux) struct Layout {
     pub(super) bridges: Vec<Bridge>,
-    pub(super) has_ipv6: bool,
+    pub(in crate::linux) has_ipv6: bool,
+    /// The addresses and the DNS servers of the grain.
+    used: Vec<IpAddr>,
     /// The interfaces of each service that has its own. Those in internal networks come last.
     pub(super) interfaces: BTreeMap<String, Vec<Interface>>,
 }
@@ -33,7 +35,7 @@ pub(super) struct Bridge {
     pub(super) is_internal: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Interface {
     pub(super) bridge: Bridge,
     /// The name of its other end, which is a port of the bridge.
@@ -46,7 +48,12 @@ pub(super) struct Interface {
 /// A service in a network, with its fixed address and its aliases.
 type Member<'a> = (&'a String, Option<Ipv4Addr>, &'a [String]);
 
-pub(super) fn ipv6(address: Ipv4Addr) -> Ipv6Addr {
+/// Returns whether an address is that of a service or a bridge.
+pub(super) fn is_inside(address: Ipv6Addr) -> bool {
+    address.to_bits() >> 32 == SUBNET6.to_bits() >> 32
+}
+
+pub(in crate::linux) fn ipv6(address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(SUBNET6.to_bits() | u128::from(address.to_bits()))
 }
 
@@ -82,6 +89,27 @@ fn networks(app: &App) -> Vec<(AppNetwork, Vec<Member<'_>>)> {
 impl Layout {
     /// `used` are the addresses and the DNS servers of the grain.
     pub(super) fn new(app: &App, used: &[IpAddr]) -> Result<Self> {
+        Self::assign(app, used, &BTreeMap::new())
+    }
+
+    /// Returns the layout for another version of the application, which must fit the same bridges.
+    pub(in crate::linux) fn changed_for(&self, app: &App) -> Result<Self> {
+        let layout = Self::assign(app, &self.used, &self.interfaces)?;
+        (layout.bridges == self.bridges)
+            .then_some(layout)
+            .ok_or_else(|| "the networks change".to_owned())
+    }
+
+    /// Returns whether a service has the same interfaces in both layouts.
+    pub(in crate::linux) fn agrees_on(&self, other: &Self, service: &str) -> bool {
+        self.interfaces.get(service) == other.interfaces.get(service)
+    }
+
+    fn assign(
+        app: &App,
+        used: &[IpAddr],
+        previous: &BTreeMap<String, Vec<Interface>>,
+    ) -> Result<Self> {
         let networks = networks(app);
         let fixed: Vec<Cidr> = networks.iter().filter_map(|(it, _)| it.subnet).collect();
         let is_free = |subnet: &Ipv4Addr| {
@@ -93,14 +121,27 @@ impl Layout {
         let mut free = (0..40).flat_map(nth).filter(is_free);
         let is_routed = |it: &Ipv6Addr| !it.is_loopback() && !it.is_unicast_link_local();
         let has_ipv6 = used.iter().any(|it| matches!(it, IpAddr::V6(it) if is_routed(it)));
-        let mut layout = Self { bridges: Vec::new(), has_ipv6, interfaces: BTreeMap::new() };
+        let mut layout = Self {
+            bridges: Vec::new(),
+            has_ipv6,
+            used: used.to_vec(),
+            interfaces: BTreeMap::new(),
+        };
         for (settings, members) in &networks {
             let subnet = match settings.subnet.map(|it| (it.address(), it.prefix())) {
                 Some((IpAddr::V4(subnet), prefix)) => (subnet, prefix),
                 Some((IpAddr::V6(_), _)) => return Err("`subnet` must be an IPv4 network".into()),
                 None => (free.next().ok_or("set `subnet` to a free network")?, 24),
             };
-            layout.add_network(subnet, settings.internal, members)?;
+            let is_kept = |it: &&Interface| {
+                (it.bridge.subnet, it.bridge.prefix) == subnet
+                    && members.iter().all(|other| other.1 != Some(it.address))
+            };
+            let members = members.iter().map(|&(name, fixed, aliases)| {
+                let kept = || Some(previous.get(name)?.iter().find(is_kept)?.address);
+                (name, fixed.or_else(kept), aliases)
+            });
+            layout.add_network(subnet, settings.internal, &members.collect::<Vec<_>>())?;
         }
         Ok(layout)
     }
@@ -118,12 +159,12 @@ impl Layout {
         let number = self.bridges.len();
         let name = format!("services{number}");
         let bridge = Bridge { name, subnet, prefix, gateway: next()?, is_internal };
-        for (port, (service, fixed, aliases)) in members.iter().enumerate() {
+        for (service, fixed, aliases) in members {
             let address = fixed.map_or_else(&mut next, Ok)?;
             if self.interfaces.values().flatten().any(|other| other.address == address) {
                 return Err(format!("two services have the address {address}: change one"));
             }
-            let (peer, aliases) = (format!("v{number}-{port}"), aliases.to_vec());
+            let (peer, aliases) = (format!("v{:08x}", address.to_bits()), aliases.to_vec());
             let interface = Interface { bridge: bridge.clone(), peer, address, aliases };
             self.interfaces.entry((*service).clone()).or_default().push(interface);
         }
@@ -189,6 +230,15 @@ mod tests {
         });
         let layout = Layout::new(&serde_json::from_value(app).unwrap(), &[]).unwrap();
         assert_eq!(addresses(&layout), ["10.213.29.1", "172.29.0.1", "10.213.29.2", "172.29.0.2"]);
+    }
+
+    #[test]
+    fn services_keep_their_addresses_when_another_one_is_added() {
+        let mut next = app(None, None);
+        next.services.insert("0-first".to_owned(), Service::default());
+        let layout = Layout::new(&app(None, None), &[]).unwrap().changed_for(&next).unwrap();
+        let hosts = addresses(&layout).join(" ").replace("172.29.213.", "");
+        assert_eq!(hosts, "1 4 2 3");
     }
 
     #[test]

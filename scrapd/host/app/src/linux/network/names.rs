@@ -57,10 +57,11 @@ pub(super) fn qualified(
     let of_services = records.iter().filter(|(host, _)| app.services.contains_key(host));
     let mut all: Vec<_> =
         of_services.map(|(host, at)| (format!("{grain}-{host}-1"), *at)).collect();
+    let plain = [records, &all].concat();
     let networks = service.network.networks.keys().map(String::as_str);
     for network in networks.chain(service.network.networks.is_empty().then_some("default")) {
         all.extend(
-            records
+            plain
                 .iter()
                 .map(|(host, at)| (format!("{host}.{grain}_{network}").to_lowercase(), *at)),
         );

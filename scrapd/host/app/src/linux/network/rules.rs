@@ -37,7 +37,9 @@ ip6 saddr {v6} ct status dnat masquerade"#
     }
     let ports = published_ports(app, layout);
     format!(
-        "table inet services {{
+        "table inet services
+delete table inet services
+table inet services {{
 chain ports {{
 {ports}}}
 chain early {{ type filter hook prerouting priority -300;
@@ -74,6 +76,49 @@ fn published_ports(app: &App, layout: &Layout) -> String {
         }
     }
     rules
+}
+
+/// Returns the rules that let only those connections to published ports pass that began after this pause. A request
+/// from before the snapshot could otherwise be answered during the trial, and then be undone.
+pub(super) fn of_pause(number: u32, is_over: bool) -> String {
+    let rule = if is_over {
+        format!("ct state new ct mark set {number}")
+    } else {
+        "meta l4proto udp drop".to_owned()
+    };
+    let hook = |name| {
+        format!(
+            "chain on_{name} {{ type filter hook {name} priority 10; ct status dnat jump cut; }}\n"
+        )
+    };
+    let hooks = ["input", "forward", "output"].map(hook).concat();
+    format!(
+        "table inet pause
+delete table inet pause
+table inet pause {{
+chain cut {{
+{rule}
+tcp flags & rst == 0 ct mark != {number} reject with tcp reset
+}}
+{hooks}}}
+"
+    )
+}
+
+/// Returns the rules that lead the IPv6 clients of a published port to the port of its relay, or remove this rule.
+pub(super) fn of_relay(port: u16, relay: Option<u16>) -> String {
+    let table = format!("table ip6 relay{port}");
+    let rule = relay.map(|relay| {
+        format!(
+            "{table} {{
+chain incoming {{ type nat hook prerouting priority -110;
+iifname != \"services*\" fib daddr type local tcp dport {port} redirect to :{relay}
+}}
+}}
+"
+        )
+    });
+    format!("{table}\ndelete {table}\n{}", rule.unwrap_or_default())
 }
 
 /// Returns the rules for the namespace of a service. The DNS server has another port than 53, so that the service can

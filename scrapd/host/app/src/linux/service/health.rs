@@ -67,6 +67,13 @@ impl Run {
         self.check.as_ref().map(|it| it.pid)
     }
 
+    /// Kills a check that runs, without counting it.
+    pub(super) fn cancel_check(&mut self) {
+        if let Some(check) = self.check.take() {
+            let _ = kill_process(check.pid, Signal::KILL);
+        }
+    }
+
     /// Returns why a service that has been healthy is not any more.
     pub(super) fn lost_health(&self) -> Option<&str> {
         let checks =

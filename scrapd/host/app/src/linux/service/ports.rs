@@ -1,8 +1,8 @@
 //! Finds out whether a service accepts connections on the TCP ports on which it should.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::time::Duration;
 
 use rustix::process::Pid;
@@ -11,6 +11,8 @@ use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::Service;
 
 use crate::linux::image::Image;
+use crate::linux::network::{Relay, ipv6};
+use crate::linux::output::log;
 use crate::linux::record::SeenPorts;
 
 /// Outside of an update, a service is up after this time although some of its ports are closed. Many compose files
@@ -44,6 +46,8 @@ pub(super) struct Ports {
     pub(super) is_on_trial: bool,
     /// The age at which it came up.
     up_at: Option<Duration>,
+    /// The relays by their published port. `None` if IPv6 clients need none.
+    relays: Option<BTreeMap<u16, Relay>>,
 }
 
 /// The state of the ports at one time.
@@ -56,14 +60,37 @@ pub(super) struct Observation {
 impl Ports {
     pub(super) fn new(
         (service, image): (&Service, &Image),
-        address: Option<Ipv4Addr>,
+        (address, has_ipv6): (Option<Ipv4Addr>, bool),
         seen: Option<SeenPorts>,
         is_on_trial: bool,
     ) -> Self {
         let tcp = service.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
         let published = tcp.map(|it| (it.port, it.target)).collect();
         let (declared, image) = (image.declared_ports(), service.digest.clone());
-        Self { address, published, declared, image, seen, is_on_trial, up_at: None }
+        Self {
+            address,
+            published,
+            declared,
+            image,
+            seen,
+            is_on_trial,
+            up_at: None,
+            relays: has_ipv6.then(BTreeMap::new),
+        }
+    }
+
+    /// Gives a relay to the published ports on which the service listens only with IPv4.
+    fn update_relays(&mut self, pid: Pid, listening: &BTreeSet<u16>) {
+        let Some((relays, address)) = self.relays.as_mut().zip(self.address) else { return };
+        let direct = listening_ports(pid.as_raw_pid(), ipv6(address).into()).unwrap_or_default();
+        for &(port, target) in &self.published {
+            if direct.contains(&target) {
+                relays.remove(&port);
+            } else if listening.contains(&target) && !relays.contains_key(&port) {
+                let relay = Relay::start(port, SocketAddrV4::new(address, target));
+                relays.extend(relay.inspect_err(|error| log(error)).ok().map(|it| (port, it)));
+            }
+        }
     }
 
     /// Returns whether this image has been up with these data, so that it has nothing to initialise.
@@ -130,6 +157,7 @@ impl Ports {
     /// Observes a service that has run for `age`. A service with a health check needs no open port to be up.
     pub(super) fn observe(&mut self, pid: Pid, age: Duration, has_check: bool) -> Observation {
         let listening = self.listening(pid);
+        self.update_relays(pid, &listening);
         let closed = self.closed(&listening);
         let seen = self.seen.clone().unwrap_or_default();
         let mut awaited = &closed - &seen.closed;
@@ -159,6 +187,15 @@ impl Ports {
             .retain(|it| self.declared.contains(it) || self.has_unknown_ports() && *it < EPHEMERAL);
         self.seen = Some(SeenPorts { image: self.image.clone(), declared, closed: closed.clone() });
     }
+}
+
+/// Returns whether the first process of a service, or the program of its init, is the server of a database.
+pub(super) fn is_database(pid: Pid) -> bool {
+    let read = |path: String| fs::read_to_string(format!("/proc/{path}")).unwrap_or_default();
+    let is_server = |pid: &str| DATABASE_SERVERS.contains(&read(format!("{pid}/comm")).trim());
+    let children = read(format!("{pid}/task/{pid}/children"));
+    let is_init = read(format!("{pid}/cmdline")).contains("\0service\0init\0");
+    is_server(&pid.to_string()) || is_init && is_server(children.trim())
 }
 
 /// Returns a statement about closed ports.
