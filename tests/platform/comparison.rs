@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use futures_util::future::{join, join_all};
-use scrap_tests::platform::docker::build_template;
+use scrap_tests::cluster::program;
+use scrap_tests::platform::docker::{build_template, sh};
 use scrap_tests::platform::web_site::NETWORK;
 use scrap_tests::platform::{Lab, LabSpec};
 
@@ -53,6 +54,36 @@ async fn projects_behave_as_under_docker() -> anyhow::Result<()> {
     registry.kill().await?;
     lab.end().await?;
     ensure!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_listed_difference_has_a_notice() -> anyhow::Result<()> {
+    let notices = [
+        ("a service without `restart` fails", "restarts after a failure"),
+        (
+            "a healthy service fails the `healthcheck` of the file",
+            "restarts if it has been healthy",
+        ),
+        ("`apply` changes one service", "a change also restarts"),
+        ("a secret or config from a `file`", "get the mode 0444"),
+        ("a bound file", "belong to the user of their service"),
+        ("`nocopy` of a volume", "no effect: `volume.nocopy`"),
+        ("`volumes_from`", "`volumes_from` shares no volumes"),
+        ("DNS", "DNS also resolves stopped services"),
+    ];
+    let check = format!("{} compose check", program("scrapctl")?.display());
+    let script =
+        format!("for file in projects/*/compose.yaml; do SHELL_VALUE=1 {check} $file; done");
+    let (printed, reference) =
+        (sh(SUITE.as_ref(), &script).await?, std::fs::read_to_string(REFERENCE)?);
+    let (_, table) = reference.split_once(DIFFERENCES).context("the page has no differences")?;
+    let subjects: Vec<&str> =
+        rows(table).skip(2).filter_map(|row| Some(row.split_once('|')?.0.trim())).collect();
+    assert_eq!(subjects, notices.map(|(subject, _)| subject));
+    for (subject, notice) in notices {
+        assert!(printed.contains(notice), "no notice for {subject}:\n{printed}");
+    }
     Ok(())
 }
 

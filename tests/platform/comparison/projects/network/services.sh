@@ -34,10 +34,12 @@ see_proxy() {
   see 'networks name server' name_servers
   see 'networks service by name' server web
   can 'networks keep the address of the client' test "$(greeting web)" = "web-host $(addresses)"
-  for name in web WEB web. proxy web-host site www.example.test pool network-web-1 web.network_front; do
+  for name in web WEB web. proxy web-host site www.example.test pool network-web-1 web.network_front \
+    network-web-1.network_front; do
     see "networks DNS for $name" owners "$name" 127.0.0.11 &
   done
   can 'networks DNS for an address' sh -c 'nslookup -timeout=20 172.29.7.53 127.0.0.11 | grep "name = .*resolver"' &
+  see 'networks DNS name of an address' sh -c 'nslookup -timeout=20 172.29.7.53 127.0.0.11 | sed -n "s/.*name = //p"' &
   can 'networks DNS has no error for IPv6' nslookup -type=aaaa -timeout=20 web 127.0.0.11 &
   wait
   see 'networks.*.aliases' server site
@@ -89,6 +91,14 @@ see_vpn() {
   see 'dns keeps the names of services' owners web
   echo '# of the VPN' | tee -a /etc/resolv.conf >>/etc/hosts
 }
+
+see_stopped() {
+  can 'networks DNS for a stopped service' has_name resolver
+  can 'stop of one service closes its port' greeting 172.29.7.53 2
+  see 'stop of one service keeps the others' server web
+}
+
+see_started() { see 'start of one service' await server resolver; }
 
 spoil() { ip address add 192.0.2.1/32 dev lo && ip route del default; }
 

@@ -15,3 +15,8 @@ can 'network_mode host is reachable' tcp 8004
 inside vpn spoil
 restart vpn
 inside vpn collect vpn-again
+
+stop resolver
+inside proxy see_stopped
+start resolver
+inside proxy see_started
