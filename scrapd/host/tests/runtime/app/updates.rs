@@ -137,7 +137,8 @@ async fn pause_is_refused_if_the_container_has_to_change() {
             .await;
     bench.start_and_wait(1).await;
     let first = bench.plan.clone();
-    let changes: [(fn(&mut Plan), &str); 3] = [
+    type Change = fn(&mut Plan);
+    let changes: [(Change, &str); 3] = [
         (|plan| plan.container.push('x'), "settings of the whole grain change"),
         (|plan| plan.app.subnet = Some("10.7.0.0/24".parse().unwrap()), "the networks change"),
         (
