@@ -70,7 +70,7 @@ fn failing_node(message: &'static str, code: Option<Code>, log: &'static [u8]) -
             operation.summary = Summary { message: message.to_owned(), code, ..Summary::default() };
             accepted(&operation)
         }
-        "GET /v1/grains/web/logs?tail=10&lastStart=true" => {
+        "GET /v1/grains/web/logs?tail=1000&lastStart=true" => {
             Reaction::Stream { kind: "text/plain", bytes: log.to_vec(), stay: false }
         }
         _ => problem(Code::NotFound, 404, "no"),
