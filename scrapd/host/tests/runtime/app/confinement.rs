@@ -4,6 +4,7 @@ use super::*;
 
 mod contained_tests {
     super::contained! {
+        service_has_its_limits_and_permissions
         init_has_only_the_files_and_rights_of_its_service
         devices_and_secrets_go_to_the_services_that_name_them
     }
@@ -54,5 +55,39 @@ async fn devices_and_secrets_go_to_the_services_that_name_them() {
         bench.change("restart", "vpn").await;
     }
     assert_eq!(bench.shell("vpn", &view).await, "common\nkey\nnet\n");
+    bench.stop().await;
+}
+
+async fn service_has_its_limits_and_permissions() {
+    let process = json!({
+        "memory": "64MiB", "pids": 30, "cpu": 0.5, "shmSize": "1MiB", "noNewPrivileges": true,
+        "capDrop": ["ALL"], "capAdd": ["net_admin", "SYS_MODULE"],
+        "ulimits": {"nofile": [100, 200], "memlock": [-1, -1]},
+    });
+    let bench = AppBench::new(json!({
+        "one": {"command": script(IDLE), "process": process},
+        "free": {"command": script(IDLE), "process": {"cpu": 0.5}},
+    }))
+    .await;
+    bench.start_and_wait(1).await;
+    // The mounts of a running service must not affect the start of another one.
+    bench.change("restart", "one").await;
+    let mounts = bench.lxc.run_inside(&["cat", "/proc/1/mountinfo"]).await.0;
+    assert!(
+        !mounts.contains(" shared:") && !mounts.contains("/sys/fs/cgroup/memory.max"),
+        "{mounts}"
+    );
+    let text = bench.shell("one", "cat /proc/1/status /proc/mounts; echo files $(ulimit -n)").await;
+    for part in ["CapEff:\t0000000000001000", "NoNewPrivs:\t1", "size=1024k", "files 100\n"] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    let limits = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes pids.max pids/pids.max 2>&-; true";
+    assert_eq!(bench.shell("one", limits).await, "67108864\n30\n");
+    let of_grain = bench.shell("free", limits).await;
+    assert!(of_grain.starts_with("536870912\n"), "{of_grain}");
+    assert!(bench.log().await.contains("scrap | one runs without SYS_MODULE"));
+    let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; \
+        do test -w $it && exit 1; done; true";
+    assert_eq!(bench.lxc.run_inside(&["sh", "-c", raise]).await.1, Some(0));
     bench.stop().await;
 }
