@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import axe from 'axe-core';
-import { type Browser, chromium, type Locator, type Page } from 'playwright-core';
+import { type Browser, chromium, type Locator, type Page, type Route } from 'playwright-core';
 import { folder, shell, startCluster, startProxy, stopCluster, until, WAIT_LIMIT_MS } from './cluster';
 
 export const [DESKTOP, PHONE] = [{ width: 1440, height: 900 }, { width: 360, height: 740 }];
@@ -102,6 +102,16 @@ export async function open(path: string): Promise<void> {
 /** Replaces the responses for a path of the API. */
 export async function answer(path: string, json: unknown): Promise<void> {
   await page.route((url) => url.pathname === path, (route) => route.fulfill({ json }));
+}
+
+/** Runs `cause`, and returns the next request for a URL without sending it. */
+export async function holdNext(url: RegExp, cause: () => Promise<void>): Promise<Route> {
+  const held: Route[] = [];
+  await page.route(url, (route) => held.push(route), { times: 1 });
+  await cause();
+  await until(`the page requests ${url.source}`, () => Promise.resolve(held.length > 0));
+  assert(held[0]);
+  return held[0];
 }
 
 /** Ends all replacements. It leaves the page first, which would ask the cluster for objects that only they had. */

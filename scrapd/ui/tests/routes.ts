@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Cluster, Finding, Grain, Route } from '../src/api/types';
 import {
-  answer, card, checkAccessibility, HOSTILE, leaveReplaced, open, page, scenario, see, setHidden,
+  answer, card, checkAccessibility, holdNext, HOSTILE, leaveReplaced, open, page, scenario, see, setHidden,
 } from './browser';
 import { grain, read } from './cluster';
 
@@ -33,6 +33,11 @@ function examples(): [Route, string, RegExp][] {
   ];
 }
 
+/** Makes the page check its connection at once. */
+async function pollNow(): Promise<void> {
+  for (const value of [true, false]) await setHidden(value);
+}
+
 async function mailAsProxy(): Promise<Grain> {
   const mail = await grain('mail');
   return { ...mail, spec: { ...mail.spec, proxy: { domains: ['test'] } } };
@@ -54,10 +59,12 @@ scenario('overview_lists_names_and_marks_only_checked_ones_as_good', async () =>
 });
 
 scenario('no_name_is_marked_as_good_without_a_connection', async () => {
+  const probe = await holdNext(/selector=scrap-dashboard/, pollNow);
   await page.route('**/v1', (route) => route.abort());
-  // This makes the page check its connection at once.
-  for (const value of [true, false]) await setHidden(value);
+  await pollNow();
   await see('Last known state', card('Names'));
+  // The earlier poll succeeds after the later one has failed.
+  await holdNext(/\/v1$/, () => probe.continue());
   assert.equal(await card('Names').getByRole('img', { name: 'Good' }).count(), 0);
   await leaveReplaced();
 }, /net::ERR_FAILED/);

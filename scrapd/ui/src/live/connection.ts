@@ -44,9 +44,11 @@ async function readConnection(): Promise<Connection> {
   }
 }
 
-async function poll(): Promise<void> {
+async function poll(signal: AbortSignal): Promise<void> {
   const before = connection.value;
   const now = await readConnection().catch((): Connection => ({ kind: 'unreachable', stateAt: before.stateAt }));
+  // The tab was hidden meanwhile. If it is visible again, a later poll can already have a newer result.
+  if (signal.aborted) return;
   connection.value = now;
   if (now.kind === 'unreachable') return;
   setStale(now.kind === 'no-leader');
