@@ -73,7 +73,7 @@ features! {
     V0_1_7 {
         OwnDisks: "the warning about a backup target on a node's own disk",
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
-        ServiceOptions: "`start_interval`, options of `tmpfs` and `name` of volumes in compose files",
+        ServiceOptions: "`start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files",
         ServiceStop: "`stop` and `start` of single services",
         AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
     }

@@ -24,12 +24,13 @@ impl Project {
         merge_networks(&mut self.app);
         for service in self.app.services.values_mut() {
             service.devices.clear();
+            (service.process.tty, service.process.stdin_open) = (false, false);
             service.health.iter_mut().for_each(|it| it.start_every = None);
             service.mounts.iter_mut().for_each(|it| (it.options, it.name) = (Vec::new(), None));
         }
         if self.app != before {
             let message = "a node is older than version 0.1.7, so all services share one network and all devices, and \
-                `start_interval` and the options of `tmpfs` have no effect";
+                `start_interval`, `tty`, `stdin_open` and the options of `tmpfs` have no effect";
             self.notices.push(Remark {
                 file: self.notices.first().map(|it| it.file.clone()).unwrap_or_default(),
                 line: None,

@@ -54,6 +54,8 @@ impl Reader<'_> {
             no_new_privileges: self.no_new_privileges(node),
             read_only: self.is_on(node, "read_only"),
             init: self.is_on(node, "init"),
+            tty: self.is_on(node, "tty"),
+            stdin_open: self.is_on(node, "stdin_open"),
             stop_signal: self.parsed(node.get("stop_signal"), ("a signal", "SIGINT"), signal),
             stop_timeout: self.duration(node, "stop_grace_period"),
         }

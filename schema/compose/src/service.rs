@@ -16,14 +16,14 @@ use crate::yaml::{Node, Value};
 const TRANSLATED: &str = "build cap_add cap_drop command configs container_name cpus depends_on \
     deploy devices dns entrypoint env_file environment extends extra_hosts group_add healthcheck hostname \
     image init ipc labels links mem_limit network_mode networks pid pids_limit platform ports \
-    privileged profiles read_only restart runtime scale secrets security_opt shm_size \
-    stop_grace_period stop_signal sysctls tmpfs ulimits use_api_socket user volumes volumes_from \
+    privileged profiles read_only restart runtime scale secrets security_opt shm_size stdin_open \
+    stop_grace_period stop_signal sysctls tmpfs tty ulimits use_api_socket user volumes volumes_from \
     working_dir";
 const UNUSED: &str = "annotations attach blkio_config cgroup cgroup_parent cpu_count cpu_percent \
     cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop device_cgroup_rules \
     dns_opt dns_search domainname expose external_links isolation label_file logging mac_address \
     mem_reservation mem_swappiness memswap_limit oom_kill_disable oom_score_adj pull_policy \
-    pull_refresh_after stdin_open storage_opt tty userns_mode uts";
+    pull_refresh_after storage_opt userns_mode uts";
 /// Keys with the reason and the way out.
 const REFUSED: [(&str, &str, &str); 4] = [
     ("gpus", NO_DRIVERS, WITHOUT_DRIVER),

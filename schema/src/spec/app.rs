@@ -351,6 +351,12 @@ pub struct ServiceProcess {
     /// Whether a small init starts the program, passes signals on and reaps orphaned processes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub init: bool,
+    /// Whether its program runs on a terminal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tty: bool,
+    /// Whether the standard input of its program stays open. Otherwise it is `/dev/null`, or the terminal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stdin_open: bool,
     /// Replaces the signal of the image that asks it to end, such as `SIGINT`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,

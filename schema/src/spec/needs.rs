@@ -91,9 +91,9 @@ needs! {
     ServiceHealth { command, every, timeout, grace, start_every, retries } => { ServiceOptions if start_every.is_some() };
     ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls } uses(networks);
     ServiceProcess {
-        memory, cpu, pids, shm_size, ulimits, cap_add, cap_drop, no_new_privileges, read_only, init, stop_signal,
-        stop_timeout
-    };
+        memory, cpu, pids, shm_size, ulimits, cap_add, cap_drop, no_new_privileges, read_only, init, tty, stdin_open,
+        stop_signal, stop_timeout
+    } => { ServiceOptions if *tty || *stdin_open };
     Resources { cpu, memory, disk, pids, ids, reserve, record_size } => { MoreUserIds if ids.is_some() };
     GrainNetwork { name, address, address6, keep_mac, discovery }
         => { LinkOptions if keep_mac.is_some() || !discovery.is_empty() };

@@ -110,8 +110,8 @@ fn all_reasons_are_listed_in_the_order_of_their_lines() {
 fn differences_from_docker_have_a_notice() {
     for (keys, expected) in [
         (
-            "tty: true\n|  b: {image: x, tty: true, expose: [1]}",
-            ":4: these keys have no effect: `expose`, `tty`",
+            "attach: true\n|  b: {image: x, attach: true, expose: [1]}",
+            ":4: these keys have no effect: `attach`, `expose`",
         ),
         (
             "privileged: true\n|  b: {image: x, privileged: true}",

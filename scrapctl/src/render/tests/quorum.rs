@@ -185,7 +185,7 @@ fn quorum_report_shows_different_versions() {
           these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.7:
             the warning about a backup target on a node's own disk
             separate networks, devices and secrets for the services of an application
-            `start_interval`, options of `tmpfs` and `name` of volumes in compose files
+            `start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files
             `stop` and `start` of single services
             `auto` for the CPU, the memory and the disk of applications
     "#]]

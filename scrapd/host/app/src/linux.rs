@@ -29,6 +29,7 @@ mod service;
 mod stage;
 mod status;
 mod supervisor;
+mod terminal;
 mod volumes;
 mod watcher;
 

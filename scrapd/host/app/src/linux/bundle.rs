@@ -103,7 +103,7 @@ impl<'a> Bundle<'a> {
             "ociVersion": "1.0.2",
             "root": {"path": self.image.root, "readonly": service.process.read_only},
             "hostname": hostname(&self.plan.app, self.name),
-            "process": self.process(&command, None, &[], false)?,
+            "process": self.process(&command, None, &[], service.process.tty)?,
             "mounts": mounts,
             "linux": linux,
         });

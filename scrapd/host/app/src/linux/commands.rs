@@ -16,6 +16,7 @@ use scrap_host_os::sys::files::open_in_root;
 use serde_json::{Value, json};
 
 use super::bundle::Bundle;
+use super::terminal::{ConsoleSocket, open_input};
 use super::{
     Context as _, NOT_EXECUTABLE, NOT_FOUND, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of,
     guarded, limits, network, read_pid, remove, volumes, write,
@@ -43,12 +44,18 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
         }
     }
     Bundle::new(&plan, name)?.write()?;
-    if plan.app.services.get(name).and_then(|it| network::namespace_owner(name, it)) == Some(name) {
+    let (service, _) = plan.service(name)?;
+    if network::namespace_owner(name, service) == Some(name) {
         network::connect(&plan.app, name)?;
     }
     remove(&Path::new(RUN).join("crun").join(name))?;
     let (mut crun, folder) = (crun(), folder_of(name));
     crun.args(["run", "--detach", "--no-new-keyring", "--pid-file"]).arg(folder.join("pid"));
+    if service.process.tty {
+        crun.arg("--console-socket").arg(ConsoleSocket::path(name));
+    } else if service.process.stdin_open {
+        crun.stdin(open_input().cannot("create a pipe")?);
+    }
     enter(name)?;
     Err(crun.arg("--bundle").arg(folder).arg(name).exec()).cannot("run `crun`")
 }

@@ -1,8 +1,11 @@
 //! Writes the log of the grain, and reads the output of services and checks.
 
 use std::fmt::Display;
-use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::io::{self, PipeReader, PipeWriter, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::process::Command;
+
+use super::terminal::Terminal;
 
 /// Longer lines are split.
 const LINE_MAX: usize = 16 << 10;
@@ -23,8 +26,10 @@ pub(super) fn summary(text: &str) -> String {
 
 /// A pipe that outlives the programs that write to it.
 pub(super) struct Output {
-    pub(super) reader: PipeReader,
+    reader: PipeReader,
     writer: PipeWriter,
+    /// The second source of lines, while a service with `tty` runs.
+    pub(super) terminal: Option<Terminal>,
     /// The name under which lines are logged, if they are.
     name: Option<String>,
     line: Vec<u8>,
@@ -41,6 +46,7 @@ impl Output {
         Ok(Self {
             reader,
             writer,
+            terminal: None,
             name: name.map(str::to_owned),
             line: Vec::new(),
             last: Vec::new(),
@@ -53,11 +59,17 @@ impl Output {
         Ok(rustix::process::Pid::from_child(&command.spawn()?))
     }
 
+    /// Returns the files from which it reads.
+    pub(super) fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.terminal.iter().map(|it| it.master.as_fd()).chain([self.reader.as_fd()])
+    }
+
     /// Reads at most the capacity of a pipe, so that a service cannot delay the others.
     pub(super) fn read(&mut self) {
         let (mut buffer, mut lines) = ([0; 4096], Vec::new());
         for _ in 0..16 {
-            let Ok(length) = self.reader.read(&mut buffer) else { break };
+            let read = self.sources().find_map(|it| rustix::io::read(it, &mut buffer).ok());
+            let Some(length) = read else { break };
             for &byte in buffer.iter().take(length) {
                 if byte == b'\n' || self.line.len() >= LINE_MAX {
                     self.end_line(&mut lines);
@@ -79,10 +91,12 @@ impl Output {
             self.end_line(&mut lines);
             let _ = io::stdout().write_all(&lines);
         }
+        self.terminal = None;
         summary(&String::from_utf8_lossy(&std::mem::take(&mut self.last)))
     }
 
     fn end_line(&mut self, lines: &mut Vec<u8>) {
+        self.line.pop_if(|last| *last == b'\r' && self.terminal.is_some());
         if let Some(name) = &self.name {
             for part in [name.as_bytes(), b" | ", &self.line, b"\n"] {
                 lines.extend_from_slice(part);

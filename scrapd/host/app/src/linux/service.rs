@@ -13,6 +13,7 @@ use super::network::{Layout, Namespace, namespace_owner};
 use super::output::{Output, log};
 use super::record::Record;
 use super::status::{Activity, State};
+use super::terminal::ConsoleSocket;
 use super::{Context as _, Result, command, crun, folder_of, layers, limits, read_pid};
 use crate::{PROGRAM, Plan};
 
@@ -69,6 +70,9 @@ pub(super) struct Unit {
     restarts_if_unhealthy: bool,
     ports: Ports,
     namespace: Option<Namespace>,
+    has_tty: bool,
+    /// Exists while a service with `tty` is launched.
+    console: Option<ConsoleSocket>,
     stop_signal: String,
     stop_timeout: Duration,
     phase: Phase,
@@ -124,6 +128,8 @@ impl Unit {
                 plan.is_on_trial,
             ),
             namespace: Namespace::of(&plan.app, layout, name, service),
+            has_tty: service.process.tty,
+            console: None,
             stop_signal: signal.as_deref().unwrap_or("TERM").trim_start_matches("SIG").to_owned(),
             stop_timeout: duration(service.process.stop_timeout()),
             phase: Phase::Waiting,
@@ -277,6 +283,7 @@ impl Unit {
         self.oom_kills = limits::oom_kills(&self.name);
         let renewed = self.namespace.as_mut().map_or(Ok(()), |it| it.renew(&self.name));
         let launched = renewed.and_then(|()| {
+            self.console = self.has_tty.then(|| ConsoleSocket::bind(&self.name)).transpose()?;
             let spawned = self.output.spawn(command(PROGRAM).args(["service", "run", &self.name]));
             spawned.cannot("create a process")
         });
@@ -314,6 +321,7 @@ impl Unit {
                         log(format_args!("started {}", self.name));
                         (self.phase, self.run) = (Phase::Running(first), Run::new(self.timing));
                         (self.has_started, self.start_error) = (true, None);
+                        self.attach_terminal();
                     }
                     Some(_) | None => {
                         let line = self.output.finish();
@@ -342,6 +350,13 @@ impl Unit {
             _ => return false,
         }
         true
+    }
+
+    fn attach_terminal(&mut self) {
+        match self.console.take().map(ConsoleSocket::receive).transpose() {
+            Ok(terminal) => self.output.terminal = terminal,
+            Err(error) => log(format_args!("cannot read the terminal of {}: {error}", self.name)),
+        }
     }
 
     fn pid(&self) -> Option<Pid> {

@@ -17,7 +17,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus, getpgid};
 
 use super::commands::{DONE, exec_file};
-use super::output::log;
+use super::output::{Output, log};
 use super::record::{self, Records};
 use super::service::Unit;
 use super::status::{self, Activity, State};
@@ -161,7 +161,7 @@ impl Supervisor {
                 return;
             }
             let pipes = self.units.iter().flat_map(|it| [&it.output, &it.check_output]);
-            let files = pipes.map(|output| output.reader.as_fd()).chain([signals.as_fd()]);
+            let files = pipes.flat_map(Output::sources).chain([signals.as_fd()]);
             let files = files.chain(self.watcher.as_fd());
             let files = files.chain(self.clients.iter().map(|(socket, _)| socket.as_fd()));
             let files =

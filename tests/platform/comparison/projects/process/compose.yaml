@@ -50,6 +50,7 @@ services:
     cap_add: [NET_BIND_SERVICE]
     security_opt: ["no-new-privileges:true"]
     shm_size: 16m
+    stdin_open: true
   limited:
     <<: *service
     command: [process, limited]
@@ -66,6 +67,7 @@ services:
     command: [process, with_init]
     init: true
     user: app
+    tty: true
 
 volumes:
   out:

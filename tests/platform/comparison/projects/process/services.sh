@@ -75,6 +75,7 @@ see_variables() {
 hardened() { report hardened see_hardened && idle; }
 
 see_hardened() {
+  see 'stdin_open' input
   see 'cap_drop of all' rights
   see 'security_opt no-new-privileges' field NoNewPrivs
   see 'shm_size' size /dev/shm
@@ -100,7 +101,14 @@ see_limited() {
 
 with_init() { report init see_init && idle; }
 
+# Prints the kind of the standard input, and the status of a program that reads it until it is killed.
+input() { readlink /proc/self/fd/0 | tr -d '0-9' && timeout 2 cat; echo "$?"; }
+
 see_init() {
+  see 'tty' input
+  see 'tty variable' echo "$TERM"
+  can 'tty is the controlling terminal' append /dev/tty
+  can 'tty takes much output' sh -c 'seq 30000 >/proc/1/fd/2'
   see 'init is the parent' field PPid
   see 'init user' field Uid 1
   see 'init rights' rights 1
