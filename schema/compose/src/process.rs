@@ -24,6 +24,8 @@ const ULIMITS: &str = "as core cpu data fsize locks memlock msgqueue nice nofile
 /// The signals of Linux in the order of their numbers, from 1.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT \
     CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+/// The number of `SIGRTMIN`.
+const FIRST_REAL_TIME: usize = 34;
 
 impl Reader<'_> {
     pub(crate) fn process(&mut self, node: &Node) -> ServiceProcess {
@@ -158,6 +160,7 @@ impl Reader<'_> {
 fn signal(text: &str) -> Option<String> {
     let name = text.to_uppercase();
     let name = match name.parse::<usize>() {
+        Ok(number @ FIRST_REAL_TIME..) => &format!("RTMIN+{}", number - FIRST_REAL_TIME),
         Ok(number) => SIGNALS.split(' ').nth(number.checked_sub(1)?)?,
         Err(_) => name.strip_prefix("SIG").unwrap_or(&name),
     };

@@ -6,9 +6,10 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use nix::sys::signal::{SigSet, Signal, kill};
-use nix::unistd::Pid;
-use rustix::process::WaitOptions;
+use nix::libc;
+use nix::sys::signal::SigSet;
+use nix::sys::signalfd::SignalFd;
+use rustix::process::{Pid, WaitOptions};
 
 use super::{Context as _, NOT_EXECUTABLE, NOT_FOUND, Result};
 use crate::PROGRAM;
@@ -49,7 +50,7 @@ impl Init {
 #[expect(clippy::disallowed_methods, reason = "the program of the service, with its environment")]
 pub(super) fn run(program: &str, args: &[&str]) -> Result<ExitCode> {
     let child = match std::process::Command::new(program).args(args).spawn() {
-        Ok(child) => rustix::process::Pid::from_child(&child),
+        Ok(child) => Pid::from_child(&child),
         Err(error) => {
             let _ = writeln!(io::stderr(), "cannot run `{program}`: {error}");
             let is_missing = error.kind() == io::ErrorKind::NotFound;
@@ -59,6 +60,7 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<ExitCode> {
     // Only now, because the child would inherit the mask.
     let signals = SigSet::all();
     signals.thread_block().cannot("block signals")?;
+    let signals = SignalFd::new(&signals).cannot("receive signals")?;
     loop {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             if pid == child {
@@ -66,9 +68,15 @@ pub(super) fn run(program: &str, args: &[&str]) -> Result<ExitCode> {
                 return Ok(ExitCode::from(code.and_then(|it| u8::try_from(it).ok()).unwrap_or(1)));
             }
         }
-        match signals.wait() {
-            Ok(Signal::SIGCHLD) | Err(_) => (),
-            Ok(signal) => _ = kill(Pid::from_raw(child.as_raw_pid()), signal),
+        match signals.read_signal().ok().flatten().map(|it| it.ssi_signo.cast_signed()) {
+            Some(libc::SIGCHLD) | None => (),
+            Some(signal) => send(child, signal),
         }
     }
+}
+
+#[expect(unsafe_code, reason = "the safe wrappers have no real-time signals")]
+fn send(to: Pid, signal: i32) {
+    // SAFETY: the call takes no pointer, and affects only another process.
+    unsafe { libc::kill(to.as_raw_pid(), signal) };
 }

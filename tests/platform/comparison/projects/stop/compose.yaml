@@ -23,7 +23,8 @@ services:
     <<: *service
     command: [stop, run, init]
     init: true
-    stop_signal: SIGHUP
+    # A real-time signal, with which systemd stops.
+    stop_signal: "37"
   # It takes longer than a grain has by default.
   saving:
     <<: *service

@@ -3,14 +3,14 @@
 # run NAME [SECONDS]: records the signal that the service receives, and exits after this time.
 run() {
   # shellcheck disable=SC2064 # the arguments of the function do not exist in the trap
-  for signal in TERM HUP USR1 USR2; do trap "finish $1 ${2:-1} $signal" "$signal"; done
+  for signal in TERM USR1 USR2 37; do trap "finish $1 ${2:-1} $signal" "$signal"; done
   probe stop child "$1" &
   while :; do sleep 1000 & wait $!; done
 }
 
 child() {
-  # shellcheck disable=SC2064 # the same
-  trap "note $1.child signal" TERM HUP USR1 USR2
+  # shellcheck disable=SC2064,SC2172 # the same, and the name of a real-time signal depends on the C library
+  trap "note $1.child signal" TERM USR1 USR2 37
   note ready "$1"
   sleep 1000 &
   wait
