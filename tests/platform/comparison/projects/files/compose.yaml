@@ -32,6 +32,8 @@ services:
     healthcheck: {disable: true}
     command: [files, user]
     volumes: [out:/out, "./setting.conf:/etc/setting:ro"]
+    # This link leads to the parent of the secrets.
+    tmpfs: [/var/run]
     secrets: [password]
   borrower:
     image: probe:1

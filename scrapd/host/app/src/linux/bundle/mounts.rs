@@ -21,7 +21,7 @@ impl Bundle<'_> {
         let mut all = self.kernel_mounts();
         let files = folder_of(self.name).join("files");
         remove(&files)?;
-        // By target, so that outer ones come first, and a later one replaces an earlier one.
+        // By target, so that a later one replaces an earlier one.
         let mut binds = BTreeMap::new();
         let names = folder_of(namespace_owner(self.name, self.service).unwrap_or(self.name));
         for name in ["hosts", "hostname", "resolv.conf"] {
@@ -44,7 +44,10 @@ impl Bundle<'_> {
         {
             binds.insert(it.target.clone(), self.own_mount(it, &files.join(number.to_string()))?);
         }
-        all.extend(binds.into_values().flatten());
+        // Outer ones come first, also if a link leads to them, as `/var/run` does to the parent of `/run/secrets`.
+        let mut binds = Vec::from_iter(binds);
+        binds.sort_by_key(|(target, _)| Path::new(target).components().count());
+        all.extend(binds.into_iter().filter_map(|(_, mount)| mount));
         Ok(all)
     }
 
