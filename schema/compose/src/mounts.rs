@@ -227,7 +227,7 @@ impl Reader<'_> {
             .as_ref()
             .and_then(|it| self.folder_of_volume(root, it))
             .unwrap_or(name.to_owned());
-        let given = given.filter(|it| *it != self.default_volume_name(&folder));
+        let given = given.filter(|it| *it != self.default_name(&folder));
         let is_memory = definition
             .get("driver_opts")
             .and_then(|it| self.string(it, "type"))

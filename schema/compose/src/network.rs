@@ -192,13 +192,18 @@ impl Reader<'_> {
         let definitions = self.entries(root, "networks").into_iter();
         for (name, definition) in definitions {
             let Some(key) = used.get(name) else { continue };
-            let unused = "attachable driver_opts enable_ipv4 enable_ipv6 labels name";
+            let unused = "attachable driver_opts enable_ipv4 enable_ipv6 labels";
             self.unused(definition, "networks.", unused);
             let first = self.subnets(definition).first().copied();
             if let Some(network) = self.state.app.networks.get_mut(key) {
                 network.subnet = network.subnet.or(first);
             }
-            if self.is_external(definition) {
+            let is_external = self.is_external(definition);
+            let given = self.string(definition, "name").filter(|it| *it != self.default_name(name));
+            if let Some(domain) = given.as_deref().or(is_external.then_some(name)) {
+                add_domain(&mut self.state.app, key, domain);
+            }
+            if is_external {
                 let message = "these external networks connect only the services of this project";
                 self.note_item(definition, message, name, "publish the ports that others need");
             }
@@ -223,6 +228,16 @@ impl Reader<'_> {
     /// Returns whether a definition refers to something outside of the project.
     pub(crate) fn is_external(&mut self, definition: &Node) -> bool {
         definition.get("external").is_some_and(Node::is_map) || self.is_on(definition, "external")
+    }
+}
+
+/// Gives the services of a network their names in a domain. The supervisor only adds the domain `GRAIN_NETWORK`.
+fn add_domain(app: &mut App, network: &str, domain: &str) {
+    for (name, service) in &mut app.services {
+        let Some(joined) = service.network.networks.get_mut(network) else { continue };
+        let hosts = [name].into_iter().chain(&service.network.aliases).chain(&joined.aliases);
+        let qualified: Vec<_> = hosts.map(|host| format!("{host}.{domain}")).collect();
+        joined.aliases.extend(qualified.into_iter().filter(|it| is_service_name(it)));
     }
 }
 

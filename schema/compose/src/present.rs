@@ -21,8 +21,8 @@ impl Reader<'_> {
         services.flat_map(|it| &it.mounts).any(|it| Path::new(&it.source).starts_with(source))
     }
 
-    /// Returns the name that Docker gives to a volume without `name`.
-    pub(crate) fn default_volume_name(&self, key: &str) -> String {
+    /// Returns the name that Docker gives to a volume or a network without `name`.
+    pub(crate) fn default_name(&self, key: &str) -> String {
         let project = self.state.variables.get("COMPOSE_PROJECT_NAME");
         format!("{}_{key}", project.map_or("", String::as_str))
     }
@@ -32,7 +32,7 @@ impl Reader<'_> {
         let mounts = self.present?.services.values().flat_map(|it| &it.mounts);
         let folder = mounts.filter(|it| it.kind == MountKind::Volume).find_map(|mount| {
             let folder = mount.source.split('/').next()?;
-            let known = mount.name.clone().unwrap_or_else(|| self.default_volume_name(folder));
+            let known = mount.name.clone().unwrap_or_else(|| self.default_name(folder));
             (known == name).then_some(folder)
         })?;
         root.get("volumes")?.get(folder).is_none().then(|| folder.to_owned())

@@ -55,6 +55,6 @@ services:
 networks:
   front:
     ipam: {config: [{subnet: 172.29.7.0/24}]}
-  back: {internal: true}
+  back: {internal: true, name: storage}
 volumes:
   out:

@@ -58,6 +58,7 @@ see_proxy() {
 web() { serve web && await_servers && report web see_web && idle; }
 
 see_web() {
+  for name in db.storage database.storage; do see "networks DNS for $name" owners "$name" 127.0.0.11; done
   see 'networks interfaces with two networks' interfaces
   see 'networks reach both networks' echo "$(server proxy) $(server db)"
   see 'container_name' server database
