@@ -175,12 +175,13 @@ fn name_of_secret(project: &Project, before: &App) -> Option<Name> {
     let mut without_folders = project.private.clone();
     without_folders.files.retain(|path, _| {
         mounts().any(|it| it.kind == MountKind::Project && Path::new(path).starts_with(&it.source))
-            || project.private.followed.iter().any(|it| Path::new(path).starts_with(it))
+            || project.private.is_followed(path)
     });
+    without_folders.directories.retain(|path| project.private.is_followed(path));
     let folders = || mounts().filter(|it| it.kind == MountKind::Folder);
     let mut with_folders = without_folders.clone();
     with_folders.variables.extend(folders().map(|it| (format!("/{}", it.source), String::new())));
-    let (own, other) = match without_folders.files.len() < project.private.files.len() {
+    let (own, other) = match without_folders != project.private {
         true => (with_folders, without_folders),
         false => (without_folders, with_folders),
     };

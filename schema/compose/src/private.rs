@@ -2,13 +2,14 @@
 //!
 //! **Invariant:** the JSON of the secret is smaller than 64 KiB. A folder is in it completely or not at all.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use scrap_schema::spec::app::{MountKind, ProjectFile, ServiceMount, escape, is_volume_path};
+use scrap_schema::spec::app::{
+    MountKind, PrivateValues, ProjectFile, ServiceMount, escape, is_volume_path,
+};
 
 use crate::load::join;
 use crate::mounts::mount;
@@ -200,18 +201,19 @@ impl Reader<'_> {
             let needed = source.len() + FILE_OVERHEAD_BYTES;
             let read = self.read_folder(&path, &source, room.saturating_sub(needed));
             match read {
-                Ok((files, left)) if !files.is_empty() && self.is_only_read(&source) => {
+                Ok((found, left)) => {
                     room = left;
-                    self.state.private.files.extend(files);
-                    self.state.private.followed.push(source);
-                    let message = "these folders are copied to the grain by each `apply`";
-                    self.note_item(&at, message, &path, "");
-                }
-                Ok((files, left)) => {
-                    room = left;
-                    let message = if files.is_empty() { NOT_SHARED } else { COPIED_ONCE };
-                    self.state.private.files.extend(files);
-                    self.note_item(&at, message, &path, EXCHANGE);
+                    if found == PrivateValues::default() {
+                        self.note_item(&at, NOT_SHARED, &path, EXCHANGE);
+                    } else if self.is_only_read(&source) {
+                        self.state.private.followed.push(source);
+                        let message = "these folders are copied to the grain by each `apply`";
+                        self.note_item(&at, message, &path, "");
+                    } else {
+                        self.note_item(&at, COPIED_ONCE, &path, EXCHANGE);
+                    }
+                    self.state.private.files.extend(found.files);
+                    self.state.private.directories.extend(found.directories);
                 }
                 Err(_) if self.has_volume(&source) => {
                     self.note_item(&at, COPIED_ONCE, &path, EXCHANGE)
@@ -238,24 +240,30 @@ impl Reader<'_> {
         })
     }
 
-    /// Returns the files below a folder, and the room that they leave. Stops reading when the room is used up.
+    /// Returns the content of a folder, and the room that it leaves. Stops reading when the room is used up.
     fn read_folder(
         &self,
         path: &str,
-        source: &str,
+        top: &str,
         mut room: usize,
-    ) -> Result<(BTreeMap<String, ProjectFile>, usize), String> {
-        let (mut files, mut visits) = (BTreeMap::new(), SECRET_BYTES_MAX / FILE_OVERHEAD_BYTES);
-        let mut pending = vec![(path.to_owned(), source.to_owned())];
+    ) -> Result<(PrivateValues, usize), String> {
+        let mut found = PrivateValues::default();
+        let mut visits = SECRET_BYTES_MAX / FILE_OVERHEAD_BYTES;
+        let mut pending = vec![(path.to_owned(), top.to_owned())];
         while let Some((path, source)) = pending.pop() {
             if !is_volume_path(&source) {
                 return Err(format!("`{path}` is not a usable path"));
             }
+            let name = serde_json::Value::from(source.as_str()).to_string();
             match self
                 .files
                 .read(&path)
                 .map_err(|error| format!("cannot read `{path}`: {error}"))?
             {
+                Entry::Folder(names) if names.is_empty() && source != top => {
+                    room = room.checked_sub(name.len() + FILE_OVERHEAD_BYTES).ok_or(NO_ROOM)?;
+                    found.directories.insert(source);
+                }
                 Entry::Folder(names) => {
                     visits = visits.checked_sub(names.len()).ok_or(NO_ROOM)?;
                     pending
@@ -263,13 +271,12 @@ impl Reader<'_> {
                 }
                 Entry::File { .. } if self.state.private.files.contains_key(&source) => (),
                 Entry::File { mode, content } => {
-                    let name = serde_json::Value::from(source.as_str()).to_string();
                     let bytes = name.len() + content.len().div_ceil(3) * 4 + FILE_OVERHEAD_BYTES;
                     room = room.checked_sub(bytes).ok_or(NO_ROOM)?;
-                    files.insert(source, file(mode, &content));
+                    found.files.insert(source, file(mode, &content));
                 }
             }
         }
-        Ok((files, room))
+        Ok((found, room))
     }
 }

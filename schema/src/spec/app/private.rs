@@ -1,6 +1,7 @@
 //! The content of the secret of an application: what viewers of its spec must not see.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,9 @@ pub struct PrivateValues {
     pub variables: BTreeMap<String, String>,
     /// Files by their relative path.
     pub files: BTreeMap<String, ProjectFile>,
+    /// The empty directories in bound directories, by their relative path.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub directories: BTreeSet<String>,
     /// The directories among `files` that no service writes to. Their files in the grain follow those of the project.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub followed: Vec<String>,
@@ -27,6 +31,12 @@ pub struct ProjectFile {
 }
 
 impl PrivateValues {
+    /// Returns whether a path is in one of the directories of `followed`.
+    #[must_use]
+    pub fn is_followed(&self, path: &str) -> bool {
+        self.followed.iter().any(|it| Path::new(path).starts_with(it))
+    }
+
     /// Replaces each `${NAME}` by its value and each `$$` by `$`. Any other `$` stays.
     ///
     /// # Errors

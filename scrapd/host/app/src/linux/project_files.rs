@@ -35,10 +35,8 @@ pub(super) fn is_kept(plan: &Plan, values: &PrivateValues, source: &str) -> bool
 pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
     let before: Hashes = record::load(RECORD);
     let mut hashes = before.clone();
-    let is_followed =
-        |source: &str| values.followed.iter().any(|it| Path::new(source).starts_with(it));
     for (source, hash) in
-        before.iter().filter(|(it, _)| is_followed(it) && !values.files.contains_key(*it))
+        before.iter().filter(|(it, _)| values.is_followed(it) && !values.files.contains_key(*it))
     {
         let path = volumes::path_of(source)?;
         if hash_of(&path).as_ref() == Some(hash) {
@@ -49,10 +47,19 @@ pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
     }
     for (source, file) in values.files.iter().filter(|(it, _)| is_volume_path(it)) {
         let is_written = is_kept(plan, values, source);
-        if is_written || is_followed(source) {
+        if is_written || values.is_followed(source) {
             let owner = owner_of(plan, source)?;
             let hash = update_file(source, file, owner, before.get(source), is_written);
             hashes.insert(source.clone(), hash.cannot(format_args!("write `{source}`"))?);
+        }
+    }
+    for source in
+        values.directories.iter().filter(|it| is_volume_path(it) && values.is_followed(it))
+    {
+        let path = volumes::path_of(source)?;
+        if !path.exists() {
+            volumes::create_folder(&path, owner_of(plan, source)?)
+                .cannot(format_args!("create `{source}`"))?;
         }
     }
     if hashes == before { Ok(()) } else { record::store(RECORD, &hashes) }

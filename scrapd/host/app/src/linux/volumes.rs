@@ -170,6 +170,10 @@ pub(super) fn replace_file(path: &Path, content: &[u8], mode: u32, owner: Owner)
     })
 }
 
+pub(super) fn create_folder(path: &Path, owner: Owner) -> io::Result<()> {
+    in_parent(path, || as_owner(owner, || fs::create_dir(path)))
+}
+
 pub(super) fn has_mode(path: &Path, mode: u32) -> bool {
     fs::metadata(path).is_ok_and(|it| it.mode() & 0o777 == mode & 0o777)
 }
@@ -264,9 +268,9 @@ fn copy(from: &Path, to: &Path, linked: &mut BTreeMap<u64, PathBuf>) -> io::Resu
     }
 }
 
-/// Returns whether the secret has a file with this path, or below it.
+/// Returns whether the secret has a file or a directory with this path, or below it.
 pub(super) fn has_files(values: &PrivateValues, source: &str) -> bool {
-    values.files.keys().any(|name| Path::new(name).starts_with(source))
+    values.files.keys().chain(&values.directories).any(|name| Path::new(name).starts_with(source))
 }
 
 /// Copies a secret of the grain, which only root can read, to a file that only `owner` can read.
@@ -286,6 +290,10 @@ pub(super) fn write_files(
     to: &Path,
     owner: Owner,
 ) -> io::Result<()> {
+    for name in values.directories.iter().filter(|name| is_volume_path(name)) {
+        let Ok(rest) = Path::new(name).strip_prefix(source) else { continue };
+        as_owner(owner, || fs::create_dir_all(to.join(rest)))?;
+    }
     for (name, file) in values.files.iter().filter(|(name, _)| is_volume_path(name)) {
         let Ok(rest) = Path::new(name).strip_prefix(source) else { continue };
         let path = if name == source { to.to_owned() } else { to.join(rest) };

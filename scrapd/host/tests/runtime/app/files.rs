@@ -93,11 +93,10 @@ async fn read_only_folder_follows_the_project() {
     bench.start_and_wait(1).await;
     bench.lxc.run_inside(&["sh", "-c", "printf 5 >/volumes/site/pushed"]).await;
     bench.stop().await;
-    bench.set_secret(
-        &json!({"followed": ["site"], "files": {"site/a": file("3"), "site/c/d": file("4")}}),
-    );
+    let files = json!({"site/a": file("3"), "site/c/d": file("4")});
+    bench.set_secret(&json!({"followed": ["site"], "files": files, "directories": ["site/e"]}));
     bench.start_and_wait(1).await;
-    assert_eq!(bench.shell("one", "cd /site; echo *; cat a c/d pushed").await, "a c pushed\n345");
+    assert_eq!(bench.shell("one", "cd /site; echo *; cat a c/d pushed").await, "a c e pushed\n345");
     bench.stop().await;
 }
 

@@ -17,6 +17,8 @@ services:
       - /emptied
       - ./html:/srv/replaced
       - ./html:/html:ro
+      - ./site:/site:ro
+      - /site/cache
       - ./absent:/absent
       - ./setting.conf:/etc/setting:ro
       - ./state.db:/state.db

@@ -35,6 +35,7 @@ see_mounts() {
   for path in /data/file /new/directory/file /fresh/other /srv/replaced/file /html/other /etc/setting /state.db; do
     can "volumes can write $path" append "$path"
   done
+  can 'volumes in a read-only directory can be written' append /site/cache/file
   see 'volumes at two paths' cat /fresh/file /html/file
   can 'volumes can replace a bound file' mv /version /state.db
   cp /bin/busybox /data/true
