@@ -24,6 +24,7 @@ mod gates;
 mod guard;
 mod health;
 mod measure;
+mod memory_pressure;
 pub(crate) mod outages;
 mod probes;
 mod renew;
@@ -179,6 +180,7 @@ fn start_loops(
     tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
+    tasks.spawn(memory_pressure::watch(local.clone(), shutdown.clone()));
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));
     copy_preparation::start(local, tasks, shutdown);

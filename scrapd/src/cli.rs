@@ -59,6 +59,7 @@ pub fn main(cli: Cli) -> ExitCode {
         DaemonCommand::Recover(args) => block_on(recover(args)),
         DaemonCommand::Run(args) => {
             scrap_host::os::allocator::limit_arenas();
+            scrap_host::os::priority::keep_code_in_memory();
             block_on(daemon(args))
         }
         DaemonCommand::Completion { shell } => manual::completion(shell),

@@ -2,7 +2,7 @@
 //!
 //! The state contains only the reservations and the disk limit. The limits for CPU and memory follow from them.
 
-use scrap_schema::id::NodeId;
+use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::spec::{Amounts, Limits};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
@@ -10,6 +10,8 @@ use super::{Cluster, Grain, Node};
 
 /// Least and most memory that automatic limits leave to the system of a node. Between them, it is a tenth.
 const SYSTEM_MEMORY: (u64, u64) = (256 << 20, 4 << 30);
+/// A node is short of memory if less than this and less than a sixteenth is available.
+const AVAILABLE_MIN: u64 = 128 << 20;
 /// The `oom_score_adj` that counts as all memory of the node.
 const OOM_SCORE_MAX: u16 = 1000;
 
@@ -51,6 +53,12 @@ impl Grain {
 }
 
 impl Node {
+    /// Returns the available memory below which an application has to give some back.
+    #[must_use]
+    pub fn least_available_memory(&self) -> Bytes {
+        Bytes((self.facts.memory.0 / 16).min(AVAILABLE_MIN))
+    }
+
     /// Returns the memory that grains with automatic limits share with all other grains.
     pub(crate) fn memory_for_grains(&self) -> u64 {
         let total = self.facts.memory.0;
@@ -77,6 +85,20 @@ impl Cluster {
         })
     }
 
+    /// Returns the grain that gives way on a node that is short of memory, and the size to which it shrinks. It is the
+    /// one that exceeds its reservation most. `used` has the memory of the grains on this node.
+    pub fn grain_to_shrink(
+        &self,
+        used: impl IntoIterator<Item = (GrainId, Bytes)>,
+    ) -> Option<(GrainId, Bytes)> {
+        let above = used.into_iter().filter_map(|(id, used)| {
+            let grain = self.grains.get(&id).filter(|it| it.spec.has_auto_memory())?;
+            Some((used.0.saturating_sub(grain.reserved().memory.0), id, used.0))
+        });
+        let (excess, grain, used) = above.max().filter(|(excess, ..)| *excess > 0)?;
+        Some((grain, Bytes(used.saturating_sub(excess.min(AVAILABLE_MIN)))))
+    }
+
     /// Returns the limits that the owner of a grain sets, or `None` if the grain has none.
     #[must_use]
     pub fn limits_of(&self, grain: &Grain) -> Option<Limits> {
@@ -93,9 +115,9 @@ impl Cluster {
     }
 }
 
-/// Several grains can take the same spare memory before their reservations follow. The kernel then kills the process
-/// with the largest sum of size and score. With this score, that is the one that exceeds its reservation most, and it
-/// comes before every process without a score.
+/// Several grains can take the same spare memory before their reservations follow. If the kernel acts before the agent,
+/// it kills the process with the largest sum of size and score. With this score, that is the one that exceeds its
+/// reservation most, and it comes before every process without a score.
 fn oom_score(reserved: Bytes, total: Bytes) -> u16 {
     let share = reserved.0.saturating_mul(OOM_SCORE_MAX.into()).checked_div(total.0).unwrap_or(0);
     OOM_SCORE_MAX.saturating_sub(u16::try_from(share).unwrap_or(u16::MAX)).max(1)

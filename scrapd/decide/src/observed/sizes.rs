@@ -1,7 +1,7 @@
 //! Compares the sizes of grains whose resources are `auto` with their measured use and with the room on their nodes.
 //!
 //! A reservation rises to the use and a quarter when the use exceeds it. It falls when that sum is at most two thirds
-//! of it. It takes only what no other grain has reserved.
+//! of it. It takes only what no other grain has reserved, and only memory that its node has available.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +37,8 @@ impl Adjustment {
 struct Spare {
     cpu: i128,
     memory: i128,
+    /// The memory that no program uses, without a margin. Programs outside of grains reserve none.
+    unused_memory: i128,
     /// `None`: the node has not reported the size of its storage.
     disk: Option<i128>,
 }
@@ -84,7 +86,11 @@ impl Observed {
                 (used + free) * i128::from(POOL_FULL_PERCENT) / 100 - used
             });
             let (cpu, memory) = (node.facts.cpu.0.into(), node.memory_for_grains().into());
-            spares.insert(node.id, Spare { cpu, memory, disk });
+            let used = self.nodes.get(&node.id).map_or(0, |it| it.usage.memory.0);
+            // With this margin, a growing grain exceeds its reservation before the node is short of memory.
+            let margin = 2 * i128::from(node.least_available_memory().0);
+            let unused_memory = i128::from(node.facts.memory.0) - i128::from(used) - margin;
+            spares.insert(node.id, Spare { cpu, memory, unused_memory, disk });
         }
         for grain in cluster.grains.values() {
             let reserved = grain.reserved();
@@ -128,6 +134,8 @@ impl Observed {
         }
         if grain.spec.has_auto_memory() {
             let wanted = reservation(reserved.memory.0, run.memory.0, least.memory.0, BYTES_STEP);
+            let room = not_negative(spare.unused_memory + i128::from(run.memory.0));
+            let wanted = wanted.min((room - room % BYTES_STEP).max(reserved.memory.0));
             add(SizePart::Memory, reserved.memory.0, wanted, &mut spare.memory);
         }
         values

@@ -10,6 +10,7 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 use crate::apply::apply;
 use crate::fixture::{TestCluster, WEB, data};
 use crate::leader_plan::{ClusterPlan, PlannerInput};
+use crate::observed::SizePart;
 use crate::place::loads;
 
 const MIB: u64 = 1 << 20;
@@ -136,6 +137,38 @@ fn memory_limit_leaves_out_the_system_and_other_reservations() {
     let reserved = [WEB, OTHER].map(|id| world.grain_state(id).reserved().memory.0);
     assert_eq!(reserved, [2560 * MIB, for_grains - 2560 * MIB]);
     assert_eq!([WEB, OTHER].map(|id| limits(&world, id).memory.0), reserved);
+}
+
+#[test]
+fn reservation_takes_no_memory_that_other_programs_use() {
+    for (node_mib, expected) in [(1500, Some(1280)), (3700, Some(1088)), (4090, Some(704))] {
+        let mut world = world();
+        world.report(1, [(WEB, using(10, 1000, 0))].into());
+        world.observed.nodes.get_mut(&NodeId(1)).unwrap().usage.memory = Bytes(node_mib * MIB);
+        let all = world.observed.adjustments(&world.cluster);
+        let memory = all.iter().find(|it| it.part == SizePart::Memory);
+        assert_eq!(memory.map(|it| it.to / MIB), expected, "{node_mib} MiB are in use");
+    }
+}
+
+#[test]
+fn grain_furthest_above_its_reservation_shrinks() {
+    let mut world = world();
+    let shrinks = |world: &TestCluster, web: u64, other: u64| {
+        let used = [(WEB, Bytes(web * MIB)), (OTHER, Bytes(other * MIB))];
+        world.cluster.grain_to_shrink(used).map(|(grain, size)| (grain, size.0 / MIB))
+    };
+    assert_eq!(shrinks(&world, 128, 2000), None, "a fixed size is a limit already");
+    make_auto(&mut world, OTHER);
+    world.cluster.grains.get_mut(&OTHER).unwrap().size.reserved.memory = Bytes(GIB);
+    for (web, other, expected) in [
+        (128, 1024, None),
+        (150, 1000, Some((WEB, 128))),
+        (600, 1400, Some((WEB, 472))),
+        (400, 1400, Some((OTHER, 1272))),
+    ] {
+        assert_eq!(shrinks(&world, web, other), expected, "{web} and {other} MiB");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! **Invariant:** no program of LXC is needed to kill a container and to verify that it is stopped, because these
 //! programs can hang.
 //!
-//! **Never:** set a memory limit below what a running grain uses.
+//! **Never:** set a memory limit below what a running grain uses, except in [`Cgroup::shrink_memory`].
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -181,6 +181,20 @@ impl Cgroup<'_> {
             }
         }
         Ok(programs::count_oom_kills(&folders))
+    }
+
+    /// Makes the kernel reduce the memory of the container to this size once. It frees caches first, and then kills
+    /// processes.
+    ///
+    /// # Errors
+    /// Returns `Unsupported` with cgroup v1, which kills no process for a new limit.
+    pub fn shrink_memory(&self, size: Bytes) -> io::Result<()> {
+        let mut all = hierarchies()?.into_iter();
+        let found = all.find(|it| it.unified && it.controllers.contains("memory"));
+        let base = found.ok_or(io::ErrorKind::Unsupported)?.base;
+        let file = base.join(self.path).join(SYSTEM).join("memory.max");
+        let limit = fs::read(&file)?;
+        fs::write(&file, size.0.to_string()).and(fs::write(&file, limit))
     }
 
     /// Returns the pids of all processes in the cgroup and below it.

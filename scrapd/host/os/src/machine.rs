@@ -59,6 +59,14 @@ pub fn facts() -> io::Result<Machine> {
     })
 }
 
+/// Returns the memory that a new program can use without swapping.
+///
+/// # Errors
+/// If the operating system does not report it.
+pub fn available_memory() -> io::Result<Bytes> {
+    sys::machine::available_memory()
+}
+
 /// Measures the load between two calls.
 #[derive(Debug, Default)]
 pub struct Meter {

@@ -47,6 +47,17 @@ pub fn raise() -> io::Result<Priority> {
     raise_thread(None)
 }
 
+/// Keeps the code that this process uses in memory, so that it can run while the machine is short of memory. Call it
+/// before the process starts threads, whose stacks and heaps would be locked, too. Does nothing without `CAP_IPC_LOCK`,
+/// or on FreeBSD, which would load all code.
+pub fn keep_code_in_memory() {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::mm::{MlockAllFlags, mlockall};
+        let _ = mlockall(MlockAllFlags::CURRENT | MlockAllFlags::ONFAULT);
+    }
+}
+
 /// Resets the calling thread to ordinary priority. Call this before it starts an ordinary program, or becomes one.
 pub fn reset() {
     reset_thread(None);

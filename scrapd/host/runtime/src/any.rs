@@ -12,7 +12,7 @@ use scrap_schema::api::LayerUsage;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
-use scrap_schema::unit::Span;
+use scrap_schema::unit::{Bytes, Span};
 use tokio::net::TcpStream;
 
 use crate::file_copy::FileCopy;
@@ -99,6 +99,7 @@ impl Runtime for AnyRuntime {
         fn disarm(&self, grain: GrainId) -> crate::Result<()>;
         fn extend(&self, deadline: BootTime) -> Result<Vec<RuntimeError>, RuntimeCause>;
         fn set_limits(&self, grain: GrainId, limits: Limits) -> crate::Result<()>;
+        fn shrink_memory(&self, grain: GrainId, size: Bytes) -> crate::Result<()>;
         fn set_devices(&self, grain: GrainId, devices: &[Device]) -> crate::Result<()>;
         fn set_images(&self, grain: GrainId, images: &[crate::Mount], ids: IdRange) -> crate::Result<()>;
         fn copy_in_volume(

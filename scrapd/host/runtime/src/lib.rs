@@ -313,6 +313,15 @@ pub trait Runtime: Send + Sync + 'static {
         }))
     }
 
+    /// Reduces the memory that a Linux container uses to this size, if necessary by killing processes. Its limit stays.
+    fn shrink_memory(
+        &self,
+        _grain: GrainId,
+        _size: Bytes,
+    ) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Returns the resources that an instance uses.
     fn usage(&self, grain: GrainId) -> impl Future<Output = Result<Usage>> + Send;
 

@@ -13,6 +13,7 @@ use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::Usage;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
+use scrap_schema::unit::Bytes;
 use tokio::net::TcpStream;
 
 use crate::file_copy::FileCopy;
@@ -58,6 +59,10 @@ pub(crate) trait Sandbox: Clone + Send + Sync + 'static {
         _ids: IdRange,
     ) -> impl Work<()> {
         ready(Err(crate::no_services()))
+    }
+
+    fn shrink_memory(&self, _grain: GrainId, _size: Bytes) -> impl Work<()> {
+        ready(Ok(()))
     }
 
     fn usage(&self, grain: GrainId) -> impl Work<Usage>;

@@ -14,7 +14,7 @@ use scrap_host_os::processes::Usage;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::BootTime;
-use scrap_schema::unit::Span;
+use scrap_schema::unit::{Bytes, Span};
 use tokio::net::TcpStream;
 
 use crate::file_copy::{AS_OWNER, FileCopy};
@@ -76,6 +76,10 @@ impl<S: Sandbox> Runtime for Supervised<S> {
 
     async fn set_limits(&self, grain: GrainId, limits: Limits) -> Result<()> {
         locked(&self.0, "change the limits of", grain, self.0.set_limits(grain, limits)).await
+    }
+
+    async fn shrink_memory(&self, grain: GrainId, size: Bytes) -> Result<()> {
+        locked(&self.0, "reclaim memory from", grain, self.0.shrink_memory(grain, size)).await
     }
 
     async fn set_devices(&self, grain: GrainId, devices: &[Device]) -> Result<()> {

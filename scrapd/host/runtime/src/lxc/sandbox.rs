@@ -10,6 +10,7 @@ use scrap_host_os::processes::{ContainerScope, Usage};
 use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
+use scrap_schema::unit::Bytes;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
@@ -160,6 +161,11 @@ impl Sandbox for Containers {
 
     async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
         self.change_limits(grain, limits).await
+    }
+
+    async fn shrink_memory(&self, grain: GrainId, size: Bytes) -> CauseResult<()> {
+        let scope = self.scope(grain).await?;
+        blocking("cannot write to its cgroup", move || scope.group().shrink_memory(size)).await
     }
 
     async fn services(&self, grain: GrainId) -> CauseResult<Vec<ServiceState>> {
