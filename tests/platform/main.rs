@@ -5,6 +5,7 @@
 
 mod announced;
 mod app_backups;
+mod app_pauses;
 mod app_restarts;
 mod app_sizes;
 mod applications;
