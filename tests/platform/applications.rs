@@ -7,7 +7,7 @@
 //!   listens.
 //! - `compose.yaml`, which uses the variable `VERSION`. Port 80 serves `version N` at `/`, and the entries of
 //!   [`WebServer::Busybox`].
-//! - `verify VERSION`, which checks the application with its own tools.
+//! - `verify VERSION ADDRESS`, which checks the application with its own tools.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -177,7 +177,7 @@ impl Application<'_> {
         let (entries, acknowledged) = (self.site.pages().await?, self.acknowledged.take());
         let lost: Vec<_> = acknowledged.difference(&entries).collect();
         ensure!(lost.is_empty(), "{step} has lost the entries {lost:?}");
-        let verify = format!("{}/verify {version}", self.project.display());
+        let verify = format!("{}/verify {version} {}", self.project.display(), self.site.address);
         self.lab.sh("client", &verify).await.with_context(|| format!("after {step}"))?;
         eprintln!("{:.0?}: {} entries after {step}", self.since.elapsed(), entries.len());
         self.acknowledged.replace(entries);

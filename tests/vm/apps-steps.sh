@@ -1,6 +1,7 @@
 # shellcheck shell=bash disable=SC2154 # `apps` sets `name` and `service`
 # The functions of the steps of `apps`, in a machine.
-URL=http://10.77.0.100
+ADDRESS=10.77.0.100
+URL=http://$ADDRESS
 
 install_package() {
   systemctl is-system-running --wait || true
@@ -27,8 +28,9 @@ apply() {
   printf 'VERSION=%s\nPASSWORD=sesame\n' "$1" >"$name/.env"
   cat >"$name/compose.override.yaml" <<YAML
 x-scrap:
+  policy: slow
   place: {prefer: node1}
-  resources: {${RESOURCES:-cpu: 1, memory: 1GiB, disk: 2GiB}}
+  resources: {cpu: 1, memory: 1GiB, disk: 2GiB}
   health: {service: {name: all-services}, grace: $2}
 YAML
   scrapctl --timeout 25m apply -f "$name/compose.yaml"
@@ -38,6 +40,28 @@ YAML
 services() { scrapctl services "$name" -o csv --columns name,words | sed -n 's/,\(healthy\|running\).*//p'; }
 
 inside() { scrapctl exec "$name" --service "$service" -- "$@"; }
+
+# idle GRAIN RESOURCES: starts an application on the second node, whose two services only wait.
+idle() {
+  scrapctl --timeout 25m apply -f - <<YAML
+name: $1
+x-scrap: {policy: slow, resources: {$2}, volumes: [{directory: films, replaces: /mnt/films}]}
+x-idle: &idle {image: 'book:1', entrypoint: [sleep, infinity], stop_signal: SIGKILL}
+services:
+  writer: {<<: *idle, volumes: ['/mnt/films:/films'], tty: true, devices: [/dev/net/tun]}
+  reader: {<<: *idle, volumes: ['/mnt/films:/films:ro']}
+YAML
+}
+
+# within GRAIN SCRIPT: runs a script in such an application.
+within() { scrapctl --timeout 10m exec "$1" --service "${service:-writer}" -- sh -ec "$2"; }
+
+# hold GRAIN MIB: starts a process that keeps this much memory, and waits until it has it or is killed.
+hold() {
+  within "$1" "rm -f /tmp/held
+    setsid sh -c 'dd if=/dev/zero bs=$2M count=1 | { head -c 1; touch /tmp/held; sleep infinity; }' >/dev/null 2>&1 &
+    until [ -e /tmp/held ]; do sleep 1; done"
+}
 
 add_entry() { wget -qO /dev/null -t 1 -T 120 --post-data entry "$URL/cgi-bin/book?$1"; }
 
