@@ -25,15 +25,6 @@ pub(super) async fn watch(local: Arc<LocalNode>, shutdown: CancellationToken) {
 }
 
 async fn relieve(local: &LocalNode) -> Result<(), BoxError> {
-    // Only grains with an automatic limit have a score. The runtime accepts no request for a grain that stops.
-    let automatic: Vec<GrainId> = local.agent.with(|state| {
-        let runs = state.facts.runs.iter().filter(|(_, run)| run.alive && run.stopping.is_none());
-        let scored = runs.filter(|(_, run)| run.limits.is_some_and(|it| it.oom_score > 0));
-        scored.map(|(grain, _)| *grain).collect()
-    });
-    if automatic.is_empty() {
-        return Ok(());
-    }
     let available = machine::available_memory()?;
     let is_short = local.consensus.read(|cluster| {
         cluster.nodes.get(&local.me).is_some_and(|node| available < node.least_available_memory())
@@ -41,7 +32,12 @@ async fn relieve(local: &LocalNode) -> Result<(), BoxError> {
     if !is_short {
         return Ok(());
     }
-    let usages = local.host.runtime.usage_of_all(&automatic).await;
+    // A request for a grain that is stopping would wait until it has stopped.
+    let running: Vec<GrainId> = local.agent.with(|state| {
+        let runs = state.facts.runs.iter().filter(|(_, run)| run.alive && run.stopping.is_none());
+        runs.map(|(grain, _)| *grain).collect()
+    });
+    let usages = local.host.runtime.usage_of_all(&running).await;
     let used = usages.into_iter().map(|(grain, usage)| (grain, usage.memory));
     if let Some((grain, size)) = local.consensus.read(|cluster| cluster.grain_to_shrink(used)) {
         local.host.runtime.shrink_memory(grain, size).await?;
