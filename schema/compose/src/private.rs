@@ -203,12 +203,12 @@ impl Reader<'_> {
             match read {
                 Ok((found, left)) => {
                     room = left;
-                    if found == PrivateValues::default() {
-                        self.note_item(&at, NOT_SHARED, &path, EXCHANGE);
-                    } else if self.is_only_read(&source) {
+                    if self.is_only_read(&source) {
                         self.state.private.followed.push(source);
                         let message = "these folders are copied to the grain by each `apply`";
                         self.note_item(&at, message, &path, "");
+                    } else if found == PrivateValues::default() {
+                        self.note_item(&at, NOT_SHARED, &path, EXCHANGE);
                     } else {
                         self.note_item(&at, COPIED_ONCE, &path, EXCHANGE);
                     }

@@ -20,7 +20,7 @@ mod shared;
 
 use cases::{REFUSALS, TRANSLATIONS};
 
-/// Files by path. A path that begins with `$` is a variable of the process.
+/// Files by path. A path that begins with `$` is a variable of the process, and one that ends in `/` is a directory.
 struct Memory(BTreeMap<String, Vec<u8>>);
 
 impl Files for Memory {
@@ -34,6 +34,7 @@ impl Files for Memory {
         if names.is_empty() {
             return Err(ErrorKind::NotFound.into());
         }
+        names.retain(|it| !it.is_empty());
         Ok(Entry::Folder(names.into_iter().map(str::to_owned).collect()))
     }
 
@@ -86,6 +87,12 @@ fn keys_are_translated() {
         assert_eq!(field(&project, pointer), expected, "{keys}");
         assert_eq!(text(&project.missing), "", "{keys}");
     }
+}
+
+#[test]
+fn read_only_directory_is_followed_after_its_last_file_is_deleted() {
+    let project = accepted(run(with("volumes: ['./conf:/conf:ro']"), &[("conf/", "")]));
+    assert_eq!(project.private.followed, ["_project/conf"]);
 }
 
 #[test]
