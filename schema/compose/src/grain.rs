@@ -44,7 +44,29 @@ impl Project {
     #[must_use]
     pub fn document(&self, present: Option<&Manifest>, network: Option<&str>) -> Value {
         let new = || json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": self.name}, "spec": {}});
-        let mut document = present.map_or_else(new, |present| json!(ManifestForm(present)));
+        self.merged_into(present.map_or_else(new, |present| json!(ManifestForm(present))), network)
+    }
+
+    /// Returns the manifest like [`Project::document`], but with the defaults for labels and settings that the project
+    /// does not contain. The grain keeps its network and its user ids, and stays stopped.
+    #[must_use]
+    pub fn replacement(&self, present: &Manifest, network: Option<&str>) -> Value {
+        let mut document = json!(ManifestForm(present));
+        let old = document["spec"].take();
+        let kept = json!({
+            "app": {"services": old["app"]["services"], "secret": old["app"]["secret"]},
+            "network": old.get("network").map(|it| json!({"name": it["name"]})),
+            "resources": {"ids": old["resources"]["ids"]},
+            "running": old["running"],
+        });
+        merge(&mut document, &json!({"metadata": {"labels": null}, "spec": kept}));
+        self.merged_into(document, network)
+    }
+
+    fn merged_into(&self, mut document: Value, network: Option<&str>) -> Value {
+        if let Some(labels) = self.extension.get("labels") {
+            merge(&mut document, &json!({"metadata": {"labels": labels}}));
+        }
         let mut spec = document["spec"].clone();
         let mut services = self.app.clone();
         let before: App = serde_json::from_value(spec["app"].clone()).unwrap_or_default();
@@ -87,7 +109,7 @@ impl Project {
         {
             merge(spec, &json!({"health": default_health()}));
         }
-        for (key, value) in &self.extension {
+        for (key, value) in self.extension.iter().filter(|(key, _)| *key != "labels") {
             // The spec has the names of manifests, and must not get a key under both names.
             let renamed = KeyName::of("GrainSpec").find(|it| it.stored == key);
             merge(spec, &json!({renamed.map_or(key.as_str(), |it| it.manifest): value}));
