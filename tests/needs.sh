@@ -38,6 +38,7 @@ need xattrs - 'extended attributes in the temporary directory' has_xattrs
 need bsdtar - 'bsdtar' test -x /usr/bin/bsdtar
 optional docker-compose - 'docker-compose 2 or later in PATH, or micromamba, which installs it' has_compose
 optional notify-servers - 'ntfy and mailpit in PATH, or micromamba, which installs them' hash ntfy mailpit
+optional sops - 'sops and age in PATH, or micromamba, which installs them' hash sops age-keygen
 optional traefik - 'micromamba, which installs Traefik' test -x target/proxy/bin/traefik
 
 need zfs host 'ZFS pools' has_lab

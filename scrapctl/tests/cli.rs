@@ -23,6 +23,8 @@ mod names;
 mod operations;
 #[path = "cli/output.rs"]
 mod output;
+#[path = "cli/repository.rs"]
+mod repository;
 #[path = "cli/snapshots.rs"]
 mod snapshots;
 #[path = "cli/streams.rs"]

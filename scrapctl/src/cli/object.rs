@@ -85,6 +85,12 @@ pub(crate) struct FilesArgs {
     /// Move grains with this label to the trash if no manifest contains them
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) prune: Option<(String, String)>,
+    /// Add this label to all grains; may be repeated
+    #[arg(long, value_name = "K=V", value_parser = parse_pair)]
+    pub(crate) label: Vec<(String, String)>,
+    /// Reset the settings and labels that a compose file does not contain
+    #[arg(long)]
+    pub(crate) replace: bool,
 }
 
 /// Arguments of `apply`.

@@ -1,10 +1,9 @@
 //! Reads compose projects: implements `compose check`, and makes the manifest of a project for `apply`.
 
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use scrap_compose::{Entry, Files, Project, Remark};
+use scrap_compose::{Project, Remark};
 use scrap_schema::api::ApplyView;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::problem::{Exit, FieldError};
@@ -16,8 +15,9 @@ use super::{Ctx, app, show};
 use crate::failure::CommandFailure;
 use crate::render::text::clean;
 
-/// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
-const FILE_MAX: u64 = 16 << 20;
+mod folder;
+
+pub(super) use folder::{Folder, confine};
 
 /// The result of `apply` and `diff` for programs.
 #[derive(Serialize)]
@@ -40,54 +40,71 @@ pub(super) fn stdin() -> io::Result<&'static [u8]> {
     Ok(READ.get_or_init(|| content))
 }
 
-/// The folder of a project on this machine.
-struct Folder(PathBuf);
-
-impl Files for Folder {
-    fn read(&self, path: &str) -> io::Result<Entry> {
-        if path == "-" {
-            return Ok(Entry::File { mode: 0o644, content: stdin()?.to_vec() });
-        }
-        let path = self.0.join(path);
-        let about = std::fs::metadata(&path)?;
-        if about.is_dir() {
-            let names = std::fs::read_dir(path)?
-                .map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
-            return names.collect::<io::Result<_>>().map(Entry::Folder);
-        }
-        if !about.is_file() {
-            return Err(io::Error::other("it is neither a file nor a folder"));
-        }
-        let mut content = Vec::new();
-        std::fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut content)?;
-        Ok(Entry::File { mode: about.permissions().mode() & 0o777, content })
-    }
-
-    fn variable(&self, name: &str) -> Option<String> {
-        std::env::var(name).ok()
-    }
+/// The files of a project on this machine.
+#[derive(Clone)]
+pub(super) struct LocalProject {
+    pub(super) folder: Folder,
+    /// The directory that messages put before file names, to distinguish the projects of a repository.
+    pub(super) prefix: PathBuf,
+    folder_name: String,
+    /// The compose file and those that override it.
+    names: Vec<String>,
 }
 
-/// Reads the project of a compose file and of the files that override it. `present` is what it replaces.
-fn read(files: &[PathBuf], present: Option<&App>) -> Result<Project, CommandFailure> {
-    let first = files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
-    let absolute =
-        |path: &Path| std::path::absolute(path).map_err(|it| CommandFailure::unreadable(path, it));
-    let folder = absolute(first)?.parent().unwrap_or(Path::new("/")).to_owned();
-    let mut names = Vec::new();
-    for file in files {
-        // As with Docker, a project from stdin has the working directory as its folder.
-        if file.as_os_str() == "-" {
-            names.push("-".to_owned());
-            continue;
+impl LocalProject {
+    /// Finds the directory of these compose files. The project cannot read anything outside of `checkout`.
+    pub(super) fn open(files: &[PathBuf], checkout: Option<&Path>) -> Result<Self, CommandFailure> {
+        let first =
+            files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
+        let absolute = |path: &Path| {
+            let path = checkout.unwrap_or(Path::new("")).join(path);
+            std::path::absolute(&path).map_err(|it| CommandFailure::unreadable(path, it))
+        };
+        let folder = absolute(first)?.parent().unwrap_or(Path::new("/")).to_owned();
+        let mut names = Vec::new();
+        for file in files {
+            // As with Docker, a project from stdin has the working directory as its folder.
+            if file.as_os_str() == "-" {
+                names.push("-".to_owned());
+                continue;
+            }
+            let path = absolute(file)?;
+            path.metadata().map_err(|error| CommandFailure::unreadable(file, error))?;
+            names.push(path.strip_prefix(&folder).unwrap_or(&path).to_string_lossy().into_owned());
         }
-        std::fs::metadata(file).map_err(|error| CommandFailure::unreadable(file, error))?;
-        let path = absolute(file)?;
-        names.push(path.strip_prefix(&folder).unwrap_or(&path).to_string_lossy().into_owned());
+        let resolved = folder.canonicalize().unwrap_or_else(|_| folder.clone());
+        let folder_name = resolved.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        Ok(Self {
+            folder: Folder::new(folder, checkout),
+            prefix: PathBuf::new(),
+            folder_name,
+            names,
+        })
     }
-    let resolved = folder.canonicalize().unwrap_or_else(|_| folder.clone());
-    let name = resolved.file_name().unwrap_or_default().to_string_lossy();
-    scrap_compose::translate(&names, &name, &Folder(folder), present).map_err(refusal)
+
+    /// Translates the project. `present` is what it replaces.
+    pub(super) fn read(&self, present: Option<&App>) -> Result<Project, CommandFailure> {
+        let locate = |remarks: Vec<Remark>| -> Vec<Remark> {
+            remarks.into_iter().map(|it| Remark { file: self.locate(&it.file), ..it }).collect()
+        };
+        let read = scrap_compose::translate(&self.names, &self.folder_name, &self.folder, present);
+        let errors = self.folder.errors();
+        let read = if errors.is_empty() { read } else { Err(errors) };
+        let mut project = read.map_err(|errors| refusal(locate(errors)))?;
+        project.notices.extend(self.folder.notices());
+        (project.notices, project.missing) = (locate(project.notices), locate(project.missing));
+        Ok(project)
+    }
+
+    /// Returns the manifest that the project has in every cluster.
+    pub(super) fn portable(&self, project: &Project) -> Result<Manifest, CommandFailure> {
+        let network = project.wants_network(None).then_some("network-of-the-cluster");
+        app::parse_manifest(&self.locate("x-scrap"), &project.document(None, network))
+    }
+
+    fn locate(&self, file: &str) -> String {
+        self.prefix.join(file).display().to_string()
+    }
 }
 
 fn refusal(remarks: Vec<Remark>) -> CommandFailure {
@@ -105,9 +122,9 @@ fn describe(word: &str, remark: &Remark) -> String {
 
 /// Checks a project without a cluster.
 pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
-    let checked = read(files, None).and_then(|mut project| {
-        let network = project.wants_network(None).then_some("network-of-the-cluster");
-        let manifest = app::parse_manifest("x-scrap", &project.document(None, network))?;
+    let checked = LocalProject::open(files, None).and_then(|local| {
+        let mut project = local.read(None)?;
+        let manifest = local.portable(&project)?;
         project.note_sizes(None, &manifest);
         Ok(project)
     });
@@ -139,13 +156,14 @@ pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> 
 /// Returns the manifest of a project for this cluster, and the content of its secret. Adds its notices to `notices`.
 pub(super) async fn for_cluster(
     ctx: &Ctx,
-    files: &[PathBuf],
+    local: &LocalProject,
+    replace: bool,
     notices: &mut Vec<String>,
 ) -> Result<(Manifest, PrivateValues), CommandFailure> {
-    let mut project = read(files, None)?;
+    let mut project = local.read(None)?;
     let present = app::present_grain(ctx, &project.name).await?;
     if let Some(ManifestKind::Grain(spec)) = present.as_ref().map(|it| &it.kind) {
-        project = read(files, spec.app.as_ref())?;
+        project = local.read(spec.app.as_ref())?;
     }
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
@@ -158,8 +176,11 @@ pub(super) async fn for_cluster(
         true => app::default_network(ctx, project.second_network(), hint).await?,
         false => None,
     };
-    let document = project.document(present.as_ref(), network.as_deref());
-    let manifest = app::parse_manifest("x-scrap", &document)?;
+    let document = match &present {
+        Some(present) if replace => project.replacement(present, network.as_deref()),
+        _ => project.document(present.as_ref(), network.as_deref()),
+    };
+    let manifest = app::parse_manifest(&local.locate("x-scrap"), &document)?;
     project.note_sizes(present.as_ref(), &manifest);
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
     notices.extend(project.notices.iter().map(Remark::to_string));

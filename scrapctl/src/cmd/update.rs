@@ -256,7 +256,8 @@ async fn version_in_file(
     view: &GrainView,
     args: &RehearseArgs,
 ) -> Result<Option<Version>, CommandFailure> {
-    let (mut manifest, values) = compose::for_cluster(ctx, &args.file, &mut Vec::new()).await?;
+    let local = compose::LocalProject::open(&args.file, None)?;
+    let (mut manifest, values) = compose::for_cluster(ctx, &local, false, &mut Vec::new()).await?;
     let (name, found) = (&view.metadata.name, &manifest.metadata.name);
     if name != found {
         let hint = format!("name that grain, or write `name: {name}` at the top of the file");

@@ -1,0 +1,135 @@
+//! Reads the files of a compose project, and decrypts them with `sops`.
+//!
+//! **Invariant:** a project in a checkout reads no file outside of it, and no variable of the process.
+//!
+//! **Never:** write a decrypted file to a disk.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use scrap_compose::{Entry, Files, Remark};
+use serde_json::{Map, Value};
+
+/// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
+const FILE_MAX: u64 = 16 << 20;
+
+/// The directory of a project on this machine.
+#[derive(Clone, Default)]
+pub(crate) struct Folder {
+    path: PathBuf,
+    checkout: Option<PathBuf>,
+    /// The results of `sops`. A project is read several times, and a hardware key needs a touch for each run.
+    decrypted: RefCell<BTreeMap<String, Result<Vec<u8>, String>>>,
+    left_encrypted: RefCell<BTreeSet<String>>,
+}
+
+/// Resolves the links of a path. Returns an error if it leaves `checkout`, which is a path without links.
+pub(crate) fn confine(path: &Path, checkout: Option<&Path>) -> io::Result<PathBuf> {
+    let Some(checkout) = checkout else { return Ok(path.to_owned()) };
+    let resolved = path.starts_with(checkout).then(|| path.canonicalize()).transpose()?;
+    let outside = || io::Error::new(ErrorKind::PermissionDenied, "it is outside of the repository");
+    resolved.filter(|it| it.starts_with(checkout)).ok_or_else(outside)
+}
+
+impl Folder {
+    pub(super) fn new(path: PathBuf, checkout: Option<&Path>) -> Self {
+        Self { path, checkout: checkout.map(Path::to_owned), ..Self::default() }
+    }
+
+    /// Returns the local path for an existing path of the project. Links below a directory are not checked, so the
+    /// caller must not follow them.
+    pub(crate) fn resolve(&self, path: &str) -> io::Result<PathBuf> {
+        let path = confine(&self.path.join(path), self.checkout.as_deref())?;
+        path.metadata().map(|_| path)
+    }
+
+    /// Returns an error for each file that `sops` could not decrypt.
+    pub(super) fn errors(&self) -> Vec<Remark> {
+        let hint =
+            "install `sops`, and set SOPS_AGE_KEY_FILE to a key for which the file is encrypted";
+        let results = self.decrypted.borrow();
+        results
+            .iter()
+            .filter_map(|(file, it)| Some(remark(file, it.as_ref().err()?, hint)))
+            .collect()
+    }
+
+    /// Returns a notice for each encrypted file that services get unchanged.
+    pub(super) fn notices(&self) -> Vec<Remark> {
+        let hint = "to decrypt it, mount it by itself, and append `.sops` to its name, but not in the compose file";
+        let files = self.left_encrypted.borrow();
+        files.iter().map(|file| remark(file, "this file stays encrypted", hint)).collect()
+    }
+}
+
+fn remark(file: &str, message: &str, hint: &str) -> Remark {
+    Remark { file: file.into(), line: None, message: message.into(), hint: Some(hint.into()) }
+}
+
+impl Files for Folder {
+    fn read(&self, path: &str) -> io::Result<Entry> {
+        if path == "-" && self.checkout.is_none() {
+            return Ok(Entry::File { mode: 0o644, content: super::stdin()?.to_vec() });
+        }
+        let is_missing = self.resolve(path).is_err_and(|it| it.kind() == ErrorKind::NotFound);
+        let name = if is_missing { format!("{path}.sops") } else { path.to_owned() };
+        let path = self.resolve(&name)?;
+        let about = path.metadata()?;
+        if about.is_dir() {
+            let names = std::fs::read_dir(path)?
+                .map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
+            return names.collect::<io::Result<_>>().map(Entry::Folder);
+        }
+        if !about.is_file() {
+            return Err(io::Error::other("it is neither a file nor a folder"));
+        }
+        let mut content = Vec::new();
+        std::fs::File::open(&path)?.take(FILE_MAX).read_to_end(&mut content)?;
+        let format = sops_format(&String::from_utf8_lossy(&content));
+        if is_missing || format == Some("dotenv") {
+            let mut results = self.decrypted.borrow_mut();
+            let result = results.entry(name).or_insert_with(|| decrypt(&path, format));
+            content = result.clone().map_err(io::Error::other)?;
+        } else if format.is_some() {
+            // A service can have its own key.
+            self.left_encrypted.borrow_mut().insert(name);
+        }
+        Ok(Entry::File { mode: about.permissions().mode() & 0o777, content })
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok().filter(|_| self.checkout.is_none())
+    }
+}
+
+/// Returns the format of an encrypted file. `sops` itself derives it from the file name, which can have changed.
+fn sops_format(text: &str) -> Option<&'static str> {
+    let mut keys = text.lines().rev().filter_map(|line| line.rsplit_once("ENC[AES256_GCM,"));
+    keys.find_map(|(key, _)| match key.replace([' ', '\t'], "").as_str() {
+        "sops_mac=" => Some("dotenv"),
+        "mac=" => Some("ini"),
+        "mac:" => Some("yaml"),
+        key if key.ends_with("\"mac\":\"") => {
+            let all: Map<String, Value> = serde_json::from_str(text).ok()?;
+            let is_binary = all.len() == 2 && all.get("data").is_some_and(Value::is_string);
+            Some(if is_binary { "binary" } else { "json" })
+        }
+        _ => None,
+    })
+}
+
+fn decrypt(path: &Path, format: Option<&str>) -> Result<Vec<u8>, String> {
+    let format = format.ok_or("cannot decrypt it: it is not in a format of SOPS")?;
+    let mut sops = Command::new("sops");
+    sops.args(["--decrypt", "--input-type", format, "--output-type", format]).arg(path);
+    let output = sops.output().map_err(|error| format!("cannot run `sops`: {error}"))?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let reason = String::from_utf8_lossy(&output.stderr);
+    Err(format!("cannot decrypt it: {}", reason.lines().next().unwrap_or_default()))
+}

@@ -1,0 +1,111 @@
+//! Tests `diff` with a repository that has several projects, files of other programs, and encrypted files.
+
+use std::path::Path;
+use std::process::Command;
+
+use scrap_schema::api::ApplyView;
+use scrap_schema::node::RuntimeKind;
+use scrap_schema::problem::Code;
+use serde_json::{Value, json};
+
+use crate::fake::FakeNode;
+use crate::{CommandOutput, command, command_output, empty_list, ok, problem, values};
+
+const PROJECT: &str = "services: {web: {image: a}}\n";
+
+fn write(root: &Path, file: &str, content: impl AsRef<[u8]>) {
+    std::fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+    std::fs::write(root.join(file), content).unwrap();
+}
+
+/// Returns the output of `diff`, and the manifests that it has sent.
+fn diff(root: &Path) -> (CommandOutput, Value) {
+    let node = FakeNode::start(|seen, _| match seen.line.as_str() {
+        "GET /v1/nodes" => {
+            let mut ada = values::node("ada");
+            ada.status.facts.runtimes = [RuntimeKind::Lxc].into();
+            ok(&[ada])
+        }
+        "GET /v1/networks" => empty_list(),
+        "POST /v1/apply?dryRun=true" => {
+            ok(&ApplyView { changed: false, index: 1, items: Vec::new(), notes: Vec::new() })
+        }
+        _ => problem(Code::NotFound, 404, "no"),
+    });
+    let mut diff = command(root, &[&node.address], &["diff", "-Rf", ".", "--label", "from=git"]);
+    diff.current_dir(root).env("PATH", std::env::var_os("PATH").unwrap());
+    let output = command_output(diff.env("SOPS_AGE_KEY_FILE", "key").output().unwrap());
+    let sent = node.seen().pop().and_then(|it| serde_json::from_str(&it.body).ok());
+    (output, sent.unwrap_or_default())
+}
+
+#[test]
+fn diff_skips_files_of_other_programs() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    write(root, "a/compose.yaml", format!("{PROJECT}x-scrap: {{labels: {{tier: web}}}}"));
+    write(root, "a/dashboard.yml", "services: []");
+    write(root, "b/docker-compose.yml", PROJECT);
+    write(root, "b/latin.yml", b"name: \xe4");
+    write(root, "pod.yaml", "apiVersion: v1\nkind: Pod");
+    write(root, "renovate.json", "{}");
+    let (output, sent) = diff(root);
+    let note = "skipped ./a/dashboard.yml, ./b/latin.yml, ./pod.yaml, ./renovate.json;";
+    assert!(output.status == 0 && output.stderr.contains(note), "{output:?}");
+    assert_eq!(sent[0]["metadata"], json!({"name": "a", "labels": {"from": "git", "tier": "web"}}));
+    assert_eq!(sent[1]["metadata"], json!({"name": "b", "labels": {"from": "git"}}));
+}
+
+#[test]
+fn diff_rejects_damaged_files_instead_of_skipping_them() {
+    for (file, content) in [
+        ("b/compose.yaml", ""),
+        ("b/compose.yaml", "servces: {}"),
+        ("b.yaml", "apiVersoin: scrap/v1\nkind: Grain"),
+        ("b.json", "{\n  \"apiVersion\": \"scrap/v1\","),
+    ] {
+        let root = tempfile::tempdir().unwrap();
+        write(root.path(), "a/compose.yaml", PROJECT);
+        write(root.path(), file, content);
+        let (output, sent) = diff(root.path());
+        assert!(output.status == 2 && output.stderr.contains(file) && sent.is_null(), "{output:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs sops"]
+fn encrypted_files_give_the_same_manifest_as_plain_ones() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let run = |program: &str, args: &[&str]| {
+        let output = Command::new(program).args(args).current_dir(root).env("HOME", root).output();
+        let output = command_output(output.unwrap());
+        assert_eq!(output.status, 0, "{output:?}");
+        output.stdout
+    };
+    let files = [
+        ("a/.env", "TAG=7\n", ".sops"),
+        ("a/db.env", "PASSWORD=secret\n", ""),
+        ("a/b.txt", "secret", ".sops"),
+        ("a/c.yaml", "mac: b\n", ".sops"),
+    ];
+    let service = "image: 'a:$TAG', env_file: db.env, volumes: ['./b.txt:/b', './c.yaml:/c']";
+    write(root, "a/compose.yaml", format!("services: {{web: {{{service}}}}}"));
+    files.iter().for_each(|(file, content, _)| write(root, file, content));
+    // The name of the secret is a hash of all variables and files.
+    let (output, plain) = diff(root);
+    assert!(plain[0]["spec"]["app"]["secret"].is_string(), "{output:?}");
+    run("age-keygen", &["-o", "key"]);
+    let recipient = run("age-keygen", &["-y", "key"]);
+    for (file, ..) in files {
+        run("sops", &["--encrypt", "--in-place", "--age", recipient.trim(), file]);
+    }
+    assert!(diff(root).0.stderr.contains("b.txt: this file stays encrypted"));
+    for (file, _, ending) in files {
+        std::fs::rename(root.join(file), root.join(format!("{file}{ending}"))).unwrap();
+    }
+    assert_eq!(diff(root).1, plain);
+    std::fs::remove_file(root.join("key")).unwrap();
+    let (output, sent) = diff(root);
+    assert!(output.stderr.contains(".env.sops: cannot decrypt it") && sent.is_null(), "{output:?}");
+}
