@@ -41,6 +41,8 @@ pub enum Destination {
     Template,
     /// The files of a grain.
     Grain,
+    /// An exact copy that no program uses yet. A file gets its modification time last, when it is complete.
+    Mirror,
     /// The machine of a user. Programs of a grain get neither setuid bits nor capabilities there.
     Client,
 }
@@ -229,7 +231,7 @@ impl Attributes {
     ) -> io::Result<bool> {
         let is_required = match destination {
             Destination::Template => true,
-            Destination::Grain => rustix::process::geteuid().is_root(),
+            Destination::Grain | Destination::Mirror => rustix::process::geteuid().is_root(),
             Destination::Client => false,
         };
         let (user, group) = (Uid::from_raw(self.owner.0), Gid::from_raw(self.owner.1));

@@ -13,6 +13,8 @@
 mod acl;
 mod attributes;
 mod holes;
+#[allow(clippy::unnecessary_cast, reason = "the fields of `stat` differ between platforms")]
+pub mod mirror;
 mod missing;
 mod pack;
 mod pax;

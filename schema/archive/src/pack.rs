@@ -13,11 +13,13 @@ use rustix::fs::{Dir, Mode, OFlags, openat, readlinkat};
 use tar::{Builder, EntryType, Header};
 
 use crate::attributes::{Attributes, IdMap};
-use crate::escaped_name;
 use crate::pax::{self, Records};
+use crate::{escaped_name, sparse};
 
 /// Keyword with a number that the names of one file have in common.
 pub(crate) const SAME_FILE: &[u8] = b"SCRAP.file";
+/// Keyword of an entry that a mirror has to lose.
+pub(crate) const REMOVAL: &[u8] = b"SCRAP.remove";
 const ENTRY: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
 /// Opens an entry of any type, also a link, without reading it.
 #[cfg(not(target_os = "macos"))]
@@ -35,6 +37,8 @@ pub enum Packing {
     Snapshot,
     /// Files that programs can change and remove meanwhile.
     Live,
+    /// Like `Live`, but without the zeros of holes. Not every tar reads such an archive.
+    Mirror,
     /// For [`crate::unpack_missing`], which can skip any name of a file. So each name has the content.
     Candidates,
     /// Like `Candidates`, but all files are empty.
@@ -77,7 +81,8 @@ impl<'a, W: Write> Packer<'a, W> {
     ) -> io::Result<Option<File>> {
         let (file, about, target) = match open_entry(parent, name) {
             Err(error)
-                if error.kind() == io::ErrorKind::NotFound && self.packing == Packing::Live =>
+                if error.kind() == io::ErrorKind::NotFound
+                    && matches!(self.packing, Packing::Live | Packing::Mirror) =>
             {
                 return Ok(None);
             }
@@ -93,6 +98,19 @@ impl<'a, W: Write> Packer<'a, W> {
     /// Returns an error if the file cannot be read, or the error of the output.
     pub fn add_file(&mut self, file: &File, path: &Path) -> io::Result<()> {
         self.append(file, &file.metadata()?, None, path)
+    }
+
+    pub(crate) fn add_removal(&mut self, path: &Path) -> io::Result<()> {
+        let mut header = Header::new_gnu();
+        header.set_mode(0);
+        header.set_size(0);
+        pax::append(&mut self.archive, &Records::from([(REMOVAL.into(), "1".into())]))?;
+        self.archive.append_data(&mut header, path, io::empty())
+    }
+
+    /// Returns the first name of the file with this device and inode, which is `path` unless it has an earlier one.
+    pub(crate) fn first_name(&mut self, file: (u64, u64), path: &Path) -> &Path {
+        self.links.entry(file).or_insert_with(|| path.to_owned())
     }
 
     /// Ends the archive.
@@ -121,12 +139,11 @@ impl<'a, W: Write> Packer<'a, W> {
         let (mut header, mut records) = (Header::new_gnu(), Records::new());
         Attributes::of_file(file, about, self.ids)?.describe(&mut header, &mut records);
         if about.nlink() > 1 && !about.is_dir() {
-            let (key, new) = ((about.dev(), about.ino()), || path.to_owned());
             match self.packing {
-                Packing::Snapshot | Packing::Live => {
-                    let first = self.links.entry(key).or_insert_with(new);
+                Packing::Snapshot | Packing::Live | Packing::Mirror => {
+                    let first = self.first_name((about.dev(), about.ino()), path);
                     if first != path {
-                        (kind, target) = (EntryType::Link, Some(first.clone()));
+                        (kind, target) = (EntryType::Link, Some(first.to_owned()));
                     }
                 }
                 Packing::Candidates | Packing::Names => {
@@ -137,6 +154,12 @@ impl<'a, W: Write> Packer<'a, W> {
         let size = if kind.is_file() && self.packing != Packing::Names { about.len() } else { 0 };
         header.set_entry_type(kind);
         header.set_size(size);
+        if self.packing == Packing::Mirror && !sparse::is_dense(size, about.blocks()) {
+            let (size, data) = sparse::pack(file, size, path, &mut records);
+            header.set_size(size);
+            pax::append(&mut self.archive, &records)?;
+            return self.archive.append_data(&mut header, path, data);
+        }
         pax::append(&mut self.archive, &records)?;
         match target {
             // `append_link` would normalize a short target.
@@ -168,6 +191,12 @@ impl<W: Write> Write for Output<W> {
     fn flush(&mut self) -> io::Result<()> {
         self.0.as_mut().map_or(Ok(()), Write::flush)
     }
+}
+
+/// Returns the size of a file without its holes.
+pub(crate) fn stored_size(parent: &File, name: &OsStr) -> io::Result<u64> {
+    let (file, about, _) = open_entry(parent, name)?;
+    Ok(sparse::parts(&file, about.len()).iter().map(|it| it.end - it.start).sum())
 }
 
 /// Opens an entry, and returns the target of a link. Only files and folders can be read from the result.

@@ -10,7 +10,7 @@ use scrap_schema::unit::Bytes;
 use tar::{EntryType, Header};
 
 use crate::attributes::Attributes;
-use crate::pack::SAME_FILE;
+use crate::pack::{REMOVAL, SAME_FILE};
 use crate::sparse::Sparse;
 use crate::{ArchiveError, ArchiveLimits, Unpacked, bad_entry, invalid, pax};
 
@@ -26,6 +26,8 @@ pub(crate) struct Item {
     pub(crate) attributes: Attributes,
     /// A text that the names of one file have in common, if each of them has the content.
     pub(crate) same_file: Option<Vec<u8>>,
+    /// Whether it only names an entry that a mirror has to lose.
+    pub(crate) is_removal: bool,
 }
 
 pub(crate) enum Kind {
@@ -102,7 +104,8 @@ fn item(header: &Header, size: u64, records: &pax::Records) -> Result<Option<Ite
         _ => return Ok(None),
     };
     let attributes = Attributes::of_entry(header, records).map_err(ArchiveError::Damaged)?;
-    Ok(Some(Item { path, kind, attributes, same_file: records.get(SAME_FILE).cloned() }))
+    let (same_file, is_removal) = (records.get(SAME_FILE).cloned(), records.contains_key(REMOVAL));
+    Ok(Some(Item { path, kind, attributes, same_file, is_removal }))
 }
 
 /// Converts a name from the archive to a path relative to the tree.

@@ -69,12 +69,28 @@ impl Target {
         is_written
     }
 
-    /// Sets the attributes of all folders, the deepest first. Returns a warning if attributes are lost.
-    pub(crate) fn finish(mut self) -> Result<Option<String>> {
-        for (path, attributes) in std::mem::take(&mut self.folders).iter().rev() {
-            let folder = self.folder(path)?;
-            self.apply(attributes, &folder, path).map_err(cannot_write(path))?;
+    /// Removes an entry with all below it.
+    pub(crate) fn remove(&mut self, path: &Path) -> Result<()> {
+        let parts = path.parent().zip(path.file_name());
+        let (folder, name) = parts.ok_or_else(|| bad_entry(path, "removes the whole tree"))?;
+        self.last = None;
+        crate::mirror::remove_tree(&self.folder(folder)?, name).map_err(cannot_write(path))
+    }
+
+    /// Sets the attributes of the folders, the last one first, up to one that contains `next`.
+    pub(crate) fn finish_folders(&mut self, next: Option<&Path>) -> Result<()> {
+        while let Some((path, attributes)) =
+            self.folders.pop_if(|(path, _)| next.is_none_or(|it| !it.starts_with(path)))
+        {
+            let folder = self.folder(&path)?;
+            self.apply(&attributes, &folder, &path).map_err(cannot_write(&path))?;
         }
+        Ok(())
+    }
+
+    /// Sets the attributes of all folders. Returns a warning if attributes are lost.
+    pub(crate) fn finish(mut self) -> Result<Option<String>> {
+        self.finish_folders(None)?;
         Ok(self.incomplete.map(|path| {
             let path = escaped_name(&path);
             format!("the file system cannot store the owner, an ACL or another attribute of some files, such as `{path}`")
