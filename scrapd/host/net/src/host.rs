@@ -30,6 +30,7 @@ use super::{
 };
 
 mod arp_ndp;
+mod docker;
 mod drops;
 mod filter;
 mod held;
@@ -279,14 +280,15 @@ impl HostNet {
     async fn apply_plan(&self, state: &mut HostNetState, plan: &NetworkPlan) -> Vec<NetError> {
         let new = &plan.grain_interfaces - &state.known_interfaces(plan);
         let HostNetState { loaded, filtered, drops, links, .. } = state;
-        let (link_errors, blocks, filters, table, upgrade4, upgrade6, ()) = tokio::join!(
+        let (link_errors, blocks, filters, table, upgrade4, upgrade6, (), ()) = tokio::join!(
             links.apply(&self.settings.table, &plan.links, &plan.interfaces),
             apply_blocks(&plan.blocks),
             apply_filters(filtered, plan),
             self.apply_table(loaded, drops, plan),
             apply_routing(plan.routing.first()),
             apply_routing(plan.routing.get(1)),
-            flush_unresolved_neighbours(&new)
+            flush_unresolved_neighbours(&new),
+            docker::accept_grains(plan)
         );
         let (is_loaded, has_blocks) = (table.is_ok(), blocks.is_ok());
         let mut errors: Vec<NetError> =
