@@ -409,6 +409,9 @@ pub struct ExecBody {
     /// The service of an application in which the program runs. It can be left out if there is only one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
+    /// If the service is down, runs the program in its place, with its image, volumes and network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rescue: bool,
 }
 
 /// How a program ended that was started by `exec`.

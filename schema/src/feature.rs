@@ -74,6 +74,7 @@ features! {
         OwnDisks: "the warning about a backup target on a node's own disk",
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
         ServiceOptions: "`start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files",
+        MoveIn: "`import`, `export`, `compose run`, `files rm`, large bound directories and the conversion of PostgreSQL",
         ServiceStop: "`stop` and `start` of single services",
         AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
     }

@@ -115,6 +115,15 @@ impl FromStr for ImageReference {
     }
 }
 
+impl ImageReference {
+    /// Returns its name with a tag and without a digest, which an archive of the image cannot keep.
+    #[must_use]
+    pub fn tagged(&self) -> String {
+        let tag = self.tag.as_deref().or(self.digest.as_ref().map(Digest::hex));
+        format!("{}/{}:{}", self.registry, self.repository, tag.unwrap_or("latest"))
+    }
+}
+
 impl fmt::Display for ImageReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.registry, self.repository)?;

@@ -285,7 +285,7 @@ pub(crate) enum ScrapctlCommand {
     Snapshot(SnapshotArgs),
     /// List the snapshots of a grain, also the automatic ones
     Snapshots(SnapshotsArgs),
-    /// List the files in a snapshot or an orphan
+    /// List the files in a snapshot or an orphan, or remove files of a grain
     Files(SnapshotFilesArgs),
     /// Reset a grain's data to a snapshot; the current data are kept as a snapshot
     Restore(RestoreArgs),
@@ -295,6 +295,10 @@ pub(crate) enum ScrapctlCommand {
     Update(UpdateArgs),
     /// Try the update of an application on a clone without a network
     Rehearse(RehearseArgs),
+    /// Move a project from the Docker on this machine into a grain, with its images and data
+    Import(ImportProjectArgs),
+    /// Write an application as a project for Docker, with its images and data
+    Export(ExportArgs),
     /// Make, list and restore backups on storage outside of the cluster
     #[command(subcommand)]
     Backup(BackupCommand),

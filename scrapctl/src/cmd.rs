@@ -10,15 +10,18 @@ mod changed_grain;
 pub(crate) mod cluster;
 mod compose;
 mod context;
+mod data;
 mod doctor;
 pub(crate) mod event;
 pub(crate) mod exec;
+mod export;
 pub(crate) mod files;
 mod forecast;
 pub(crate) mod forward;
 pub(crate) mod grain;
 pub(crate) mod grain_content;
 mod image;
+mod import;
 pub(crate) mod inventory;
 pub(crate) mod kinds;
 mod launch;
@@ -63,7 +66,7 @@ use scrap_schema::problem::Exit;
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
 
-use crate::cli::{ComposeCommand, Output, ScrapctlCommand};
+use crate::cli::{Output, ScrapctlCommand};
 use crate::client::call::ApiCall;
 use crate::client::{ApiClient, without_scheme};
 use crate::failure::CommandFailure;
@@ -219,7 +222,9 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Node(command) => node::run(ctx, command).await,
         ScrapctlCommand::Policy(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Template(command) => template::run(ctx, command).await,
-        ScrapctlCommand::Compose(ComposeCommand::Check(args)) => compose::check(ctx, &args.files),
+        ScrapctlCommand::Compose(command) => compose::run(ctx, command).await,
+        ScrapctlCommand::Import(args) => import::import(ctx, &args).await,
+        ScrapctlCommand::Export(args) => export::export(ctx, &args).await,
         ScrapctlCommand::Image(command) => image::run(ctx, command).await,
         ScrapctlCommand::Volume(command) => volume::run(ctx, command).await,
         ScrapctlCommand::Network(command) => network::run(ctx, command).await,

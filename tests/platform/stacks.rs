@@ -171,32 +171,15 @@ async fn update(book: &Example, writer: &Writer) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Follows the steps that the refusal of a new major version prints, while the client continues to write.
+/// Confirms a new major version after its refusal, while the client continues to write.
 async fn convert_database(book: &Example, writer: &Writer) -> anyhow::Result<()> {
     let file = book.file("compose.yaml");
-    let old = std::fs::read_to_string(&file)?;
-    let new = old.replace("postgres:15.1", "postgres:16");
-    let apply = async |text: &str| {
-        std::fs::write(&file, text)?;
-        book.apply().await
-    };
-    let refusal = format!("{:#}", apply(&new).await.err().context("it is not refused")?);
+    // As with the official image of version 18, the mount changes, and the data get another directory.
+    let new = std::fs::read_to_string(&file)?.replace("postgres:15.1", "postgres:16");
+    std::fs::write(&file, new.replace("db:/var/lib/postgresql/data", "db:/var/lib/postgresql"))?;
+    let refusal = format!("{:#}", book.apply().await.err().context("it is not refused")?);
     assert!(refusal.contains("PostgreSQL 16 with data of PostgreSQL 15"), "{refusal}");
-    let run_step = async |number: &str| {
-        let step = refusal.lines().find_map(|line| line.trim().strip_prefix(number));
-        let script = format!("cd {} && {}", book.file(""), step.context("a step is missing")?);
-        book.lab.sh("client", &script).await
-    };
-    let without_web = |text: &str| {
-        let rest = text.split_once("\n  db:\n").map(|(_, rest)| rest);
-        rest.map(|rest| format!("services:\n  db:\n{rest}")).context("there is no service db")
-    };
-    let new = new.replace("- db:/", "- db16:/") + "  db16:\n";
-    apply(&without_web(&old)?).await?;
-    run_step("2. ").await?;
-    apply(&without_web(&new)?).await?;
-    run_step("4. ").await?;
-    apply(&new).await?;
+    book.lab.ctl(&["update", "book", "--yes", "-f", &file]).await?;
     assert_eq!(lost_entries(book, writer).await?, []);
     Ok(())
 }

@@ -75,7 +75,8 @@ const TOKEN_OUTPUT: &[&str] = &[
 /// Programs that execute their arguments as a script.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "/bin/sh", "/bin/bash"];
 /// Modules with fixed scripts or health checks that run in grains, and `halt.rs`, which only recognizes a shell there.
-const IN_GRAINS: [&str; 9] = [
+const IN_GRAINS: [&str; 10] = [
+    "scrapd/host/app/src/linux/conversion.rs",
     "schema/compose/src/service.rs",
     "scrapd/host/app/src/linux/image.rs",
     "scrapd/host/runtime/src/keeper/halt.rs",

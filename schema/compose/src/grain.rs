@@ -54,7 +54,7 @@ impl Project {
         let mut document = json!(ManifestForm(present));
         let old = document["spec"].take();
         let kept = json!({
-            "app": {"services": old["app"]["services"], "secret": old["app"]["secret"]},
+            "app": {"services": old["app"]["services"], "secret": old["app"]["secret"], "incoming": old["app"]["incoming"]},
             "network": old.get("network").map(|it| json!({"name": it["name"]})),
             "resources": {"ids": old["resources"]["ids"]},
             "running": old["running"],
@@ -72,6 +72,7 @@ impl Project {
         let before: App = serde_json::from_value(spec["app"].clone()).unwrap_or_default();
         services.secret = name_of_secret(self, &before);
         services.pull_secret.clone_from(&before.pull_secret);
+        services.incoming.clone_from(&before.incoming);
         services.other_architectures = before.other_architectures.clone();
         let replaced: Vec<_> =
             named_secrets(&before.services).into_iter().chain(before.secret).collect();

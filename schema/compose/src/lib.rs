@@ -13,7 +13,10 @@ use scrap_schema::spec::app::{App, PrivateValues};
 use scrap_schema::spec::{GrainDevice, Ingress, Protocol, VolumeMount};
 use serde_json::{Map, Value};
 
+mod bound;
+pub mod docker;
 mod dotenv;
+pub mod export;
 pub mod grain;
 mod load;
 mod mounts;
@@ -33,6 +36,7 @@ mod text;
 mod values;
 mod yaml;
 
+pub use bound::{BoundPath, InSecret};
 pub use older::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 pub use remarks::Remark;
 
@@ -77,6 +81,8 @@ pub struct Project {
     pub routes: Vec<Ingress>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
+    /// The bound paths that the grain does not have yet.
+    pub bound: Vec<BoundPath>,
     /// The shared volumes and the directories of nodes.
     pub volumes: Vec<VolumeMount>,
     /// The devices of all services.
@@ -105,6 +111,14 @@ pub fn is_compose(text: &str) -> bool {
     has(&["services", "include", "networks", "volumes", "x-scrap"]) && !has(&["apiVersion", "kind"])
 }
 
+/// Returns the name that [`translate`] gives to a project, unless its files cannot be read.
+#[must_use]
+pub fn name_of(names: &[String], folder_name: &str, files: &dyn Files) -> Option<Name> {
+    let (unset, state) = Default::default();
+    let mut reader = Reader { files, present: None, unset, budget: BUDGET_BYTES, state };
+    Some(reader.load(names, folder_name)?.0).filter(|_| reader.state.errors.is_empty())
+}
+
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its
 /// override file. `folder_name` is the name of a project that has no other. `present` is the application that the
 /// project replaces.
@@ -125,7 +139,17 @@ pub fn translate(
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
     let State {
-        app, local_ports, routes, private, volumes, devices, errors, notices, missing, ..
+        app,
+        local_ports,
+        routes,
+        private,
+        bound,
+        volumes,
+        devices,
+        errors,
+        notices,
+        missing,
+        ..
     } = reader.state;
     match translated {
         Some((name, extension)) if errors.is_empty() => {
@@ -137,6 +161,7 @@ pub fn translate(
                 local_ports,
                 routes,
                 private,
+                bound,
                 volumes,
                 devices,
                 extension,
@@ -172,6 +197,7 @@ struct State {
     private: PrivateValues,
     /// The bound folders of the project by the source of their mount, each with its path and its place.
     folders: BTreeMap<String, (String, yaml::Node)>,
+    bound: Vec<BoundPath>,
     /// The services with 0 replicas. Others start without them.
     idle: BTreeSet<String>,
     /// The networks that services use, each with its name in the application.

@@ -11,8 +11,9 @@ use scrap_schema::spec::app::{
     MountKind, ServiceMount, is_service_name, is_tmpfs_option, is_volume_path,
 };
 
+use crate::bound::{COPIED_ONCE, EXCHANGE, InSecret};
 use crate::load::join;
-use crate::private::{EXCHANGE, NOT_SHARED};
+use crate::private::{FILE_BYTES_MAX, NOT_SHARED};
 use crate::service::{NO_DOCKER, RUN_DOCKER};
 use crate::shared::SHARE;
 use crate::values::{is_among, locate, size};
@@ -38,6 +39,16 @@ const FILE_ENDINGS: &str = "cer cfg cnf conf config crt css db env exs hcl htacc
 const NO_PROGRAMS: &str = "noexec";
 /// Options of the short syntax that change nothing in a grain.
 const NEUTRAL_OPTIONS: &str = "rw z Z cached delegated consistent private rprivate";
+
+/// Begins the hints about data that only Docker has.
+pub(crate) const IMPORT: &str =
+    "to bring the data along, run `scrapctl import` on the Docker host instead";
+
+/// Returns whether a bound path belongs to the system of the host, and not to an application.
+pub(crate) fn is_of_system(path: &str) -> bool {
+    [LEFT_OUT, SYSTEM, "/dev /run /var/run"].iter().any(|it| is_below(path, it))
+        || [LEFT_OUT_FOLDERS, SYSTEM_FOLDERS].iter().any(|it| is_among(path, it))
+}
 
 fn is_below(path: &str, table: &str) -> bool {
     let mut rests = table.split_whitespace().filter_map(|start| path.strip_prefix(start));
@@ -220,8 +231,7 @@ impl Reader<'_> {
             self.refuse(definition, &format!("`{name}` is not a name for a volume"), hint);
         }
         self.unused(definition, "volumes.", "labels");
-        let push =
-            &format!("copy existing data with `scrapctl push DIR/. GRAIN:/volumes/NAME`; {SHARE}");
+        let hint = &format!("{IMPORT}; {SHARE}");
         let given = self.string(definition, "name");
         let folder = given
             .as_ref()
@@ -235,7 +245,7 @@ impl Reader<'_> {
         if !self.has_volume(&folder) && !is_memory {
             let message =
                 "these volumes are created in the grain, without the data that they have in Docker";
-            self.note_item(definition, message, name, push);
+            self.note_item(definition, message, name, hint);
         }
         let options = definition.get("driver_opts").unwrap_or(definition);
         let [kind, device, flags] =
@@ -256,7 +266,9 @@ impl Reader<'_> {
             self.refuse(
                 definition,
                 &message,
-                &format!("remove `driver` and `driver_opts`, and {push}"),
+                &format!(
+                    "mount it on this machine and bind this path, so that it is copied; {SHARE}"
+                ),
             );
         } else if device.is_empty() {
             self.unused(definition, "volumes.", "driver_opts");
@@ -265,7 +277,7 @@ impl Reader<'_> {
                 options,
                 "these volumes are in the grain, and not at their `device`",
                 name,
-                push,
+                hint,
             );
         }
         Some(ServiceMount { source: mount.source.replacen(name, &folder, 1), name: given, ..mount })
@@ -323,6 +335,9 @@ impl Reader<'_> {
         let is_like_file = is_like_file(path) || is_like_file(&mount.target);
         let is_in_project = !path.starts_with(['/', '~']);
         match self.files.read(&self.expand_home(path)) {
+            Ok(Entry::File { content, .. }) if content.len() > FILE_BYTES_MAX => {
+                return Some(self.large_file(mount, (path, &content), at));
+            }
             Ok(Entry::File { mode, content }) => {
                 self.add_file(at, &mount.source, mode, &content);
                 if mount.read_only {
@@ -332,6 +347,8 @@ impl Reader<'_> {
                     self.note_item(at, message, path, "add `:ro` to a file that only you edit");
                 }
             }
+            // The user can delete the original of a large file.
+            Err(_) if is_like_file && self.has_copy(&mount.source) => return Some(mount),
             Err(error) if is_like_file => self.lack(at, path, &error),
             Err(error) if is_in_project && error.kind() == ErrorKind::NotFound => {
                 if mount.read_only && !self.has_volume(&mount.source) {
@@ -347,12 +364,14 @@ impl Reader<'_> {
                 self.state.folders.entry(mount.source.clone()).or_insert(place);
                 return Some(mount);
             }
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let message = "these folders of the host become empty volumes";
+                self.note_item(at, message, path, &format!("{IMPORT}; {SHARE}"));
+                return Some(mount);
+            }
             _ => {
-                let area = if path.starts_with('/') { "_host" } else { "_home" };
-                let hint = format!(
-                    "copy existing data with `scrapctl push DIR/. GRAIN:/volumes/{area}/PATH`; {SHARE}"
-                );
-                self.note_item(at, "these folders of the host become empty volumes", path, &hint);
+                self.note_item(at, COPIED_ONCE, path, EXCHANGE);
+                self.copy_later(at, path, &mount.source, InSecret::Outside);
                 return Some(mount);
             }
         }

@@ -21,6 +21,18 @@ impl Reader<'_> {
         services.flat_map(|it| &it.mounts).any(|it| Path::new(&it.source).starts_with(source))
     }
 
+    /// Returns whether the grain has a complete copy of a bound path.
+    pub(crate) fn has_copy(&self, source: &str) -> bool {
+        let mut mounts = self.present_service().into_iter().flat_map(|it| &it.mounts);
+        self.present.is_some_and(|app| app.incoming.is_none())
+            && mounts.any(|it| it.kind == MountKind::Folder && it.source == source)
+    }
+
+    /// Returns the image of the service if it was uploaded.
+    pub(crate) fn uploaded_image(&self) -> Option<String> {
+        Some(self.present_service()?.image.clone()).filter(|it| it.starts_with("localhost/"))
+    }
+
     /// Returns the name that Docker gives to a volume or a network without `name`.
     pub(crate) fn default_name(&self, key: &str) -> String {
         let project = self.state.variables.get("COMPOSE_PROJECT_NAME");

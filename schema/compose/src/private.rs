@@ -11,6 +11,7 @@ use scrap_schema::spec::app::{
     MountKind, PrivateValues, ProjectFile, ServiceMount, escape, is_volume_path,
 };
 
+use crate::bound::{COPIED_ONCE, EXCHANGE, InSecret};
 use crate::load::join;
 use crate::mounts::mount;
 use crate::text::Text;
@@ -20,15 +21,13 @@ use crate::{Entry, Reader};
 const SECRET_BYTES_MAX: usize = (64 << 10) - 1;
 /// Upper limit of the JSON around the path and the content of a file.
 const FILE_OVERHEAD_BYTES: usize = 32;
-const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
-const USE_VOLUME: &str = "mount a named volume at the folder of a large file instead, run `apply` with \
-    `--no-wait`, and then `scrapctl push FILE GRAIN:/volumes/NAME`";
+pub(crate) const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
+const USE_VOLUME: &str = "put large files into a directory, and bind it in `volumes`";
+/// A larger file never fits.
+pub(crate) const FILE_BYTES_MAX: usize = SECRET_BYTES_MAX / 4 * 3;
 
 pub(crate) const NOT_SHARED: &str =
     "these folders are in the grain, and are not shared with this machine";
-const COPIED_ONCE: &str = "these folders are copied to the grain only at their first use, and are not shared with this machine";
-pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push DIR/. GRAIN:/volumes/_project/DIR` and \
-    `scrapctl pull GRAIN:/volumes/_project/DIR .`; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
 fn file(mode: u32, content: &[u8]) -> ProjectFile {
     ProjectFile { mode: mode & 0o777, base64: STANDARD.encode(content) }
@@ -80,7 +79,7 @@ impl Reader<'_> {
     }
 
     pub(crate) fn add_file(&mut self, at: &Node, source: &str, mode: u32, content: &[u8]) {
-        if content.len() > SECRET_BYTES_MAX / 4 * 3 {
+        if content.len() > FILE_BYTES_MAX {
             let message = format!("the file in line {} is too large: {NO_ROOM}", at.line);
             self.refuse(at, &message, USE_VOLUME);
         } else if spend(&mut self.budget, content.len()).is_some() {
@@ -203,9 +202,12 @@ impl Reader<'_> {
             match read {
                 Ok((found, left)) => {
                     room = left;
-                    if self.is_only_read(&source) {
+                    let is_followed = self.is_only_read(&source);
+                    let in_secret = if is_followed { InSecret::Followed } else { InSecret::Once };
+                    self.copy_later(&at, &path, &source, in_secret);
+                    if is_followed {
                         self.state.private.followed.push(source);
-                        let message = "these folders are copied to the grain by each `apply`";
+                        let message = "these folders are copied to the grain by each `apply`, for the user of their service";
                         self.note_item(&at, message, &path, "");
                     } else if found == PrivateValues::default() {
                         self.note_item(&at, NOT_SHARED, &path, EXCHANGE);
@@ -215,17 +217,9 @@ impl Reader<'_> {
                     self.state.private.files.extend(found.files);
                     self.state.private.directories.extend(found.directories);
                 }
-                Err(_) if self.has_volume(&source) => {
-                    self.note_item(&at, COPIED_ONCE, &path, EXCHANGE)
-                }
                 Err(reason) => {
-                    let message =
-                        format!("cannot copy the folder `{path}` with the project: {reason}");
-                    let hint = format!(
-                        "move it away for the first `apply`, and add `--no-wait`. Then move it back, and run \
-                         `scrapctl push {path}/. GRAIN:/volumes/{source}`"
-                    );
-                    self.state.missing.add(&at, "", &message, &hint);
+                    self.note_item(&at, COPIED_ONCE, &path, EXCHANGE);
+                    self.copy_later(&at, &path, &source, InSecret::Impossible(reason));
                 }
             }
         }

@@ -124,6 +124,10 @@ impl Reader<'_> {
     fn image(&mut self, node: &Node) -> Option<String> {
         let push = "build the image, push it to a registry, and name it in `image`";
         let Some(image) = node.get("image") else {
+            if let Some((build, image)) = node.get("build").zip(self.uploaded_image()) {
+                self.note(build, "keeps its imported image, which is not built again", push);
+                return Some(image);
+            }
             match node.get("build") {
                 Some(build) => self.refuse(build, "SCRAP does not build images", push),
                 None => {

@@ -1,25 +1,32 @@
 //! An application: services from OCI images that run together in one grain.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
 use super::{Check, Cidr, Health, Protocol, ServiceCheck, is_default};
 use crate::id::Name;
+use crate::time::Timestamp;
 use crate::unit::{Bytes, MilliCpu, Span};
 
 mod check;
 mod digests;
+mod mounts;
 mod private;
 mod version;
 
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
+pub use mounts::image_volume;
 pub use private::{PrivateValues, ProjectFile, escape};
 pub use version::{Version, named_secrets};
 
 /// The name under which a health check asks for all services of an application.
 pub const ALL_SERVICES: &str = "all-services";
+/// The annotation with the digests of the images for which a user has confirmed the conversion of a database.
+pub const CONVERT_FOR: &str = "scrap/convert-for";
+/// Part of the message of an update that lacks this confirmation.
+pub const NEEDS_CONVERSION: &str = "The conversion needs a confirmation";
 
 /// Returns the health check of an application whose manifest has none.
 #[must_use]
@@ -55,6 +62,24 @@ pub struct App {
     /// Networks inside the grain. A service reaches only the services that share a network with it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub networks: BTreeMap<String, AppNetwork>,
+    /// Data that `scrapctl` still has to copy. Until it removes this block, no service runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incoming: Option<Incoming>,
+}
+
+/// The first data of an application, while they are copied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct Incoming {
+    /// Their paths below `/volumes`.
+    pub paths: BTreeSet<String>,
+    /// Their size, which the grain reserves.
+    pub size: Bytes,
+    /// When the copy began, by the clock of its source.
+    pub since: Timestamp,
+    /// The name of the machine on which `scrapctl import` runs. `scrapctl apply` sets none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker_host: Option<String>,
 }
 
 /// A network that connects services of an application.

@@ -70,10 +70,11 @@ impl GrainSpec {
     #[must_use]
     pub fn reserved(&self, granted: Amounts) -> Amounts {
         let (least, kept_free) = (Amounts::AUTO_MIN, self.resources.reserve.unwrap_or_default());
+        let incoming = self.incoming().map(|it| it.size).unwrap_or_default();
         self.amounts_or(Amounts {
             cpu: granted.cpu.max(least.cpu),
             memory: granted.memory.max(least.memory),
-            disk: granted.disk.max(least.disk).max(kept_free),
+            disk: granted.disk.max(least.disk).max(kept_free).max(incoming),
         })
     }
 }

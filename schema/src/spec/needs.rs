@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::app::{
-    App, AppNetwork, NetworkAttachment, OtherArchitectures, PublishedPort, Service, ServiceCommand,
-    ServiceHealth, ServiceMount, ServiceNetwork, ServiceProcess,
+    App, AppNetwork, Incoming, NetworkAttachment, OtherArchitectures, PublishedPort, Service,
+    ServiceCommand, ServiceHealth, ServiceMount, ServiceNetwork, ServiceProcess,
 };
 use super::{
     Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
@@ -74,8 +74,9 @@ needs! {
     VolumeSpec { size, policy, adopt } uses(placement) => { Volumes if true };
     VolumeMount { name, directory, path, read_only, user, group } => { Volumes if true };
     GrainDevice { source, path, optional } => { Devices if true };
-    App { secret, pull_secret, architecture, subnet } uses(services, other_architectures, networks)
+    App { secret, pull_secret, architecture, subnet } uses(services, other_architectures, networks, incoming)
         => { Apps if true };
+    Incoming { paths, size, since, docker_host } => { MoveIn if true };
     AppNetwork { internal, subnet } => { ServiceIsolation if true };
     NetworkAttachment { aliases, address } => { ServiceIsolation if true };
     OtherArchitectures { allow } uses(after);

@@ -1,4 +1,4 @@
-//! Arguments of the commands for applications: `compose`, `image`, `update` and `rehearse`.
+//! Arguments of the commands for applications: `compose`, `import`, `export`, `image`, `update` and `rehearse`.
 
 use std::path::PathBuf;
 
@@ -7,13 +7,18 @@ use scrap_schema::id::Name;
 use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::PublishedPort;
 
-use super::{GrainArgs, ListArgs, WaitArgs};
+use super::{ExecArgs, GrainArgs, ListArgs, WaitArgs};
 use crate::cmd::names;
 use crate::complete;
 
 /// The `compose` commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ComposeCommand {
+    /// Run a program with the image and the volumes of a service that is down, without its entrypoint
+    #[command(
+        after_help = "The service stays down until the program exits. If the service runs, this is `exec`."
+    )]
+    Run(ExecArgs),
     /// Check whether SCRAP can run a compose project, and list what differs from Docker; needs no cluster
     #[command(after_help = "Exit status: 0 if SCRAP can run it, otherwise 2.")]
     Check(ComposeCheckArgs),
@@ -25,6 +30,40 @@ pub(crate) struct ComposeCheckArgs {
     /// The compose file, and files that override it
     #[arg(required = true, value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
+}
+
+/// Arguments of `import`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Run it as root on the Docker host. It copies while the containers run, stops them, copies the rest, \
+                  and starts the grain on trial. If that fails, the containers run again. It deletes nothing in \
+                  Docker, and continues when it is repeated."
+)]
+pub(crate) struct ImportProjectArgs {
+    /// A compose project or a single container; without it, list them
+    pub(crate) project: Option<String>,
+    /// Name of the grain; by default that of the project
+    #[arg(long, requires = "project")]
+    pub(crate) name: Option<Name>,
+    /// Only show what would be copied, and what would differ
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+/// Arguments of `export`.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    pub(crate) grain: GrainArgs,
+    /// A new directory; it will contain the passwords of the application
+    #[arg(value_name = "DIR")]
+    pub(crate) directory: PathBuf,
+    /// Stop the grain first, so that the project has all that it has written
+    #[arg(long)]
+    pub(crate) stop: bool,
 }
 
 /// The `image` commands.
@@ -59,6 +98,9 @@ pub(crate) struct NewImagesArgs {
     /// Only this service and those with the same image; can be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Vec<String>,
+    /// Take the services of this compose file instead; can be repeated for files that override it
+    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["to", "service"])]
+    pub(crate) file: Vec<PathBuf>,
 }
 
 /// Arguments of `update`.
@@ -74,12 +116,12 @@ pub(crate) struct UpdateArgs {
     #[command(flatten)]
     pub(crate) images: NewImagesArgs,
     /// Only list newer images
-    #[arg(long, conflicts_with_all = ["to", "service", "undo"])]
+    #[arg(long, conflicts_with_all = ["to", "service", "file", "undo"])]
     pub(crate) check: bool,
     /// Go back to the images and the data from before the last update; the newer data are kept as a snapshot
-    #[arg(long, conflicts_with_all = ["to", "service"])]
+    #[arg(long, conflicts_with_all = ["to", "service", "file"])]
     pub(crate) undo: bool,
-    /// Do not ask for confirmation of --undo
+    /// Do not ask for confirmation of --undo, or of the conversion of PostgreSQL to a new major version
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -93,9 +135,6 @@ pub(crate) struct RehearseArgs {
     pub(crate) grain: GrainArgs,
     #[command(flatten)]
     pub(crate) images: NewImagesArgs,
-    /// Try this compose file instead; can be repeated for files that override it
-    #[arg(short, long, value_name = "FILE", conflicts_with_all = ["to", "service"])]
-    pub(crate) file: Vec<PathBuf>,
     /// Keep the clone, to look at it with `exec` and `forward`
     #[arg(long)]
     pub(crate) keep: bool,

@@ -295,6 +295,9 @@ pub(crate) struct ExecArgs {
     /// Wait up to this time, such as `5m`, while the grain is starting or moving
     #[arg(long, value_name = "TIME")]
     pub(crate) wait: Option<Span>,
+    /// Set by `compose run`.
+    #[arg(skip)]
+    pub(crate) rescue: bool,
     /// Program and arguments; not interpreted by a shell
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,

@@ -19,7 +19,7 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ("Work inside a grain", "exec console services push pull forward maintenance"),
     (
         "Define grains",
-        "diff get edit explain compose rehearse rename clone image template volume secret policy",
+        "diff get edit explain compose import export rehearse rename clone image template volume secret policy",
     ),
     ("Addresses and names", "network proxy routes"),
     ("Snapshots and backups", "snapshot snapshots files restore undelete backup target orphan"),

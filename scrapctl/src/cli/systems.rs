@@ -140,14 +140,36 @@ pub(crate) struct PullArgs {
 
 /// Arguments of `files`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct SnapshotFilesArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<FilesCommand>,
     /// Folder, as `NAME@SNAPSHOT:/path`, or `ID:/path` for an orphan; the snapshot is a name, an id or a time such as
     /// `14:00`
-    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_stored_file,
+    #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_stored_file, required = true,
           add = ArgValueCandidates::new(complete::paths))]
-    pub(crate) folder: PullSource,
+    pub(crate) folder: Option<PullSource>,
     #[command(flatten)]
     pub(crate) list: ListArgs,
+}
+
+/// The `files` commands.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum FilesCommand {
+    /// Remove a file or folder of a grain; an application does not have to run
+    #[command(alias = "remove")]
+    Rm(FilesRmArgs),
+}
+
+/// Arguments of `files rm`.
+#[derive(Debug, Args)]
+pub(crate) struct FilesRmArgs {
+    /// The file or folder, as `NAME:/path`
+    #[arg(value_name = "GRAIN:PATH", value_parser = parse_grain_file)]
+    pub(crate) file: GrainFile,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 /// The source of `pull` or `files`.

@@ -79,13 +79,22 @@ pub(crate) enum Packed {
 
 /// Returns a source that packs a directory as a tar archive while it is sent.
 pub(crate) fn folder(path: PathBuf, packed: Packed, sent: Arc<AtomicU64>) -> BodySource {
+    written(sent, move |out| pack(&path, packed, out))
+}
+
+/// Returns a source of what a function writes on a thread of its own.
+pub(crate) fn written(
+    sent: Arc<AtomicU64>,
+    write: impl Fn(Pipe) -> std::io::Result<()> + Send + Sync + 'static,
+) -> BodySource {
+    let write = Arc::new(write);
     BodySource::new(move || {
         sent.store(0, Ordering::Relaxed);
         let (pieces, queue) = mpsc::channel(QUEUE);
-        let (path, sent) = (path.clone(), sent.clone());
+        let (write, sent) = (write.clone(), sent.clone());
         std::thread::spawn(move || {
             let pipe = Pipe { pieces: pieces.clone(), sent };
-            if let Err(error) = pack(&path, packed, pipe) {
+            if let Err(error) = write(pipe) {
                 // Ignored: if the request has ended, no one needs the error.
                 drop(pieces.blocking_send(Err(error)));
             }
@@ -210,7 +219,7 @@ fn received(mut pieces: Pieces) -> impl Stream<Item = std::io::Result<Vec<u8>>> 
 }
 
 /// Writer that puts pieces into a queue.
-struct Pipe {
+pub(crate) struct Pipe {
     pieces: mpsc::Sender<std::io::Result<Vec<u8>>>,
     sent: Arc<AtomicU64>,
 }

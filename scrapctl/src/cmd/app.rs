@@ -67,7 +67,7 @@ pub(super) async fn add_edits(
     }));
 }
 
-fn app_of(manifest: &Manifest) -> Option<&App> {
+pub(super) fn app_of(manifest: &Manifest) -> Option<&App> {
     let ManifestKind::Grain(spec) = &manifest.kind else { return None };
     spec.app.as_ref()
 }

@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 
 use scrap_compose::{Project, Remark};
 use scrap_schema::api::ApplyView;
-use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::id::Name;
+use scrap_schema::manifest::Manifest;
 use scrap_schema::problem::{Exit, FieldError};
-use scrap_schema::spec::app::{App, PrivateValues};
+use scrap_schema::spec::app::App;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{Ctx, app, show};
+use crate::cli::{ComposeCommand, ExecArgs};
 use crate::failure::CommandFailure;
 use crate::render::text::clean;
 
@@ -82,6 +84,17 @@ impl LocalProject {
         })
     }
 
+    /// Returns the project of these files in a directory. Messages name the directory.
+    pub(super) fn at(folder: Folder, names: Vec<String>) -> Self {
+        Self { prefix: folder.path.clone(), folder, folder_name: String::new(), names }
+    }
+
+    /// Returns the name of its grain. Some projects can only be translated together with this grain.
+    pub(super) fn name(&self) -> Result<Name, CommandFailure> {
+        let name = scrap_compose::name_of(&self.names, &self.folder_name, &self.folder);
+        name.map_or_else(|| Ok(self.read(None)?.name), Ok)
+    }
+
     /// Translates the project. `present` is what it replaces.
     pub(super) fn read(&self, present: Option<&App>) -> Result<Project, CommandFailure> {
         let locate = |remarks: Vec<Remark>| -> Vec<Remark> {
@@ -120,8 +133,18 @@ fn describe(word: &str, remark: &Remark) -> String {
     format!("{word}: {}{hint}", clean(&remark.to_string()))
 }
 
+/// Runs a `compose` command.
+pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<(), CommandFailure> {
+    match command {
+        ComposeCommand::Check(args) => check(ctx, &args.files),
+        ComposeCommand::Run(args) => {
+            super::exec::exec(ctx, ExecArgs { rescue: true, ..args }).await
+        }
+    }
+}
+
 /// Checks a project without a cluster.
-pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
+fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
     let checked = LocalProject::open(files, None).and_then(|local| {
         let mut project = local.read(None)?;
         let manifest = local.portable(&project)?;
@@ -153,36 +176,45 @@ pub(super) fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> 
     })
 }
 
-/// Returns the manifest of a project for this cluster, and the content of its secret. Adds its notices to `notices`.
-pub(super) async fn for_cluster(
+/// Translates a project together with its grain, if that exists. Returns both.
+pub(super) async fn read_for_cluster(
     ctx: &Ctx,
     local: &LocalProject,
+) -> Result<(Project, Option<Manifest>), CommandFailure> {
+    let present = match app::present_grain(ctx, &local.name()?).await {
+        // The errors of the project come first.
+        Err(failure) => return local.read(None).and(Err(failure)),
+        Ok(present) => present,
+    };
+    Ok((local.read(present.as_ref().and_then(app::app_of))?, present))
+}
+
+/// Returns the manifest of a project for this cluster, and prints its notices.
+pub(super) async fn manifest_of(
+    ctx: &Ctx,
+    local: &LocalProject,
+    project: &mut Project,
+    present: Option<&Manifest>,
     replace: bool,
-    notices: &mut Vec<String>,
-) -> Result<(Manifest, PrivateValues), CommandFailure> {
-    let mut project = local.read(None)?;
-    let present = app::present_grain(ctx, &project.name).await?;
-    if let Some(ManifestKind::Grain(spec)) = present.as_ref().map(|it| &it.kind) {
-        project = local.read(spec.app.as_ref())?;
-    }
-    if !project.missing.is_empty() {
-        return Err(refusal(project.missing));
-    }
+) -> Result<Manifest, CommandFailure> {
     if app::has_older_nodes(ctx).await? {
         project.for_older_nodes();
+        project.without_copies("upgrade all nodes to version 0.1.7");
+    }
+    if !project.missing.is_empty() {
+        return Err(refusal(project.missing.clone()));
     }
     let hint = "add `x-scrap: {network: {name: NAME}}` to the compose file";
-    let network = match project.wants_network(present.as_ref()) {
+    let network = match project.wants_network(present) {
         true => app::default_network(ctx, project.second_network(), hint).await?,
         false => None,
     };
     let document = match &present {
         Some(present) if replace => project.replacement(present, network.as_deref()),
-        _ => project.document(present.as_ref(), network.as_deref()),
+        _ => project.document(present, network.as_deref()),
     };
     let manifest = app::parse_manifest(&local.locate("x-scrap"), &document)?;
-    project.note_sizes(present.as_ref(), &manifest);
+    project.note_sizes(present, &manifest);
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
-    notices.extend(project.notices.iter().map(Remark::to_string));
-    Ok((manifest, project.private))
+    Ok(manifest)
 }

@@ -74,8 +74,17 @@ pub(crate) async fn shell(ctx: &Ctx, args: ShellArgs) -> Result<(), CommandFailu
     };
     let tty = ctx.settings.environment.stdin_tty;
     let (grain, user, service) = (args.grain, args.user, args.service);
-    let args =
-        ExecArgs { grain, tty, no_tty: !tty, user, service, env: Vec::new(), wait: None, command };
+    let args = ExecArgs {
+        grain,
+        tty,
+        no_tty: !tty,
+        user,
+        service,
+        env: Vec::new(),
+        wait: None,
+        rescue: false,
+        command,
+    };
     exec(ctx, args).await
 }
 
@@ -139,6 +148,7 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
         env: args.env.iter().cloned().collect(),
         user: args.user.clone(),
         service: args.service.clone(),
+        rescue: args.rescue,
         ..ExecBody::default()
     };
     // While a grain stops, its node answers only when it has stopped.

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_archive::Destination;
 use scrap_schema::api::{PACKED_FILE, file_mode, file_type};
 
 use super::Ctx;
 use super::names::GRAIN;
 use super::snapshots;
-use crate::cli::{GrainFile, PullArgs, PullSource, PushArgs, SnapshotFile};
+use crate::cli::{FilesRmArgs, GrainFile, PullArgs, PullSource, PushArgs, SnapshotFile};
 use crate::client::call::ApiCall;
 use crate::client::upload::{self, Packed};
 use crate::failure::CommandFailure;
@@ -160,15 +161,9 @@ pub(super) async fn save_download(
     let copied = match (is_stdout, is_archive) {
         (true, _) => copy_to(ctx, answer, PulledFile::Stdout).await,
         (false, false) => copy_to(ctx, answer, PulledFile::create(target.clone(), mode)?).await,
-        (false, true) => unpack::unpack(ctx, answer, &target, is_folder).await,
+        (false, true) => unpack::unpack(ctx, answer, &target, is_folder, Destination::Client).await,
     };
-    copied.map_err(|why| match why {
-        PullError::Cut(why) => {
-            let what = format!("cannot copy {grain}:{} completely: {why}", clean(path));
-            CommandFailure::local(what)
-        }
-        PullError::Here(failure) => failure,
-    })?;
+    copied.map_err(|it| it.about(&format!("{grain}:{path}")))?;
     // In the first release, `pull` printed nothing. Regular jobs can treat any output as an error.
     if !is_stdout && ctx.settings.environment.stderr_tty {
         let (path, target) = (clean(path), clean(&target.display().to_string()));
@@ -178,12 +173,57 @@ pub(super) async fn save_download(
     Ok(())
 }
 
+/// Writes a download to a new file.
+pub(super) async fn save_file(
+    ctx: &Ctx,
+    answer: reqwest::Response,
+    target: PathBuf,
+) -> Result<(), CommandFailure> {
+    copy_to(ctx, answer, PulledFile::create(target, None)?).await.map_err(|it| it.about("a file"))
+}
+
+/// Unpacks a download into a new folder, with the setuid bits and the capabilities of its programs.
+pub(super) async fn save_folder(
+    ctx: &Ctx,
+    answer: reqwest::Response,
+    target: &Path,
+) -> Result<(), CommandFailure> {
+    unpack::unpack(ctx, answer, target, true, Destination::Mirror)
+        .await
+        .map_err(|it| it.about("a folder"))
+}
+
+/// Removes a file or a folder of a grain.
+pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<(), CommandFailure> {
+    let GrainFile { grain, path } = &args.file;
+    ctx.send_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    if !args.yes {
+        let question = format!("This removes {grain}:{} with all below it.", clean(path));
+        super::grain::confirm(ctx, &question, grain.as_str())?;
+    }
+    let call = super::data::tree_call(reqwest::Method::DELETE, grain, path);
+    ctx.client.send(&call.send_at_most_once()).await?;
+    ctx.print.note(&format!("{grain}:{} is removed", clean(path)));
+    Ok(())
+}
+
 /// Why a file or folder could not be copied.
 enum PullError {
     /// The connection broke before the end of the content.
     Cut(String),
     /// The copy cannot be written on this machine.
     Here(CommandFailure),
+}
+
+impl PullError {
+    fn about(self, what: &str) -> CommandFailure {
+        match self {
+            Self::Cut(why) => {
+                CommandFailure::local(format!("cannot copy {} completely: {why}", clean(what)))
+            }
+            Self::Here(failure) => failure,
+        }
+    }
 }
 
 impl From<CommandFailure> for PullError {

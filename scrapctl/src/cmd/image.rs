@@ -180,7 +180,17 @@ pub(super) async fn import(
         true => upload::folder(path.to_owned(), upload::Packed::System, Arc::default()),
         false => upload::file(Vec::new(), path.to_owned(), Arc::default()),
     };
-    ctx.print.note(&format!("uploading {}", clean(&path.display().to_string())));
+    upload(ctx, &path.display().to_string(), source, architectures).await
+}
+
+/// Uploads the archive of an image.
+pub(super) async fn upload(
+    ctx: &Ctx,
+    name: &str,
+    source: upload::BodySource,
+    architectures: &[String],
+) -> Result<ImageView, CommandFailure> {
+    ctx.print.note(&format!("uploading {}", clean(name)));
     let call = ApiCall::post(&["images"]).query("architectures", architectures.join(","));
     let call = call.streamed(source).send_at_most_once();
     ctx.client

@@ -8,6 +8,7 @@ use scrap_schema::problem::Exit;
 use scrap_schema::spec::Labels;
 use scrap_schema::spec::app::PrivateValues;
 
+use super::data::bound::{self, FirstData};
 use super::{Ctx, app, changed_grain, compose, operation, show};
 use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
@@ -58,8 +59,12 @@ pub(super) async fn submit(
     sources: &Sources,
     options: &Options,
 ) -> Result<(), CommandFailure> {
-    let Request { call, notices, .. } = request(ctx, sources, options, options.dry_run).await?;
-    let applied: ApplyView = ctx.client.send_for_json(&call).await?;
+    let Request { call, notices, data, .. } =
+        request(ctx, sources, options, options.dry_run).await?;
+    let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
+    for first in data {
+        first.deliver(ctx, &mut applied).await?;
+    }
     finish(ctx, &applied, &notices, options.dry_run, options.wait).await?;
     let new =
         applied.items.iter().filter(|it| it.kind == "Grain" && it.action == ApplyAction::Created);
@@ -138,7 +143,7 @@ pub(super) async fn plan(
     sources: &Sources,
     options: &Options,
 ) -> Result<(ApplyView, Vec<String>), CommandFailure> {
-    let Request { call, notices, secrets } = request(ctx, sources, options, true).await?;
+    let Request { call, notices, secrets, .. } = request(ctx, sources, options, true).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
     for (manifest, values) in &secrets {
         app::add_edits(ctx, &mut applied, manifest, values).await;
@@ -170,6 +175,7 @@ struct Request {
     call: ApiCall,
     notices: Vec<String>,
     secrets: Vec<(Manifest, PrivateValues)>,
+    data: Vec<FirstData>,
 }
 
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
@@ -180,11 +186,15 @@ async fn request(
     is_dry: bool,
 ) -> Result<Request, CommandFailure> {
     let mut manifests = sources.manifests.clone();
-    let (mut secrets, mut notices) = (Vec::new(), Vec::new());
-    for project in &sources.projects {
-        let (manifest, values) =
-            compose::for_cluster(ctx, project, options.replace, &mut notices).await?;
-        secrets.push((manifest.clone(), values));
+    let (mut secrets, mut notices, mut projects, mut data) = (vec![], vec![], vec![], vec![]);
+    for local in &sources.projects {
+        let (mut project, present) = compose::read_for_cluster(ctx, local).await?;
+        let manifest =
+            compose::manifest_of(ctx, local, &mut project, present.as_ref(), options.replace)
+                .await?;
+        notices.extend(project.notices.iter().map(ToString::to_string));
+        secrets.push((manifest.clone(), project.private.clone()));
+        projects.push((&local.folder, project));
         manifests.push(manifest);
     }
     for manifest in &mut manifests {
@@ -195,13 +205,18 @@ async fn request(
         }
         app::pin_images(ctx, manifest, !is_dry).await?;
     }
+    for (manifest, (folder, project)) in
+        manifests.iter_mut().skip(sources.manifests.len()).zip(&projects)
+    {
+        data.extend(bound::prepare(ctx, (folder, project), manifest, is_dry).await?);
+    }
     for (manifest, values) in secrets.iter().filter(|_| !is_dry) {
         app::store_secret(ctx, manifest, values).await?;
     }
     let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", options.prune.as_ref());
     let call =
         call.query_if("checkIndex", options.check_index).query_if("dryRun", is_dry.then_some(true));
-    Ok(Request { call, notices, secrets })
+    Ok(Request { call, notices, secrets, data })
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ pub(crate) fn manifest<T: Serialize>(item: &T) -> Result<String, CommandFailure>
 }
 
 /// Returns a value as YAML.
-fn to_yaml<T: Serialize>(item: &T) -> Result<String, CommandFailure> {
+pub(super) fn to_yaml<T: Serialize>(item: &T) -> Result<String, CommandFailure> {
     let text = serde_saphyr::to_string(item).map_err(unserializable)?;
     if text.chars().any(|character| character != '\n' && is_unsafe(character)) {
         // The YAML writer does not escape all control characters. Return escaped JSON instead, which is valid YAML.

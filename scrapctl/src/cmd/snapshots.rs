@@ -8,7 +8,7 @@ use scrap_schema::snapshot::Snapshot;
 
 use super::names::GRAIN;
 use super::{Ctx, show};
-use crate::cli::{ListArgs, SnapshotFilesArgs, SnapshotsArgs};
+use crate::cli::{FilesCommand, ListArgs, SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
 use crate::render::snapshots as render;
@@ -81,9 +81,13 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
 
 /// Lists a folder in a snapshot or an orphan.
 pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<(), CommandFailure> {
-    let read = super::files::source_call(ctx, &args.folder, "files").await?;
+    if let Some(FilesCommand::Rm(args)) = &args.command {
+        return super::files::remove(ctx, args).await;
+    }
+    let folder = args.folder.as_ref().ok_or_else(|| CommandFailure::usage("no folder is given"))?;
+    let read = super::files::source_call(ctx, folder, "files").await?;
     let read = ctx.client.send_for_json(&read).await;
-    let view: FolderView = super::files::with_source_hint(ctx, read, &args.folder).await?;
+    let view: FolderView = super::files::with_source_hint(ctx, read, folder).await?;
     print_folder(ctx, &view, &args.list)
 }
 

@@ -10,7 +10,7 @@ use scrap_schema::manifest::ManifestKind;
 use scrap_schema::operation::OperationState;
 use scrap_schema::problem::Exit;
 use scrap_schema::spec::GrainSpec;
-use scrap_schema::spec::app::{App, Version};
+use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
 use super::kinds::Object as _;
@@ -39,16 +39,48 @@ pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<(), CommandFa
     if args.undo {
         return undo(ctx, &view, args).await;
     }
-    let Some(version) = pull_newer(ctx, &view, &args.images).await? else { return Ok(()) };
-    let begun = begin(ctx, name, &version).await?;
-    operation::finish_start(ctx, begun, args.wait).await?;
+    let Some(version) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
+    let run = async |converts| {
+        operation::finish_start(ctx, begin(ctx, name, &version, converts).await?, args.wait).await
+    };
+    let result = run(args.yes).await;
+    match result.as_ref().err().and_then(refused_conversion) {
+        Some(why) if ctx.settings.environment.stdin_tty && ctx.is_for_people() => {
+            let grace = view.spec.health.as_ref().map(|it| it.grace).unwrap_or_default();
+            let question = format!(
+                "{why}\nThis converts the data. The application is down meanwhile, for at most its `health.grace` of {grace}."
+            );
+            grain::confirm(ctx, &question, name.as_str())?;
+            run(true).await?;
+        }
+        _ => result?,
+    }
     if let Some(tag) = &args.images.to {
         ctx.print.note(&format!("note: if a file describes {name}, write the tag {tag} into it before you apply it again"));
     }
     Ok(())
 }
 
-async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView, CommandFailure> {
+/// Returns why an update needs the conversion of a database, if that is the reason for its failure.
+fn refused_conversion(failure: &CommandFailure) -> Option<String> {
+    let CommandFailure::Operations { operations, .. } = failure else { return None };
+    Some(crate::render::text::clean(
+        operations.first()?.summary.message.split_once(NEEDS_CONVERSION)?.0,
+    ))
+}
+
+async fn new_version(
+    ctx: &Ctx,
+    view: &GrainView,
+    args: &NewImagesArgs,
+) -> Result<Option<Version>, CommandFailure> {
+    match args.file.is_empty() {
+        true => pull_newer(ctx, view, args).await,
+        false => version_in_file(ctx, view, args).await,
+    }
+}
+
+pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView, CommandFailure> {
     let view: GrainView =
         ctx.json_about(GRAIN, name, &ApiCall::get(&["grains", name.as_str()])).await?;
     if view.spec.app.is_some() {
@@ -124,10 +156,25 @@ async fn begin(
     ctx: &Ctx,
     name: &Name,
     version: &Version,
+    converts: bool,
 ) -> Result<Vec<OperationView>, CommandFailure> {
-    let view = application(ctx, name).await?;
-    let mut manifest = Grains::manifest(&view);
-    manifest.kind = ManifestKind::Grain(version.applied_to(view.spec));
+    let mut view = application(ctx, name).await?;
+    view.spec = version.applied_to(view.spec);
+    view.metadata.annotations.remove(CONVERT_FOR);
+    if converts {
+        view.metadata
+            .annotations
+            .insert(CONVERT_FOR.to_owned(), Vec::from_iter(version.digests()).join(","));
+    }
+    submit(ctx, &view).await
+}
+
+/// Applies a changed grain, unless the cluster has a newer one. Returns the operations that this begins.
+pub(super) async fn submit(
+    ctx: &Ctx,
+    view: &GrainView,
+) -> Result<Vec<OperationView>, CommandFailure> {
+    let manifest = Grains::manifest(view);
     let call =
         ApiCall::post(&["apply"]).json(&[manifest]).query("checkIndex", view.metadata.modify_index);
     let applied: ApplyView = ctx.client.send_for_json(&call).await?;
@@ -201,11 +248,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<(), CommandFailure> {
 
 pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), CommandFailure> {
     let view = application(ctx, &args.grain.grain).await?;
-    let version = match args.file.is_empty() {
-        true => pull_newer(ctx, &view, &args.images).await?,
-        false => version_in_file(ctx, &view, args).await?,
-    };
-    let Some(version) = version else { return Ok(()) };
+    let Some(version) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
     let name = &view.metadata.name;
     let start: String = name.as_str().chars().take(40).collect();
     let twin = format!("{}-rehearsal", start.trim_end_matches('-')).parse::<Name>();
@@ -231,7 +274,7 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), Comma
     let tried = async {
         ctx.print.note(&format!("starting {twin} with the present version, without a network"));
         succeed(vec![cloned]).await?;
-        succeed(begin(ctx, &twin, &version).await?).await
+        succeed(begin(ctx, &twin, &version, true).await?).await
     };
     let tried = tried.await;
     let remove =
@@ -254,10 +297,12 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), Comma
 async fn version_in_file(
     ctx: &Ctx,
     view: &GrainView,
-    args: &RehearseArgs,
+    args: &NewImagesArgs,
 ) -> Result<Option<Version>, CommandFailure> {
     let local = compose::LocalProject::open(&args.file, None)?;
-    let (mut manifest, values) = compose::for_cluster(ctx, &local, false, &mut Vec::new()).await?;
+    let (mut project, present) = compose::read_for_cluster(ctx, &local).await?;
+    let mut manifest =
+        compose::manifest_of(ctx, &local, &mut project, present.as_ref(), false).await?;
     let (name, found) = (&view.metadata.name, &manifest.metadata.name);
     if name != found {
         let hint = format!("name that grain, or write `name: {name}` at the top of the file");
@@ -267,7 +312,8 @@ async fn version_in_file(
         ));
     }
     app::pin_images(ctx, &mut manifest, true).await?;
-    app::store_secret(ctx, &manifest, &values).await?;
+    super::data::bound::prepare(ctx, (&local.folder, &project), &mut manifest, false).await?;
+    app::store_secret(ctx, &manifest, &project.private).await?;
     let spec: Option<&GrainSpec> =
         if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None };
     let version = spec.and_then(Version::of).filter(|version| !version.is_in(&view.spec));

@@ -8,8 +8,6 @@
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::NodeId;
 use scrap_schema::operation::{Operation, Phase, Summary};
-use scrap_schema::spec::Protocol;
-use scrap_schema::spec::app::{RestartPolicy, Service};
 use scrap_schema::unit::{Bytes, Span};
 
 use crate::cluster::{Grain, PendingUpdate, Stage};
@@ -58,10 +56,11 @@ pub(crate) fn next(view: PlannerInput<'_>, update: &Operation, grain: &Grain) ->
                 .as_ref()
                 .and_then(|it| it.why.as_deref())
                 .unwrap_or("it has failed");
-            Next::Undone(format!(
-                "grain {} has its previous version and data again: {why}",
-                grain.name
-            ))
+            let state = match grain.spec.incoming() {
+                Some(_) => "has not started, and has its data as they were copied",
+                None => "has its previous version and data again",
+            };
+            Next::Undone(format!("grain {} {state}: {why}", grain.name))
         }
         (None, ..) => Next::Done(result(update, grain)),
     }
@@ -106,6 +105,10 @@ fn before_trial(
 
 fn result(update: &Operation, grain: &Grain) -> Summary {
     let name = &grain.name;
+    if grain.has_just_received_data() && !grain.app.present.on_trial {
+        let message = format!("grain {name} runs with its data{}", unchecked(grain));
+        return Summary { message, ..Summary::default() };
+    }
     let stopped = update.phases.iter().find(|record| record.phase == Phase::Stop);
     let message = match grain.app.present.on_trial {
         true => format!("grain {name} is stopped, and tries the new version at its next start"),
@@ -123,14 +126,9 @@ fn result(update: &Operation, grain: &Grain) -> Summary {
 
 /// Returns a remark about the services for which the spec has neither a health check nor a TCP port.
 fn unchecked(grain: &Grain) -> String {
-    let is_checked = |service: &Service| {
-        service.restart == RestartPolicy::Never
-            || service.ports.iter().any(|it| it.protocol == Protocol::Tcp)
-            || service.health.iter().flat_map(|it| &it.command).any(|it| !it.is_empty())
-    };
     let services = grain.spec.app.iter().flat_map(|app| &app.services);
     let names: Vec<&str> =
-        services.filter(|(_, it)| !is_checked(it)).map(|(name, _)| name.as_str()).collect();
+        services.filter(|(_, it)| !it.is_checked()).map(|(name, _)| name.as_str()).collect();
     if names.is_empty() {
         return String::new();
     }

@@ -34,9 +34,9 @@ impl FirstAnswer {
         prober: &mut Prober,
         mut result: Result<(), CheckFailure>,
     ) -> Option<Result<(), CheckFailure>> {
-        let (on_trial, after) = local.consensus.read(|cluster| {
+        let (on_trial, is_long, after) = local.consensus.read(|cluster| {
             let grain = cluster.grains.get(&grain)?;
-            Some((grain.app.present.on_trial, conversion(grain).cloned()))
+            Some((grain.app.present.on_trial, grain.has_long_trial(), conversion(grain).cloned()))
         })?;
         let runtime = &local.host.runtime;
         if result.is_ok() && (on_trial || after.is_some()) {
@@ -47,7 +47,7 @@ impl FirstAnswer {
             self.healthy_since = None;
             return Some(result);
         }
-        if on_trial && self.healthy_since.get_or_insert_with(Instant::now).elapsed() < TRIAL {
+        if is_long && self.healthy_since.get_or_insert_with(Instant::now).elapsed() < TRIAL {
             return None;
         }
         let Some(after) = after else { return Some(Ok(())) };

@@ -91,7 +91,11 @@ impl CheckTarget {
                 addresses = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             }
             Some(Self {
-                health: grain.spec.health.clone(),
+                // No service can pass a check while it waits for its data.
+                health: match grain.spec.incoming() {
+                    Some(_) => Some(scrap_schema::spec::app::default_health()),
+                    None => grain.spec.health.clone(),
+                },
                 generation: grain.generation,
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),

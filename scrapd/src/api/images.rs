@@ -10,7 +10,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
 use scrap_schema::api::{ImageView, NewerImagesView, PrunedView, PullBody, PullEvent};
-use scrap_schema::image::Digest;
+use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Bytes;
 use tokio::sync::mpsc;
@@ -21,11 +21,16 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::access::authorization;
 use super::error::{ApiError, ApiResult};
+use super::grains::files::Downloaded;
 use super::input::{ApiRequest, Head, Named, QueryParams};
+use super::server::owner_proxy::{Routed, route_to_owner};
 use super::server::stream_guard::StreamGuard;
+use super::snapshots::files::{queued_response, short};
 use super::state::{Api, find_grain};
 use crate::grains::apps::images;
+use crate::grains::snapshots::{ReadError, stream};
 use crate::grains::transfer::IDLE;
+use crate::local::facts;
 use crate::logging::chain;
 
 /// Shortest time between two events about the same layer.
@@ -94,6 +99,44 @@ pub(super) async fn import(api: Api, request: Request) -> ApiResult {
         failure
     })?;
     Ok(api.json(image))
+}
+
+/// Returns the image that a service runs, for the architecture of the grain's node.
+#[utoipa::path(get, path = "/v1/grains/{name}/image", operation_id = "save_image", tag = "images",
+    params(("service" = String, Query, description = "Name of the service")),
+    responses((status = 200, description = "An archive for `docker load`. Its first entry is the configuration", body = String, content_type = "application/octet-stream")))]
+pub(super) async fn save(
+    api: Api,
+    Named(name): Named,
+    closing: StreamGuard,
+    request: Request,
+) -> ApiResult {
+    let query = QueryParams::of(request.uri(), &["service"])?;
+    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
+        Routed::Here { grain, name, request } => (grain, name, request),
+        Routed::Answered(response) => return Ok(response),
+    };
+    let (local, wanted) = (api.daemon.local_node(), query.text("service").unwrap_or_default());
+    let service =
+        api.read(|it| it.grains.get(&grain)?.spec.app.as_ref()?.services.get(wanted).cloned());
+    let service = service.ok_or_else(|| {
+        ApiError::not_found("service", short(wanted))
+            .hint(format!("list them: scrapctl services {name}"))
+    })?;
+    let who = authorization::count_audited_action(&api, &request)?;
+    api.daemon.audit_buffer.record(&who, &format!("copy an image of grain {name}"), None);
+    let image = images::get(&local, &service, &facts::architecture()).await;
+    let image = image.map_err(|error| ApiError::unavailable(error.what))?;
+    let tag = service.image.parse().ok().map(|it: ImageReference| it.tagged());
+    let queue = stream(
+        || false,
+        |out| async move {
+            let save = move || local.host.apps.store.save(&image, tag, out);
+            let saved = tokio::task::spawn_blocking(save).await;
+            saved.unwrap_or_else(|error| Err(error.into())).map_err(ReadError::File)
+        },
+    );
+    Ok(queued_response(Downloaded::File(None), queue, closing))
 }
 
 /// Removes the images that no grain and no backup of a grain names, on all nodes that answer.

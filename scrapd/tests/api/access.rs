@@ -48,6 +48,8 @@ const OWNER_ACTIONS: &[&str] = &[
     "files",
     "download",
     "upload",
+    "tree",
+    "image",
     "start",
     "stop",
     "restart",

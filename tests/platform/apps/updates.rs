@@ -91,7 +91,7 @@ async fn refuse_new_major_version(lab: &Lab) -> anyhow::Result<()> {
     let before = lab.api.grain("db").await?;
     let refused = lab.try_ctl(&["update", "db", "--to", "16"]).await?.combined();
     assert!(
-        refused.contains("data of PostgreSQL 15") && refused.contains("pg_dumpall"),
+        refused.contains("data of PostgreSQL 15") && refused.contains("update db --yes"),
         "{refused}"
     );
     let after = lab.api.grain("db").await?;

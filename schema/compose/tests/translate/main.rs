@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 mod cases;
 mod docker;
+mod export;
 mod grain;
 mod routes;
 mod shared;

@@ -77,6 +77,10 @@ impl Validate for App {
             faults.extend(prefix_pointers(&format!("/services/{name}"), own));
         }
         faults.extend(self.network_faults());
+        if !self.incoming.iter().flat_map(|it| &it.paths).all(|it| is_volume_path(it)) {
+            let detail = "a path is not below `/volumes`".to_owned();
+            faults.push(fault("/incoming/paths", detail, "only `scrapctl` writes this block"));
+        }
         if let Some(after) = &self.other_architectures.after
             && (after.command.is_empty() || !self.services.contains_key(&after.service))
         {

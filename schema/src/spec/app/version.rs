@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, AppNetwork, Service};
+use super::{App, AppNetwork, Incoming, RestartPolicy, Service};
 use crate::api::ImageView;
 use crate::id::Name;
 use crate::image::ImageReference;
@@ -22,6 +22,9 @@ pub struct Version {
     /// Their separate networks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub networks: BTreeMap<String, AppNetwork>,
+    /// The data that it waits for. A snapshot with a part of them has this version, so it starts no service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incoming: Option<Incoming>,
     /// The rules for its ports. They replace those of a version that publishes other ports.
     pub ingress: Vec<Ingress>,
     /// Its health check, under the same condition.
@@ -32,9 +35,9 @@ impl Version {
     /// Returns the version in a spec, if it is that of an application.
     #[must_use]
     pub fn of(spec: &GrainSpec) -> Option<Self> {
-        let App { services, secret, subnet, networks, .. } = spec.app.clone()?;
+        let App { services, secret, subnet, networks, incoming, .. } = spec.app.clone()?;
         let (ingress, health) = (spec.ingress.clone(), spec.health.clone());
-        Some(Self { services, secret, subnet, networks, ingress, health })
+        Some(Self { services, secret, subnet, networks, incoming, ingress, health })
     }
 
     /// Returns whether a spec runs this version.
@@ -42,7 +45,7 @@ impl Version {
     pub fn is_in(&self, spec: &GrainSpec) -> bool {
         spec.app.as_ref().is_some_and(|app| {
             (&app.services, &app.secret, app.subnet) == (&self.services, &self.secret, self.subnet)
-                && app.networks == self.networks
+                && (&app.networks, &app.incoming) == (&self.networks, &self.incoming)
         })
     }
 
@@ -66,6 +69,7 @@ impl Version {
         }
         app.services.clone_from(&self.services);
         app.networks.clone_from(&self.networks);
+        app.incoming.clone_from(&self.incoming);
         (app.secret, app.subnet) = (self.secret.clone(), self.subnet);
         spec
     }
@@ -86,7 +90,23 @@ impl App {
     }
 }
 
+impl GrainSpec {
+    /// Returns the data for which the services of an application wait.
+    #[must_use]
+    pub fn incoming(&self) -> Option<&Incoming> {
+        self.app.as_ref()?.incoming.as_ref()
+    }
+}
+
 impl Service {
+    /// Returns whether its exit status, a TCP port or a health check of the spec shows that it works.
+    #[must_use]
+    pub fn is_checked(&self) -> bool {
+        self.restart == RestartPolicy::Never
+            || self.ports.iter().any(|it| it.protocol == Protocol::Tcp)
+            || self.health.iter().flat_map(|it| &it.command).any(|it| !it.is_empty())
+    }
+
     /// Returns the tag from which a newer image can come. `None`: the image was uploaded, or is named by its digest.
     #[must_use]
     pub fn moving_tag(&self) -> Option<ImageReference> {

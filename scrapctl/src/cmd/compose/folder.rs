@@ -20,10 +20,15 @@ const FILE_MAX: u64 = 16 << 20;
 /// The directory of a project on this machine.
 #[derive(Clone, Default)]
 pub(crate) struct Folder {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
+    /// Files and variables that take precedence over those of the directory and of the process.
+    pub(crate) replaced: BTreeMap<&'static str, Vec<u8>>,
+    pub(crate) variables: BTreeMap<&'static str, String>,
     checkout: Option<PathBuf>,
     /// The results of `sops`. A project is read several times, and a hardware key needs a touch for each run.
     decrypted: RefCell<BTreeMap<String, Result<Vec<u8>, String>>>,
+    /// The first link in a bound directory that leaves the project.
+    outer_link: RefCell<Option<String>>,
     left_encrypted: RefCell<BTreeSet<String>>,
 }
 
@@ -36,7 +41,11 @@ pub(crate) fn confine(path: &Path, checkout: Option<&Path>) -> io::Result<PathBu
 }
 
 impl Folder {
-    pub(super) fn new(path: PathBuf, checkout: Option<&Path>) -> Self {
+    pub(crate) fn is_checkout(&self) -> bool {
+        self.checkout.is_some()
+    }
+
+    pub(crate) fn new(path: PathBuf, checkout: Option<&Path>) -> Self {
         Self { path, checkout: checkout.map(Path::to_owned), ..Self::default() }
     }
 
@@ -45,6 +54,27 @@ impl Folder {
     pub(crate) fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let path = confine(&self.path.join(path), self.checkout.as_deref())?;
         path.metadata().map(|_| path)
+    }
+
+    /// Returns the names in a directory, without the links that leave both it and the project. A copy keeps them as
+    /// links, and their targets must not enter the secret.
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        let (mut names, limits) = (Vec::new(), [self.path.canonicalize(), path.canonicalize()]);
+        let is_inside = |target: PathBuf| limits.iter().flatten().any(|it| target.starts_with(it));
+        for entry in std::fs::read_dir(path)? {
+            let entry = entry?;
+            if self.is_checkout()
+                || !entry.file_type()?.is_symlink()
+                || entry.path().canonicalize().is_ok_and(is_inside)
+            {
+                names.push(entry.file_name().to_string_lossy().into_owned());
+            } else {
+                self.outer_link
+                    .borrow_mut()
+                    .get_or_insert_with(|| entry.path().display().to_string());
+            }
+        }
+        Ok(names)
     }
 
     /// Returns an error for each file that `sops` could not decrypt.
@@ -58,11 +88,22 @@ impl Folder {
             .collect()
     }
 
-    /// Returns a notice for each encrypted file that services get unchanged.
+    /// Returns a notice for each encrypted file that services get unchanged, and one about links.
     pub(super) fn notices(&self) -> Vec<Remark> {
         let hint = "to decrypt it, mount it by itself, and append `.sops` to its name, but not in the compose file";
         let files = self.left_encrypted.borrow();
-        files.iter().map(|file| remark(file, "this file stays encrypted", hint)).collect()
+        let link = self.outer_link.borrow().as_deref().map(|it| {
+            remark(
+                it,
+                "the target of this link is not copied",
+                "if a service needs it, bind it, too",
+            )
+        });
+        files
+            .iter()
+            .map(|file| remark(file, "this file stays encrypted", hint))
+            .chain(link)
+            .collect()
     }
 }
 
@@ -75,14 +116,15 @@ impl Files for Folder {
         if path == "-" && self.checkout.is_none() {
             return Ok(Entry::File { mode: 0o644, content: super::stdin()?.to_vec() });
         }
+        if let Some(content) = self.replaced.get(path).cloned() {
+            return Ok(Entry::File { mode: 0o600, content });
+        }
         let is_missing = self.resolve(path).is_err_and(|it| it.kind() == ErrorKind::NotFound);
         let name = if is_missing { format!("{path}.sops") } else { path.to_owned() };
         let path = self.resolve(&name)?;
         let about = path.metadata()?;
         if about.is_dir() {
-            let names = std::fs::read_dir(path)?
-                .map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
-            return names.collect::<io::Result<_>>().map(Entry::Folder);
+            return self.list(&path).map(Entry::Folder);
         }
         if !about.is_file() {
             return Err(io::Error::other("it is neither a file nor a folder"));
@@ -102,7 +144,8 @@ impl Files for Folder {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        std::env::var(name).ok().filter(|_| self.checkout.is_none())
+        let of_process = || std::env::var(name).ok().filter(|_| self.checkout.is_none());
+        self.variables.get(name).cloned().or_else(of_process)
     }
 }
 

@@ -28,6 +28,7 @@ pub(super) async fn unpack(
     mut answer: reqwest::Response,
     target: &Path,
     is_folder: bool,
+    destination: Destination,
 ) -> Result<(), PullError> {
     let partial = PartialFolder(temporary_path(target));
     let copy = partial.0.join("copy");
@@ -36,7 +37,7 @@ pub(super) async fn unpack(
     created.map_err(|source| write_error(target, source))?;
     let folder = copy.clone();
     let (pieces, queue) = mpsc::channel(QUEUE);
-    let unpacking = tokio::task::spawn_blocking(move || unpack_pieces(queue, &folder));
+    let unpacking = tokio::task::spawn_blocking(move || unpack_pieces(queue, &folder, destination));
     let received = send_pieces(&mut answer, pieces).await;
     let unpacked = unpacking.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     received?;
@@ -93,9 +94,10 @@ async fn send_pieces(
 fn unpack_pieces(
     queue: mpsc::Receiver<Vec<u8>>,
     folder: &Path,
+    destination: Destination,
 ) -> io::Result<(PathBuf, Option<String>)> {
     let mut input = Pieces { queue, piece: Cursor::default() };
-    let copied = unpack_over(&mut input, File::open(folder)?, Destination::Client, &|_| None)?;
+    let copied = unpack_over(&mut input, File::open(folder)?, destination, &|_| None)?;
     // The node reports after the end of the archive that files are missing in it, so the response is read to its end.
     io::copy(&mut input, &mut io::sink())?;
     match copied.first.unwrap_or_default().iter().next() {
@@ -154,7 +156,7 @@ mod tests {
             let mut rest = [archive, vec![0; 512], vec![0; 512], vec![0; 512]].into_iter();
             rest.all(|piece| pieces.blocking_send(piece).is_ok())
         });
-        let (top, _) = unpack_pieces(queue, folder.path()).unwrap();
+        let (top, _) = unpack_pieces(queue, folder.path(), Destination::Client).unwrap();
         assert_eq!(top, folder.path().join("site"));
         assert!(sending.join().unwrap(), "an error at the end would be ignored");
     }
@@ -172,7 +174,8 @@ mod tests {
             let (pieces, queue) = mpsc::channel(1);
             pieces.blocking_send(archive.into_inner().unwrap()).unwrap();
             drop(pieces);
-            let top = unpack_pieces(queue, target.path()).ok().map(|(top, _)| top);
+            let top =
+                unpack_pieces(queue, target.path(), Destination::Client).ok().map(|(top, _)| top);
             assert_eq!(top, expected.map(|name| target.path().join(name)), "{names:?}");
         }
     }

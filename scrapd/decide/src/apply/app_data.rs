@@ -91,7 +91,15 @@ pub(super) fn follow_owner(
     let architecture = |node: Option<NodeId>| Some(&change.cluster.nodes.get(&node?)?.facts.arch);
     let is_foreign = grain.has_dataset && architecture(from) != architecture(grain.owner);
     let (writer, after) = (base.and_then(|base| writer_of(grain, base)), (grain.epoch, 0));
-    let app = &mut change.grain_mut(id)?.app;
+    // The last snapshot of a version that waits for data has all of them.
+    let is_complete =
+        grain.has_just_received_data() && base == grain.before_update().map(|it| mark_of(&it.name));
+    let (writer, index) = (writer.filter(|_| !is_complete), change.index);
+    let Grain { spec, app, modified, .. } = change.grain_mut(id)?;
+    if spec.incoming().is_some() {
+        // The new owner can lack files that a client has sent. So its request to start the services has to fail.
+        *modified = index;
+    }
     // A copy can also be older than the last change of the architecture.
     app.has_foreign_data |= is_foreign || app.architecture.is_some();
     app.interrupted_restore.take_if(|_| base.is_some());

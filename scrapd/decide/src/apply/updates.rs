@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::UpdateStep;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::spec::GrainSpec;
-use scrap_schema::spec::app::Version;
+use scrap_schema::spec::app::{CONVERT_FOR, Version};
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{begin, enter, finish_with};
@@ -143,6 +144,10 @@ fn try_version(
     version: &Version,
     before: &Snapshot,
 ) -> Result<(), Refusal> {
+    if change.cluster.all_run(Feature::MoveIn.since()) {
+        // A confirmation applies to one update.
+        change.grain_mut(id)?.annotations.remove(CONVERT_FOR);
+    }
     let grain = change.grain_mut(id)?;
     (grain.stage, grain.app.pending) = (Stage::Stable, None);
     grain.clear_run_state();

@@ -166,8 +166,10 @@ impl<'a> Scheduled<'a> {
             && !self.is_disk_released()
             && may_retry(failure, self.now);
         let is_requested = self.series.is_some_and(|series| series.requested.is_some());
-        let is_possible =
-            self.grain.has_dataset && self.grain.is_free() && !self.target.spec.read_only;
+        let is_possible = self.grain.has_dataset
+            && self.grain.is_free()
+            && self.grain.spec.incoming().is_none()
+            && !self.target.spec.read_only;
         (is_due || is_requested) && is_possible
     }
 

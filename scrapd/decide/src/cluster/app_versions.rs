@@ -57,6 +57,23 @@ impl Grain {
         self.snapshots.iter().find(|it| Some(it.guid) == self.app.present.before)
     }
 
+    /// Returns whether the present version follows the one that has waited for the first data.
+    #[must_use]
+    pub fn has_just_received_data(&self) -> bool {
+        let before = self.before_update().and_then(|it| self.app.earlier_period(mark_of(&it.name)));
+        before.is_some_and(|it| it.version.incoming.is_some())
+    }
+
+    /// Returns whether its services have to stay up for a while before its ports open. The first data of an application
+    /// meet no new version, so it is enough that the checks of all services pass once.
+    #[must_use]
+    pub fn has_long_trial(&self) -> bool {
+        let mut services = self.spec.app.iter().flat_map(|app| app.services.values());
+        self.app.present.on_trial
+            && self.spec.incoming().is_none()
+            && !(self.has_just_received_data() && services.all(|it| it.is_checked()))
+    }
+
     /// Returns the other versions whose images the nodes keep: that of an update, and those of listed snapshots.
     pub fn kept_versions(&self) -> impl Iterator<Item = &Version> {
         let is_needed = |it: &&EarlierPeriod| it.snapshots(&self.snapshots).next().is_some();

@@ -230,6 +230,12 @@ fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Optio
         let text = format!("volume {name} has no node: {}", waits()?.reason);
         return Some(about_grain(FindingCode::GrainBlocked, grain, text));
     }
+    if grain.spec.incoming().is_some() && matches!(state, GrainState::Running | GrainState::Stopped)
+    {
+        let text =
+            format!("grain {name} runs no service, because the copy of its data is not finished");
+        return Some(about_grain(FindingCode::DataIncomplete, grain, text));
+    }
     if !grain.should_run() {
         return None;
     }

@@ -244,6 +244,9 @@ fn unknown_age(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionResult> 
 }
 
 fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
+    if grain.spec.incoming().is_some() {
+        return (None, Reason::NotRunning, "its services wait for their data".to_owned());
+    }
     if grain.started.is_none() && !(grain.should_run() && fails_to_start(input, grain)) {
         return (None, Reason::NotRunning, "it is not running".to_owned());
     }

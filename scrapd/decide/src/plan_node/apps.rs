@@ -39,7 +39,8 @@ pub(super) fn may_pause(context: GrainContext<'_>) -> bool {
         return false;
     };
     let has_several_services = app.services.len().max(pending.version.services.len()) > 1;
-    has_several_services
+    // An import is down until its services run, so its container does not restart.
+    (has_several_services || app.incoming.is_some())
         && context.is_up()
         && (pending.before.is_none() || context.pause() == Some(Pause::Complete))
 }

@@ -22,8 +22,8 @@ pub fn has_present_data(
         && grain.is_some_and(|grain| GrainContext::new(me, cluster, host, now, grain).holds_head())
 }
 
-/// Returns whether a grain is a volume or an ordinary program that does not run, it does not move, and this node has its
-/// present data.
+/// Returns whether a grain is a volume, or an ordinary program or an application that does not run, it does not move,
+/// and this node has its present data.
 #[must_use]
 pub fn accepts_files_at_rest(
     me: NodeId,
@@ -34,7 +34,7 @@ pub fn accepts_files_at_rest(
 ) -> bool {
     let is_at_rest = cluster.grains.get(&grain).is_some_and(|grain| {
         (grain.is_volume() || !GrainContext::new(me, cluster, host, now, grain).is_alive())
-            && !grain.spec.template.is_isolated()
+            && (!grain.spec.template.is_isolated() || grain.spec.app.is_some())
             && grain.trashed_until.is_none()
             && grain.stage == Stage::Stable
             && grain.epoch_rejection == EpochRejection::No

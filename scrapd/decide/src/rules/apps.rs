@@ -54,7 +54,7 @@ pub fn conversion(grain: &Grain) -> Option<&ServiceCommand> {
 
 /// Returns whether no client may reach a grain, although its `ingress` permits it.
 pub(crate) fn has_closed_ports(grain: &Grain) -> bool {
-    grain.app.present.on_trial || conversion(grain).is_some()
+    grain.app.present.on_trial || conversion(grain).is_some() || grain.spec.incoming().is_some()
 }
 
 /// Returns why an application may not run on an architecture, as the end of a sentence. `None`: it may.

@@ -8,9 +8,10 @@
 //! |---|---|
 //! | `supervise` | sets up roots, volumes, networks and cgroups; starts, checks, restarts and stops the services |
 //! | `service exec [--user USER] [--env K=V]… NAME -- COMMAND…` | runs a program in a service |
+//! | `service rescue …` | the same, but in place of the service if that is down |
 //! | `service start NAME`, `service stop NAME`, `service restart NAME` | changes one service, and waits for the result |
 //! | `service pause`, `service resume` | stops the services that an update touches, and starts those of the new plan |
-//! | `service run NAME`, `service check NAME` | started by the supervisor |
+//! | `service run NAME`, `service check NAME`, `service convert NAME` | started by the supervisor |
 //! | `service init COMMAND…`, `service link DEV NAME…` | started by crun |
 //!
 //! **Invariant:** the files of images and volumes are only read with the rights of the grain.
@@ -25,7 +26,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use scrap_schema::spec::VolumeMount;
-use scrap_schema::spec::app::{App, is_volume_path};
+use scrap_schema::spec::app::{App, Service, is_volume_path};
 use scrap_schema::strict::Validate as _;
 use serde::{Deserialize, Serialize};
 
@@ -88,6 +89,15 @@ pub struct Plan {
     /// Secrets of the grain that services get as files of their user.
     #[serde(default)]
     pub secrets: Vec<String>,
+    /// The services whose data of PostgreSQL have another major version, each in a form that can read these data.
+    #[serde(default)]
+    pub conversions: BTreeMap<String, Service>,
+}
+
+/// Returns the key in [`Plan::images`] for an entry of [`Plan::conversions`]. It is no valid name of a service.
+#[must_use]
+pub fn previous_image(service: &str) -> String {
+    format!("{service} before")
 }
 
 /// An unpacked image.

@@ -9,13 +9,14 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use scrap_schema::spec::app::{ALL_SERVICES, MountKind, PrivateValues, Service, ServiceMount};
+use scrap_schema::spec::app::{ALL_SERVICES, PrivateValues, Service, ServiceMount};
 use serde::de::DeserializeOwned;
 
 use crate::{INSIDE, PLAN, Plan};
 
 mod bundle;
 mod commands;
+mod conversion;
 mod guarded;
 mod image;
 mod init;
@@ -71,7 +72,8 @@ pub(crate) fn main() -> Option<ExitCode> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let result = match words.as_slice() {
         ["supervise"] => return Some(supervisor::main()),
-        ["service", "exec", rest @ ..] => commands::exec(rest),
+        ["service", verb @ ("exec" | "rescue"), rest @ ..] => commands::exec(verb, rest),
+        ["service", "convert", name] => conversion::run(name),
         ["service", verb @ ("start" | "stop" | "restart"), name] => commands::change(verb, name),
         ["service", verb @ ("pause" | "resume")] => commands::change(verb, ALL_SERVICES),
         ["service", "run", name] => commands::run(name),
@@ -102,15 +104,12 @@ impl Plan {
         ))
     }
 
-    /// Returns the mounts of a service, outer ones first. Its own replace the shared volumes of the grain, and both
-    /// replace the volumes that its image declares.
     fn mounts(&self, name: &str, service: &Service, image: &Image) -> Vec<ServiceMount> {
-        let shared = self.volumes.iter().filter_map(|it| {
-            Some(ServiceMount::new(MountKind::Shared, it.source().to_owned(), it.path.clone()?))
-        });
-        let all = image.declared_volumes(name).chain(shared).chain(service.mounts.iter().cloned());
-        let by_target = all.map(|mount| (PathBuf::from(&mount.target), mount));
-        by_target.collect::<BTreeMap<_, _>>().into_values().collect()
+        service.all_mounts(
+            name,
+            image.config.volumes.iter().flat_map(BTreeMap::keys),
+            &self.volumes,
+        )
     }
 
     /// Returns the secrets of the grain that a service names, and those that no service names.

@@ -26,6 +26,7 @@ use crate::paths::{children, remove};
 
 mod fetch;
 mod import;
+mod save;
 
 pub(crate) use fetch::STALL;
 
@@ -59,6 +60,8 @@ pub struct Image {
     pub size: u64,
     /// The whole configuration.
     pub config: serde_json::Value,
+    /// The digest of the configuration, which Docker shows as the id of the image.
+    pub config_digest: Digest,
 }
 
 /// The content of a blob.

@@ -2,8 +2,8 @@
 //! with the grain, before its data are handed over. It reaches only its files, and needs none of its programs.
 //!
 //! In a container or a jail, the process has the rights of the root there. For an ordinary program, it resolves each
-//! path with the data of the grain as the root. It can also copy files while such a grain does not run. Meanwhile,
-//! `api` of the daemon reserves its data, so that no other node takes them over.
+//! path with the data of the grain as the root. It can also copy files while such a grain or an application does not
+//! run. Meanwhile, `api` of the daemon reserves its data, so that no other node takes them over.
 //!
 //! **Invariant:** names and links come from the grain and are not trusted. Each path is resolved with the files of the
 //! grain as the root, so no link leads out of them.
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat};
-use scrap_archive::{Destination, Outcome, copy_with_holes, look, open_folder};
+use scrap_archive::{Destination, Outcome, copy_with_holes, look, mirror, open_folder};
 use serde::{Deserialize, Serialize};
 
 use scrap_host_os::processes::Process;
@@ -30,6 +30,9 @@ use scrap_host_storage::file_tree::FileTree;
 pub(crate) const PROGRAM_MODE: &str = "files";
 /// Last argument for a copy into a volume, which runs as the owner of its target.
 pub(crate) const AS_OWNER: &str = "as-owner";
+/// Last argument for a copy in the data of a container that does not run.
+#[cfg(target_os = "linux")]
+pub(crate) const AT_REST: &str = "at-rest";
 
 /// Begins the first line of the output of [`FileCopy::Read`] before the content of a file. The permission bits of the
 /// file follow, such as `600`.
@@ -67,6 +70,12 @@ pub enum FileCopy {
         /// Whether nothing is changed.
         dry_run: bool,
     },
+    /// Writes a line like that for a file to stdout, and then the index of this path for a mirror.
+    Index(String),
+    /// Applies the changes of a mirror from stdin to this folder, and makes them durable.
+    Mirror(String),
+    /// Removes this path with all below it.
+    Remove(String),
 }
 
 /// The place of a copy in a grain.
@@ -83,7 +92,11 @@ impl FileCopy {
     #[must_use]
     pub fn path(&self) -> &str {
         match self {
-            Self::Read { path, .. } | Self::UnpackMissing { path, .. } => path,
+            Self::Read { path, .. }
+            | Self::UnpackMissing { path, .. }
+            | Self::Index(path)
+            | Self::Mirror(path)
+            | Self::Remove(path) => path,
             Self::Write(target, _) | Self::Unpack(target, _) => &target.path,
         }
     }
@@ -111,10 +124,16 @@ impl FileCopy {
 pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> io::Result<()> {
     let order = arguments.next().unwrap_or_default();
     let (copy, init): (FileCopy, Option<Process>) = serde_json::from_slice(order.as_bytes())?;
+    let mode = arguments.next().unwrap_or_default();
     match init {
+        #[cfg(target_os = "linux")]
+        None if mode == AT_REST => {
+            let root = Path::new(scrap_host_storage::file_tree::CONTAINER_FILES);
+            copy.run_in_system(root, crate::lxc::enter_at_rest)
+        }
         None => {
             let files = Files { tree: FileTree::of_running(File::open(".")?), is_system: false };
-            if arguments.next().is_some_and(|it| it == AS_OWNER) {
+            if mode == AS_OWNER {
                 files.become_owner(&copy)?;
             }
             files.copy(&copy)
@@ -151,6 +170,12 @@ impl Files {
             FileCopy::Write(target, mode) => return self.write(&self.target(target), *mode),
             FileCopy::Unpack(target, mode) => self.unpack(&self.target(target), *mode)?,
             FileCopy::UnpackMissing { path, dry_run } => self.unpack_missing(path, *dry_run)?,
+            FileCopy::Index(path) => return self.index(path),
+            FileCopy::Mirror(path) => self.mirror(path)?,
+            FileCopy::Remove(path) => {
+                let (parent, name) = self.entry(path)?;
+                return mirror::remove_tree(&parent, name);
+            }
         };
         warning.map_or(Ok(()), |warning| writeln!(io::stderr(), "{warning}"))
     }
@@ -160,7 +185,12 @@ impl Files {
     fn become_owner(&self, copy: &FileCopy) -> io::Result<()> {
         let path = match copy {
             FileCopy::Write(target, _) | FileCopy::Unpack(target, Some(_)) => self.target(target),
-            FileCopy::Unpack(_, None) | FileCopy::Read { .. } | FileCopy::UnpackMissing { .. } => {
+            FileCopy::Unpack(_, None)
+            | FileCopy::Read { .. }
+            | FileCopy::UnpackMissing { .. }
+            | FileCopy::Index(_)
+            | FileCopy::Mirror(_)
+            | FileCopy::Remove(_) => {
                 return Ok(());
             }
         };
@@ -183,6 +213,30 @@ impl Files {
 
     fn open(&self, path: &Path, flags: OFlags) -> io::Result<File> {
         self.tree.open_path(path, flags, Mode::empty())
+    }
+
+    /// Returns the folder and the name of an entry.
+    fn entry<'p>(&self, path: &'p str) -> io::Result<(File, &'p OsStr)> {
+        let parts = Path::new(path).parent().zip(Path::new(path).file_name());
+        let (parent, name) = parts.ok_or_else(|| io::Error::other("the path ends with no name"))?;
+        Ok((self.open(parent, FOLDER)?, name))
+    }
+
+    fn index(&self, path: &str) -> io::Result<()> {
+        writeln!(io::stdout(), "{IS_FILE}")?;
+        match self.entry(path) {
+            Ok((parent, name)) => mirror::write_index(&parent, name, io::stdout().lock()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn mirror(&self, path: &str) -> io::Result<Option<String>> {
+        let folder = self.open(Path::new(path), FOLDER)?;
+        let input = io::BufReader::with_capacity(256 << 10, io::stdin().lock());
+        let warning = mirror::unpack_changes(input, folder.try_clone()?)?;
+        sys::files::sync_tree(&folder)?;
+        Ok(warning)
     }
 
     fn read(&self, path: &str, packed: bool) -> io::Result<()> {

@@ -30,7 +30,7 @@ use crate::keepers::Keepers;
 use crate::supervised::Supervised;
 
 pub use crate::keepers::OpenError;
-pub(crate) use copy::enter;
+pub(crate) use copy::{enter, enter_at_rest};
 pub use services::parse_output;
 pub(crate) use stage::can_map_owners;
 

@@ -45,7 +45,7 @@ pub(crate) async fn exec(
     let mut input = request.into_body().into_data_stream();
     let (line, rest) = first_line(&mut input).await?;
     closing.check_access(&name)?;
-    let ExecBody { command, env, tty, window, user, service } = strict_json(&line)?;
+    let ExecBody { command, env, tty, window, user, service, rescue } = strict_json(&line)?;
     let faults = validate_program(&command, &env);
     if let Some(first) = faults.first() {
         let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
@@ -59,7 +59,8 @@ pub(crate) async fn exec(
     let tty = tty.then(|| window.unwrap_or_default());
     let mut order = Exec { grain, command, env, tty, user };
     if api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.spec.app.is_some())) {
-        order = in_service(order, service.unwrap_or_default());
+        order =
+            in_service(order, if rescue { "rescue" } else { "exec" }, service.unwrap_or_default());
     } else if service.is_some() {
         let detail = format!("grain `{name}` is no application");
         return Err(ApiError::new(Code::BadRequest, detail).hint("leave out the service"));
@@ -89,8 +90,8 @@ pub(crate) async fn exec(
 }
 
 /// Returns the order that lets the supervisor of an application run a program in one of its services.
-fn in_service(order: Exec, service: String) -> Exec {
-    let mut command = [app::PROGRAM, "service", "exec"].map(str::to_owned).to_vec();
+fn in_service(order: Exec, verb: &str, service: String) -> Exec {
+    let mut command = [app::PROGRAM, "service", verb].map(str::to_owned).to_vec();
     command.extend(order.user.into_iter().flat_map(|user| ["--user".to_owned(), user]));
     // The values stay in the environment, because all users of the node can read arguments.
     command.extend(order.env.keys().flat_map(|name| ["--env".to_owned(), name.clone()]));

@@ -82,6 +82,7 @@ fn from_compose(
             FieldError::new("", detail).with_hint("choose another name"),
         ]));
     }
+    project.without_copies("apply the project with `scrapctl`, which copies files of any size");
     if !project.missing.is_empty() {
         return Err(refusal(project.missing));
     }

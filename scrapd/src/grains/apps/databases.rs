@@ -1,14 +1,18 @@
-//! Finds the data of databases in the volumes of an application, and refuses another major version of their server.
+//! Finds the data of databases in the volumes of an application, and refuses another major version of their server
+//! unless they will be converted.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 
 use scrap_decide::cluster::Grain;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FileTree;
 use scrap_schema::api::FileKind;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::GrainId;
-use scrap_schema::spec::app::{MountKind, Service, Version};
+use scrap_schema::spec::app::{
+    CONVERT_FOR, MountKind, NEEDS_CONVERSION, Service, ServiceMount, Version,
+};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 
@@ -91,43 +95,106 @@ pub(crate) async fn require_same_major(
     grain: &Grain,
     new: &Version,
 ) -> Result<(), BoxError> {
-    let server_of = async |service: &Service| {
-        let image = images::get(local, service, &facts::architecture()).await;
-        let failed = |error| images::one_sentence(&format!("image {}", service.image), error);
-        Ok::<_, BoxError>(server_in(&service.image, &image.map_err(failed)?.config))
-    };
     for (name, service) in &new.services {
         let old = grain.spec.app.as_ref().and_then(|app| app.services.get(name));
         if old.is_some_and(|old| (&old.digest, &old.mounts) == (&service.digest, &service.mounts)) {
             continue;
         }
         let converts = service.env.get("MARIADB_AUTO_UPGRADE").is_some_and(|it| !it.is_empty());
-        let Some((server, major)) = server_of(service).await? else { continue };
+        let Some((server, major)) = server_of(local, service).await? else { continue };
         let found = find(local, grain.id, folders_of(name, service), server.marker).await?;
         let written = match old {
             _ if found.is_empty() || converts && *server == MARIADB => None,
             _ if *server == POSTGRESQL => {
-                let is_same = found.iter().any(|it| it.split('.').next() == Some(&major));
-                found.last().filter(|_| !is_same).map(|it| format!("{} {it}", server.name))
+                other_major(&found, &major).map(|it| format!("{} {it}", server.name))
             }
             Some(old) => {
-                let other = server_of(old).await?.filter(|it| (it.0, &it.1) != (server, &major));
+                let other =
+                    server_of(local, old).await?.filter(|it| (it.0, &it.1) != (server, &major));
                 other.map(|(server, major)| format!("{} {major}", server.name))
             }
             None => None,
         };
-        if let Some(written) = written {
-            return Err(refusal(grain, name, server, &major, &written).into());
-        }
+        let Some(written) = written else { continue };
+        let can_convert = *server == POSTGRESQL
+            && old.is_some_and(|old| old.digest != service.digest)
+            && local.consensus.read(|cluster| cluster.all_run(Feature::MoveIn.since()));
+        let way = match can_convert {
+            true if is_confirmed(grain, service) => continue,
+            true => format!(
+                "{NEEDS_CONVERSION}: `scrapctl update {} --yes`, with `-f compose.yaml` or `--service {name} --to TAG`",
+                grain.name
+            ),
+            false => manual_steps(grain, name, server),
+        };
+        let server = server.name;
+        return Err(format!(
+            "service {name} would run {server} {major} with data of {written}. {way}"
+        )
+        .into());
     }
     Ok(())
 }
 
-fn refusal(grain: &Grain, service: &str, server: &Server, major: &str, written: &str) -> String {
-    let (grain, Server { name, dump, load, .. }) = (&grain.name, server);
+/// Returns the conversions that the version on trial needs. [`require_same_major`] has checked their confirmation.
+pub(super) async fn conversions(
+    local: &LocalNode,
+    grain: &Grain,
+) -> Result<BTreeMap<String, Service>, BoxError> {
+    let (mut all, previous) =
+        (BTreeMap::new(), grain.next_version().filter(|_| grain.app.pending.is_none()));
+    for (name, new) in grain.spec.app.iter().flat_map(|app| &app.services) {
+        let old =
+            previous.and_then(|it| it.services.get(name)).filter(|it| it.digest != new.digest);
+        let Some(old) = old else { continue };
+        let Some((&POSTGRESQL, major)) = server_of(local, new).await? else { continue };
+        let found = find(local, grain.id, folders_of(name, new), POSTGRESQL.marker).await?;
+        if other_major(&found, &major).is_some() {
+            all.insert(name.clone(), with_old_data(new, old));
+        }
+    }
+    Ok(all)
+}
+
+/// Returns a service with the image and the volumes of its previous version. The secret of that version is gone.
+fn with_old_data(new: &Service, old: &Service) -> Service {
+    let mut service =
+        Service { image: old.image.clone(), digest: old.digest.clone(), ..new.clone() };
+    service.mounts.retain(|it| !is_data(it));
+    service.mounts.extend(old.mounts.iter().filter(|it| is_data(it)).cloned());
+    service.env.remove("PGDATA");
+    service.env.extend(old.env.get("PGDATA").map(|it| ("PGDATA".to_owned(), it.clone())));
+    service
+}
+
+fn is_data(mount: &ServiceMount) -> bool {
+    matches!(mount.kind, MountKind::Volume | MountKind::Folder)
+}
+
+fn is_confirmed(grain: &Grain, service: &Service) -> bool {
+    let mut digests = grain.annotations.get(CONVERT_FOR).into_iter().flat_map(|it| it.split(','));
+    digests.any(|it| Some(it) == service.digest.as_deref())
+}
+
+/// Returns one of the versions of PostgreSQL that were found, unless they include this major version.
+fn other_major<'a>(found: &'a BTreeSet<String>, major: &str) -> Option<&'a String> {
+    found.last().filter(|_| !found.iter().any(|it| it.split('.').next() == Some(major)))
+}
+
+async fn server_of(
+    local: &LocalNode,
+    service: &Service,
+) -> Result<Option<(&'static Server, String)>, BoxError> {
+    let image = images::get(local, service, &facts::architecture()).await;
+    let failed = |error| images::one_sentence(&format!("image {}", service.image), error);
+    Ok(server_in(&service.image, &image.map_err(failed)?.config))
+}
+
+fn manual_steps(grain: &Grain, service: &str, server: &Server) -> String {
+    let (grain, Server { dump, load, .. }) = (&grain.name, server);
     let exec = format!("scrapctl exec {grain} --service {service} -- sh -c");
     format!(
-        "service {service} would run {name} {major} with data of {written}. To convert them:
+        "To convert them:
 1. remove the other services and all `ports` from the file, and apply it, so that nothing writes; all volumes stay
 2. {exec} '{dump}' >dump.sql
 3. give {service} the new image and a volume with a new name, and apply the file
@@ -138,8 +205,7 @@ fn refusal(grain: &Grain, service: &str, server: &Server, major: &str, written: 
 
 /// Returns the folders of the grain that a service mounts, with those for the volumes that only its image declares.
 fn folders_of(name: &str, service: &Service) -> Vec<String> {
-    let is_data = |kind| matches!(kind, MountKind::Volume | MountKind::Folder);
-    let mounts = service.mounts.iter().filter(|mount| is_data(mount.kind));
+    let mounts = service.mounts.iter().filter(|mount| is_data(mount));
     let mut folders: Vec<_> = mounts.map(|mount| format!("/volumes/{}", mount.source)).collect();
     if folders.is_empty() {
         folders.push(format!("/volumes/.image/{name}"));

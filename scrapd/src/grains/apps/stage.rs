@@ -12,7 +12,7 @@ use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 
-use super::{LAYERS, Wanted, release_outdated, roots};
+use super::{LAYERS, Wanted, databases, release_outdated, roots};
 use crate::local::LocalNode;
 use crate::logging::BoxError;
 
@@ -89,7 +89,10 @@ async fn plan(
     wanted: &Wanted,
     devices: &[Device],
 ) -> Result<Plan, BoxError> {
-    let images = roots::create(local, grain.id, &wanted.app.services, wanted.ids).await?;
+    let conversions = databases::conversions(local, grain).await?;
+    let mut services = wanted.app.services.clone();
+    services.extend(conversions.iter().map(|(name, it)| (app::previous_image(name), it.clone())));
+    let images = roots::create(local, grain.id, &services, wanted.ids).await?;
     let epoch = wanted.owned.unwrap_or_default();
     let restored = local.agent.with(|state| state.facts.data.get(&grain.id)?.restored);
     // The secret of the application has the variables of all its services.
@@ -101,7 +104,9 @@ async fn plan(
         images,
         generation: format!("{epoch} {}", restored.map(|it| it.to_string()).unwrap_or_default()),
         container: container_hash(grain),
-        is_on_trial: grain.app.present.on_trial,
+        // No record shows yet which ports of imported services stay closed.
+        is_on_trial: grain.app.present.on_trial && !grain.has_just_received_data(),
+        conversions,
         volumes: grain.spec.volumes.clone(),
         devices: devices.iter().map(|it| it.name.clone()).collect(),
         secrets: secrets.map(ToString::to_string).collect(),

@@ -1,11 +1,11 @@
 //! Tests of updates, and of the architectures of applications. The simulator adds failures at all steps.
 
 use scrap_schema::backup::Backup;
-use scrap_schema::command::Command;
+use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::NodeId;
 use scrap_schema::image::{Digest, PinnedImage};
 use scrap_schema::node::RuntimeKind;
-use scrap_schema::spec::app::{App, Service};
+use scrap_schema::spec::app::{App, Incoming, Service};
 use scrap_schema::spec::{Ingress, Template};
 use scrap_schema::time::Timestamp;
 
@@ -122,6 +122,53 @@ fn undo_restores_the_version_with_the_data() {
     for (name, writer) in [("1.20", "web:1"), ("1.21", "web:2"), ("1.22", "web:1")] {
         assert_eq!(image(&grain.spec_for(&snapshot(name).name)), writer, "{name}");
     }
+}
+
+fn waiting_for_data() -> TestCluster {
+    let (mut world, (paths, size, docker_host)) = (cluster(), Default::default());
+    let incoming = Some(Incoming { paths, size, since: Timestamp(0), docker_host });
+    world.cluster.grains.get_mut(&WEB).unwrap().spec.app = Some(App { incoming, ..app(1) });
+    world
+}
+
+fn fail_over(world: &mut TestCluster, base: Snapshot) {
+    world.fence(1);
+    let (base, cause) = (Some(base), AssignCause::Failover { loss: None });
+    world.apply_ok(Command::AssignGrain {
+        grain: WEB,
+        epoch: Epoch(1),
+        to: NodeId(2),
+        base,
+        cause,
+    });
+}
+
+#[test]
+fn failover_starts_services_only_from_a_copy_with_all_first_data() {
+    for (base, waits) in [("1.9", true), ("1.10", false), ("1.11", false)] {
+        let mut world = waiting_for_data();
+        let (operation, _) = begin_trial(&mut world, 1);
+        answer(&mut world);
+        let (failed, cancelled, summary) = Default::default();
+        world.apply_ok(Command::FinishOperation { operation, failed, cancelled, summary });
+        fail_over(&mut world, snapshot(base));
+        let grain = world.grain_state(WEB);
+        assert_eq!(
+            (grain.spec.incoming().is_some(), has_closed_ports(grain)),
+            (waits, waits),
+            "{base}"
+        );
+    }
+}
+
+#[test]
+fn failover_rejects_the_release_by_a_client_of_the_old_owner() {
+    let mut world = waiting_for_data();
+    let mut release = request(&world, 1);
+    let Command::UpdateGrain { if_index, .. } = &mut release else { unreachable!() };
+    *if_index = Some(world.grain_state(WEB).modified);
+    fail_over(&mut world, snapshot("1.9"));
+    assert!(matches!(world.apply_refused(release), Refusal::Changed { .. }));
 }
 
 #[test]

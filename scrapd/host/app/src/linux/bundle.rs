@@ -65,8 +65,8 @@ impl<'a> Bundle<'a> {
         Ok(Self { name, service, image, values: plan.private_values()?, plan })
     }
 
-    /// Writes `config.json`, and the files of the project that the service mounts.
-    pub(super) fn write(&self) -> Result<()> {
+    /// Writes `config.json`, and the files of the project that the service mounts. `process` replaces its own one.
+    pub(super) fn write(&self, process: Option<&Value>) -> Result<()> {
         let service = self.service;
         let mut namespaces =
             ["mount", "ipc", "uts", "cgroup", "pid"].map(|it| json!({"type": it})).to_vec();
@@ -98,12 +98,13 @@ impl<'a> Bundle<'a> {
         {
             linux.insert("seccomp".to_owned(), seccomp::filter(&capabilities(&service.process).0));
         }
+        let own = || self.process(&command, None, &[], service.process.tty);
         let config = json!({
             "hooks": {"createContainer": Vec::from_iter(hook)},
             "ociVersion": "1.0.2",
             "root": {"path": self.image.root, "readonly": service.process.read_only},
             "hostname": hostname(&self.plan.app, self.name),
-            "process": self.process(&command, None, &[], service.process.tty)?,
+            "process": process.cloned().map_or_else(own, Ok)?,
             "mounts": mounts,
             "linux": linux,
         });

@@ -2,11 +2,11 @@
 //! nor expands the values of the secret.
 
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 
 use nix::sys::signal::{SigSet, Signal};
 use rustix::fs::{Mode, OFlags};
@@ -18,14 +18,16 @@ use serde_json::{Value, json};
 use super::bundle::Bundle;
 use super::terminal::{ConsoleSocket, open_input};
 use super::{
-    Context as _, NOT_EXECUTABLE, NOT_FOUND, OWN_ERROR, RUN, Result, SOCKET, crun, folder_of,
-    guarded, limits, network, read_pid, remove, volumes, write,
+    Context as _, NOT_EXECUTABLE, NOT_FOUND, OWN_ERROR, RUN, Result, SOCKET, command, conversion,
+    crun, folder_of, guarded, limits, network, read_pid, remove, volumes, write,
 };
-use crate::{DEVICES, Plan};
+use crate::{DEVICES, PROGRAM, Plan};
 
-pub(super) const USAGE: &str = "usage: service exec [--user USER] [--env K=V]... NAME -- COMMAND... | service start|stop|restart NAME";
+pub(super) const USAGE: &str = "usage: service exec|rescue [--user USER] [--env K=V]... NAME -- COMMAND... | service start|stop|restart NAME";
 /// The response of the supervisor to a start, a stop or a restart that has succeeded.
 pub(super) const DONE: &str = "done";
+/// Its response to a rescue of a service that needs none.
+pub(super) const RUNS: &str = "runs";
 
 /// Returns the file with the description (`json`) or the pid (`pid`) of the process that `client` runs in a service.
 pub(super) fn exec_file(client: u32, extension: &str) -> PathBuf {
@@ -43,21 +45,39 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
             );
         }
     }
-    Bundle::new(&plan, name)?.write()?;
-    let (service, _) = plan.service(name)?;
-    if network::namespace_owner(name, service) == Some(name) {
-        network::connect(&plan.app, name)?;
+    if conversion::is_needed(&plan, name) {
+        let ended = command(PROGRAM).args(["service", "convert", name]).status();
+        if !ended.cannot("start the conversion")?.success() {
+            // Its message has to stay the last line.
+            return Ok(ExitCode::from(OWN_ERROR));
+        }
     }
-    remove(&Path::new(RUN).join("crun").join(name))?;
-    let (mut crun, folder) = (crun(), folder_of(name));
-    crun.args(["run", "--detach", "--no-new-keyring", "--pid-file"]).arg(folder.join("pid"));
+    let ((service, _), mut crun) = (plan.service(name)?, prepare(&plan, name, None)?);
+    crun.args(["--detach", "--pid-file"]).arg(folder_of(name).join("pid"));
     if service.process.tty {
         crun.arg("--console-socket").arg(ConsoleSocket::path(name));
     } else if service.process.stdin_open {
         crun.stdin(open_input().cannot("create a pipe")?);
     }
     enter(name)?;
-    Err(crun.arg("--bundle").arg(folder).arg(name).exec()).cannot("run `crun`")
+    Err(crun.arg(name).exec()).cannot("run `crun`")
+}
+
+/// Writes the bundle of a service, and connects its network. Returns the result of [`crun_run`].
+fn prepare(plan: &Plan, name: &str, process: Option<&Value>) -> Result<Command> {
+    Bundle::new(plan, name)?.write(process)?;
+    if network::namespace_owner(name, plan.service(name)?.0) == Some(name) {
+        network::connect(&plan.app, name)?;
+    }
+    crun_run(name)
+}
+
+/// Returns the command that runs the bundle of a service, without its last argument, the name.
+pub(super) fn crun_run(name: &str) -> Result<Command> {
+    remove(&Path::new(RUN).join("crun").join(name))?;
+    let mut crun = crun();
+    crun.args(["run", "--no-new-keyring", "--bundle"]).arg(folder_of(name));
+    Ok(crun)
 }
 
 /// Runs the health check of a service once.
@@ -67,7 +87,7 @@ pub(super) fn check(name: &str) -> Result<ExitCode> {
     run_inside(name, &bundle.process(&bundle.check_command()?, None, &[], false)?)
 }
 
-pub(super) fn exec(mut words: &[&str]) -> Result<ExitCode> {
+pub(super) fn exec(verb: &str, mut words: &[&str]) -> Result<ExitCode> {
     let (mut user, mut env) = (None, Vec::new());
     let (name, command) = loop {
         match words {
@@ -91,16 +111,36 @@ pub(super) fn exec(mut words: &[&str]) -> Result<ExitCode> {
         process
             .insert("consoleSize".to_owned(), json!({"height": size.ws_row, "width": size.ws_col}));
     }
+    if verb == "rescue" {
+        return rescue(&plan, name, &process);
+    }
+    if !folder_of(name).join("pid").exists() {
+        let grain = std::env::var("SCRAP_GRAIN").unwrap_or_else(|_| "GRAIN".to_owned());
+        return Err(format!(
+            "service `{name}` does not run\nhint: run the program with its image and volumes: \
+             scrapctl compose run {grain} --service {name} -- COMMAND"
+        ));
+    }
     run_inside(name, &process)
 }
 
-/// Returns the running service with this name. An empty name stands for the only service.
+fn rescue(plan: &Plan, name: &str, process: &Value) -> Result<ExitCode> {
+    let (connection, mut answer) =
+        (request(&format!("rescue {} {name}", std::process::id()))?, String::new());
+    io::BufReader::new(&connection).read_line(&mut answer).cannot("read the answer")?;
+    match answer.trim_end() {
+        RUNS => run_inside(name, process),
+        DONE => attend(prepare(plan, name, Some(process))?, name, process),
+        why => Err(format!("cannot run the program: {why}\nhint: repeat the command later")),
+    }
+}
+
+/// Returns the service with this name. An empty name stands for the only service.
 fn select<'a>(plan: &'a Plan, name: &str) -> Result<&'a str> {
     let all: Vec<&str> = plan.app.services.keys().map(String::as_str).collect();
     let is_only = name.is_empty() && all.len() == 1;
     let problem = match all.iter().find(|it| **it == name || is_only) {
-        Some(name) if folder_of(name).join("pid").exists() => return Ok(name),
-        Some(name) => format!("service `{name}` does not run"),
+        Some(name) => return Ok(name),
         None if name.is_empty() => {
             "the grain has several services: choose one with `--service`".to_owned()
         }
@@ -119,11 +159,17 @@ fn run_inside(name: &str, process: &Value) -> Result<ExitCode> {
     // The program would outlive this process. When the connection ends, the supervisor kills it and removes the files.
     let client = std::process::id();
     let _connection = request(&format!("exec {client}"))?;
-    let (description, pid_file) = (exec_file(client, "json"), exec_file(client, "pid"));
+    let (description, mut crun) = (exec_file(client, "json"), crun());
     write(&description, process.to_string())?;
+    crun.args(["exec", "--process"]).arg(description);
+    attend(crun, name, process)
+}
+
+/// Completes a command of crun, runs it in the foreground, and returns the exit status of its process.
+fn attend(mut crun: Command, name: &str, process: &Value) -> Result<ExitCode> {
+    let pid_file = exec_file(std::process::id(), "pid");
     enter(name)?;
-    let mut crun = crun();
-    crun.args(["exec", "--process"]).arg(description).arg("--pid-file").arg(&pid_file).arg(name);
+    crun.arg("--pid-file").arg(&pid_file).arg(name);
     let mut child = crun.stdin(Stdio::inherit()).spawn().cannot("run `crun`")?;
     let signals: SigSet = [Signal::SIGCHLD, Signal::SIGWINCH].into_iter().collect();
     signals.thread_block().cannot("block signals")?;
@@ -166,7 +212,7 @@ fn copy_window_size(pid_file: &Path) -> Option<()> {
 }
 
 /// Prepares this process to start crun.
-fn enter(name: &str) -> Result<()> {
+pub(super) fn enter(name: &str) -> Result<()> {
     limits::enter(name)?;
     // The supervisor blocks signals, which its children inherit.
     SigSet::all().thread_unblock().cannot("unblock signals")

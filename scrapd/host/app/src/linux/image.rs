@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::fs::{Mode, OFlags};
 use scrap_host_os::sys::Mounts;
 use scrap_host_os::sys::files::open_in_root;
-use scrap_schema::spec::app::{MountKind, Service, ServiceMount, is_volume_path};
+use scrap_schema::spec::app::Service;
 use scrap_schema::unit::Span;
 use serde::Deserialize;
 use serde_json::Value;
@@ -39,7 +39,7 @@ pub(super) struct Config {
     pub(super) cmd: Option<Vec<String>>,
     pub(super) working_dir: Option<String>,
     pub(super) stop_signal: Option<String>,
-    volumes: Option<BTreeMap<String, Value>>,
+    pub(super) volumes: Option<BTreeMap<String, Value>>,
     exposed_ports: Option<BTreeMap<String, Value>>,
     healthcheck: Option<ImageCheck>,
     shell: Option<Vec<String>>,
@@ -143,19 +143,6 @@ impl Image {
             ));
         }
         Ok(account)
-    }
-
-    /// Returns the volumes that the image declares for the service `name`.
-    pub(super) fn declared_volumes(&self, name: &str) -> impl Iterator<Item = ServiceMount> {
-        self.config.volumes.iter().flat_map(BTreeMap::keys).filter_map(move |path| {
-            let parts: Vec<_> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
-            let path = Some(parts.join("/")).filter(|path| is_volume_path(path))?;
-            Some(ServiceMount::new(
-                MountKind::Volume,
-                format!(".image/{name}/{path}"),
-                format!("/{path}"),
-            ))
-        })
     }
 
     /// Returns the TCP ports that the image declares.

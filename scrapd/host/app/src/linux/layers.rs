@@ -75,6 +75,12 @@ pub(super) fn mount_all<'a>(
     Ok(new)
 }
 
+/// Mounts another image over the root of a service. The next setup removes its layer.
+pub(super) fn cover_root(name: &str, image: &Image) -> Result<()> {
+    let layer = Path::new(LAYERS).join(format!("{name}.other"));
+    mount_root(name, image, &layer).cannot(format_args!("mount the previous image of `{name}`"))
+}
+
 fn mount_root(name: &str, image: &Image, layer: &Path) -> std::io::Result<()> {
     let (root, upper, work) = (root_of(name), layer.join("upper"), layer.join("work"));
     [&root, &upper, &work].into_iter().try_for_each(fs::create_dir_all)?;

@@ -165,7 +165,7 @@ impl Namespace {
         // Only this thread, and those that it starts, are in the new namespace.
         let thread = std::thread::Builder::new().spawn(move || -> io::Result<_> {
             unshare(CloneFlags::CLONE_NEWNET)?;
-            run("ip", &["link", "set", "lo", "up"], "").map_err(io::Error::other)?;
+            enable_loopback().map_err(io::Error::other)?;
             mount_sysfs(&sysfs)?;
             Ok((File::open(OWN_NAMESPACE)?, zone.map(dns::Server::start).transpose()?))
         });
@@ -175,6 +175,10 @@ impl Namespace {
         remove(&namespace_file(service))?;
         symlink(path, namespace_file(service)).cannot("link the network namespace")
     }
+}
+
+pub(super) fn enable_loopback() -> Result<()> {
+    run("ip", &["link", "set", "lo", "up"], "")
 }
 
 /// Gives the new namespace of a service its interfaces and settings.

@@ -38,8 +38,9 @@ pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
     for (source, hash) in
         before.iter().filter(|(it, _)| values.is_followed(it) && !values.files.contains_key(*it))
     {
-        let path = volumes::path_of(source)?;
-        if hash_of(&path).as_ref() == Some(hash) {
+        if let Ok(path) = volumes::path_of(source)
+            && hash_of(&path).as_ref() == Some(hash)
+        {
             volumes::in_parent(&path, || fs::remove_file(&path))
                 .cannot(format_args!("remove `{source}`"))?;
         }
@@ -47,14 +48,14 @@ pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
     }
     for (source, file) in values.files.iter().filter(|(it, _)| is_volume_path(it)) {
         let is_written = is_kept(plan, values, source);
-        if is_written || values.is_followed(source) {
+        if is_written || is_followed(values, source) {
             let owner = owner_of(plan, source)?;
             let hash = update_file(source, file, owner, before.get(source), is_written);
             hashes.insert(source.clone(), hash.cannot(format_args!("write `{source}`"))?);
         }
     }
     for source in
-        values.directories.iter().filter(|it| is_volume_path(it) && values.is_followed(it))
+        values.directories.iter().filter(|it| is_volume_path(it) && is_followed(values, it))
     {
         let path = volumes::path_of(source)?;
         if !path.exists() {
@@ -63,6 +64,11 @@ pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
         }
     }
     if hashes == before { Ok(()) } else { record::store(RECORD, &hashes) }
+}
+
+/// Returns whether a path follows the project. The secret has the target of a link, but a copied link stays one.
+fn is_followed(values: &PrivateValues, source: &str) -> bool {
+    values.is_followed(source) && volumes::path_of(source).is_ok()
 }
 
 /// Returns the user of the first service that mounts a file, preferring one that can write to it.

@@ -61,6 +61,8 @@ pub(super) struct Unit {
     pub(super) must_restart: bool,
     /// Whether a user has stopped it.
     pub(super) is_stopped: bool,
+    /// Whether it has to stay down for a program that runs in its place.
+    pub(super) is_replaced: bool,
     /// Why its last start has failed.
     pub(super) start_error: Option<String>,
     definition: String,
@@ -116,6 +118,7 @@ impl Unit {
             check_output: Output::new(None).cannot("create a pipe")?,
             must_restart: false,
             is_stopped: record.stopped.as_ref() == Some(&definition),
+            is_replaced: false,
             start_error: None,
             definition,
             restart: service.restart,
@@ -226,7 +229,7 @@ impl Unit {
     pub(super) fn deadline(&self, is_held: bool) -> Option<Instant> {
         match self.phase {
             Phase::Stopping(_, kill_at) => kill_at,
-            _ if is_held || self.is_stopped => None,
+            _ if is_held || self.is_stopped || self.is_replaced => None,
             Phase::Running(_) => {
                 let stable = (self.ends > 0 && self.run.is_up()).then(|| self.run.since + STABLE);
                 self.run.deadline().into_iter().chain(stable).min()
@@ -257,13 +260,13 @@ impl Unit {
         // A service must not use the new network of a VPN before the VPN is ready.
         if is_due && !can_start && self.network_owner.is_some() {
             self.phase = Phase::Waiting;
-        } else if is_due && !self.is_stopped {
+        } else if is_due && !self.is_stopped && !self.is_replaced {
             self.launch();
         }
     }
 
     fn watch(&mut self, pid: Pid) {
-        if self.must_restart || self.is_stopped {
+        if self.must_restart || self.is_stopped || self.is_replaced {
             return self.stop();
         }
         if let Some(why) = self.run.lost_health().filter(|_| self.restarts_if_unhealthy) {
@@ -276,13 +279,28 @@ impl Unit {
         }
     }
 
+    pub(super) fn renew_network(&mut self) -> Result<()> {
+        self.namespace.as_mut().map_or(Ok(()), |it| it.renew(&self.name))
+    }
+
+    /// Returns whether it runs, and is not about to end again.
+    pub(super) fn is_stable(&self) -> bool {
+        self.is_running()
+            && self.ends == 0
+            && (self.run.is_up() || self.run.since.elapsed() >= STABLE)
+    }
+
+    /// Ends the pause before its restart, because a program may have removed the cause of its failures.
+    pub(super) fn retry(&mut self) {
+        self.must_restart |= matches!(self.phase, Phase::Pausing(_));
+    }
+
     fn launch(&mut self) {
         if std::mem::take(&mut self.must_restart) {
             self.ends = 0;
         }
         self.oom_kills = limits::oom_kills(&self.name);
-        let renewed = self.namespace.as_mut().map_or(Ok(()), |it| it.renew(&self.name));
-        let launched = renewed.and_then(|()| {
+        let launched = self.renew_network().and_then(|()| {
             self.console = self.has_tty.then(|| ConsoleSocket::bind(&self.name)).transpose()?;
             let spawned = self.output.spawn(command(PROGRAM).args(["service", "run", &self.name]));
             spawned.cannot("create a process")

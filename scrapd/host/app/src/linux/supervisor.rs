@@ -25,6 +25,7 @@ use super::watcher::Watcher;
 use super::{Context as _, RUN, Result, SOCKET, read_pid};
 
 mod pause;
+mod rescue;
 mod setup;
 
 use setup::Setup;
@@ -57,6 +58,10 @@ enum Request {
     Unread,
     /// The client with this pid runs a program in a service.
     Exec(u32),
+    /// The client with this pid waits for the place of a service.
+    Rescue(u32, String),
+    /// The client with this pid runs a program in the place of a service.
+    InPlace(u32, String),
     /// The client waits until this service has started or stopped.
     Change(String),
     /// The client waits until the services that an update touches have stopped.
@@ -152,6 +157,7 @@ impl Supervisor {
             self.reap();
             self.read_requests();
             let answer = self.pause_or_resume();
+            self.serve_rescues();
             self.advance();
             self.store_records();
             // The status comes first, so that no client sees the state from before its restart.
@@ -172,7 +178,11 @@ impl Supervisor {
 
     /// Returns whether no service may start.
     fn is_held(&self) -> bool {
-        self.is_ending || self.pause.is_some()
+        self.is_ending || self.pause.is_some() || self.lacks_data()
+    }
+
+    fn lacks_data(&self) -> bool {
+        self.setup.plan.app.incoming.is_some()
     }
 
     /// Returns whether a service has to stop for an update.
@@ -225,6 +235,10 @@ impl Supervisor {
             if self.is_touched(unit) && !unit.has_processes() {
                 (state.activity, state.words) =
                     (Activity::Changing, "stopped for an update".to_owned());
+            }
+            if self.lacks_data() {
+                (state.activity, state.words) =
+                    (Activity::Inactive, "waiting for its data".to_owned());
             }
             states.push(state);
         }
@@ -317,13 +331,28 @@ impl Supervisor {
                     }
                     *request = Request::Change(name.to_owned());
                 }
+                (Request::Unread, Some(("rescue", rest))) => {
+                    let (pid, name) = rest.split_once(' ').unwrap_or_default();
+                    *request = Request::Rescue(pid.parse().unwrap_or(0), name.to_owned());
+                }
+                (Request::InPlace(client, _), _) => {
+                    rescue::kill(*client);
+                    return false;
+                }
                 (Request::Unread, Some(("pause", _))) => *request = Request::Pause,
                 (Request::Unread, Some(("resume", _))) => *request = Request::Resume,
                 (Request::Exec(client), _) => {
                     end_exec(*client);
                     return false;
                 }
-                (Request::Unread | Request::Change(_) | Request::Pause | Request::Resume, _) => {
+                (
+                    Request::Unread
+                    | Request::Rescue(..)
+                    | Request::Change(_)
+                    | Request::Pause
+                    | Request::Resume,
+                    _,
+                ) => {
                     return false;
                 }
             }
@@ -339,7 +368,9 @@ impl Supervisor {
             let answer = match request {
                 Request::Change(name) => self.change_result(name),
                 Request::Pause | Request::Resume => of_update.clone(),
-                Request::Unread | Request::Exec(_) => None,
+                Request::Unread | Request::Exec(_) | Request::Rescue(..) | Request::InPlace(..) => {
+                    None
+                }
             };
             let Some(answer) = answer else { return true };
             let _ = socket.write_all(answer.as_bytes());
@@ -356,6 +387,8 @@ impl Supervisor {
         };
         match (self.awaited(unit).filter(|_| unit.is_waiting()), &unit.start_error) {
             _ if unit.is_stopped => (!unit.has_processes()).then(|| DONE.to_owned()),
+            _ if self.lacks_data() => Some(format!("service `{name}` waits for its data")),
+            _ if unit.is_replaced => Some(format!("a program runs in place of `{name}`")),
             (Some(other), _) => Some(format!("service `{name}` waits for `{other}`")),
             _ if unit.must_restart || unit.is_launching() => None,
             (None, Some(why)) => Some(format!("cannot start `{name}`: {why}")),

@@ -174,6 +174,10 @@ pub(super) fn create_folder(path: &Path, owner: Owner) -> io::Result<()> {
     in_parent(path, || as_owner(owner, || fs::create_dir(path)))
 }
 
+pub(super) fn owner_of(path: &Path) -> io::Result<Owner> {
+    fs::metadata(path).map(|it| (it.uid(), it.gid()))
+}
+
 pub(super) fn has_mode(path: &Path, mode: u32) -> bool {
     fs::metadata(path).is_ok_and(|it| it.mode() & 0o777 == mode & 0o777)
 }

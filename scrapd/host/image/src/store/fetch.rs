@@ -130,7 +130,7 @@ impl Store {
                 return Err(ImageError::damaged(format!("its layers have more than {limit}")));
             }
             let layers = sizes.iter().map(|(layer, _)| layer.clone()).collect();
-            let image = Image { digest: digest.clone(), layers, size, config };
+            let image = Image { digest: digest.clone(), layers, size, config, config_digest: name };
             return Ok(Found::Described(image, sizes.into_iter().collect()));
         }
         Err(ImageError::damaged(format!("it has more than {NESTING_MAX} nested indexes")))

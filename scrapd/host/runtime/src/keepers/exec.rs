@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::time::Duration;
 
 use scrap_host_os::run;
@@ -14,7 +15,8 @@ use tokio::net::UnixStream;
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::Keepers;
+use super::{GrainRunState, Keepers, io_cause};
+use crate::file_copy::FileCopy;
 use crate::keeper::TERMINAL;
 use crate::terminal::Terminal;
 use crate::{CauseResult, Exec, ExecChild, RuntimeCause, Window};
@@ -206,6 +208,31 @@ fn parse_id_output(text: &str) -> Option<Account> {
 /// Returns the error for a command that cannot be started.
 pub(crate) fn program_failed(command: &[String], source: std::io::Error) -> RuntimeCause {
     RuntimeCause::Program { program: command.first().cloned().unwrap_or_default(), source }
+}
+
+/// Starts a copy in the data of a grain without processes. `mode` is the last argument of its program.
+pub(crate) async fn copy_at_rest(
+    keepers: &Keepers,
+    grain: GrainId,
+    data: &Path,
+    copy: &FileCopy,
+    mode: Option<&str>,
+) -> CauseResult<ExecChild> {
+    match keepers.run_state(grain).await? {
+        GrainRunState::Nothing | GrainRunState::Ended(_) => (),
+        GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => {
+            return Err(RuntimeCause::NotPossible {
+                what: "its processes have not ended",
+                hint: "repeat the copy in a moment",
+            });
+        }
+    }
+    let mut command = copy.command(&keepers.keeper, None);
+    command.extend(mode.map(str::to_owned));
+    let spawned = spawn(keepers, &command, None, |command| {
+        command.current_dir(data);
+    });
+    spawned.await.map_err(|source| io_cause("cannot start scrap-keeper", source))
 }
 
 #[cfg(test)]

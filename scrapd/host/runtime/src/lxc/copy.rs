@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
+use std::path::Path;
 
 use rustix::process::{DumpableBehavior, Gid, Uid, set_dumpable_behavior};
 use rustix::thread::{
@@ -12,14 +13,15 @@ use rustix::thread::{
     set_thread_res_uid,
 };
 use scrap_host_os::cgroups::programs;
+use scrap_host_os::ids::{IDS_FILE, IdRange};
 use scrap_host_os::processes::{Process, TAG};
 use scrap_schema::id::GrainId;
 
 use super::Containers;
 use super::exec::check_not_frozen;
-use crate::file_copy::FileCopy;
+use crate::file_copy::{AT_REST, FileCopy};
 use crate::keepers::{exec, io_cause};
-use crate::{CauseResult, ExecChild};
+use crate::{CauseResult, ExecChild, RuntimeCause};
 
 impl Containers {
     pub(super) async fn run_copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
@@ -31,17 +33,40 @@ impl Containers {
         });
         spawned.await.map_err(|source| io_cause("cannot start scrap-keeper", source))
     }
+
+    pub(super) async fn run_copy_at_rest(
+        &self,
+        grain: GrainId,
+        data: &Path,
+        copy: &FileCopy,
+    ) -> CauseResult<ExecChild> {
+        // An application gets its root at its first start.
+        if !data.join(IDS_FILE).exists() {
+            return Err(RuntimeCause::NotRunning);
+        }
+        exec::copy_at_rest(&self.keepers, grain, data, copy, Some(AT_REST)).await
+    }
+}
+
+/// Makes this process the root of a new user namespace with the ids of the data in its working directory.
+pub(crate) fn enter_at_rest() -> io::Result<()> {
+    let ids: IdRange = serde_json::from_slice(&std::fs::read(IDS_FILE)?)?;
+    become_root(&super::stage::owners::namespace(ids, 0, (0, None), (0, None))?)
+}
+
+fn become_root(users: &File) -> io::Result<()> {
+    set_thread_groups(&[])?;
+    move_into_link_name_space(users.as_fd(), Some(LinkNameSpaceType::User))?;
+    set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
+    set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 
 /// Moves this process, which must have only one thread, into the container of `init`.
 pub(crate) fn enter(init: Process) -> io::Result<()> {
     let users = File::open(format!("/proc/{}/ns/user", init.pid))?;
     programs::enter(&programs::groups_of(init.pid)?, Process::current().pid)?;
-    set_thread_groups(&[])?;
-    move_into_link_name_space(users.as_fd(), Some(LinkNameSpaceType::User))?;
-    set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
-    set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
-    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    become_root(&users)?;
     // If the init still runs, then its pid was not reused, and the end of the container kills this process.
     match init.is_alive() {
         true => Ok(()),

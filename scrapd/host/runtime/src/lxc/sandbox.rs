@@ -159,6 +159,15 @@ impl Sandbox for Containers {
         self.run_copy(grain, copy).await
     }
 
+    async fn copy_at_rest(
+        &self,
+        grain: GrainId,
+        data: &Path,
+        copy: &FileCopy,
+    ) -> CauseResult<ExecChild> {
+        self.run_copy_at_rest(grain, data, copy).await
+    }
+
     async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
         self.change_limits(grain, limits).await
     }

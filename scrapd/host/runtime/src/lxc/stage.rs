@@ -26,7 +26,7 @@ use crate::keepers::io_cause;
 use crate::{CauseResult, Device, IMAGE_FOLDER, Mount, RuntimeCause, SharedOwners, System};
 
 mod devices;
-mod owners;
+pub(super) mod owners;
 mod scratch;
 
 const TREE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE

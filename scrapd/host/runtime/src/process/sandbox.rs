@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::Processes;
 use crate::file_copy::FileCopy;
-use crate::keepers::{GrainRunState, Keepers, blocking, exec, io_cause};
+use crate::keepers::{Keepers, blocking, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceAction, ServiceState, Start,
@@ -144,20 +144,7 @@ impl Sandbox for Processes {
         data: &Path,
         copy: &FileCopy,
     ) -> CauseResult<ExecChild> {
-        match self.keepers.run_state(grain).await? {
-            GrainRunState::Nothing | GrainRunState::Ended(_) => (),
-            GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => {
-                return Err(RuntimeCause::NotPossible {
-                    what: "its processes have not ended",
-                    hint: "repeat the copy in a moment",
-                });
-            }
-        }
-        let command = copy.command(&self.keepers.keeper, None);
-        let spawned = exec::spawn(&self.keepers, &command, None, |command| {
-            command.current_dir(data);
-        });
-        spawned.await.map_err(|source| io_cause("cannot start scrap-keeper", source))
+        exec::copy_at_rest(&self.keepers, grain, data, copy, None).await
     }
 
     async fn console(&self, grain: GrainId, _window: Window) -> CauseResult<ExecChild> {

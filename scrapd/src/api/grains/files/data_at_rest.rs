@@ -1,5 +1,5 @@
-//! Reserves the data of an ordinary program that does not run, so that files can be copied into them. A user can add a
-//! missing program in this way.
+//! Reserves the data of an ordinary program or an application that does not run, so that files can be copied. A user
+//! can add a missing program in this way, or repair a volume.
 //!
 //! **Invariant:** until the copy has ended, the agent neither starts the grain nor measures, moves, restores or removes
 //! its data. So every later snapshot contains the copied files, also the one for a hand-over.

@@ -20,6 +20,9 @@ impl Supervisor {
         let mut requests = self.clients.iter().map(|(_, request)| request);
         let result = match requests.find(|it| matches!(it, Request::Pause | Request::Resume))? {
             _ if self.is_ending => Err("the grain stops".to_owned()),
+            _ if self.units.iter().any(|it| it.is_replaced) => {
+                Err("a program runs in place of a service".to_owned())
+            }
             Request::Pause => self.pause().transpose()?,
             _ => self.resume(),
         };
@@ -60,7 +63,11 @@ impl Supervisor {
         let kept =
             self.units.iter().filter(|it| it.is_running() && !touched.contains_key(&it.name));
         let kept: BTreeSet<String> = kept.map(|it| it.name.clone()).collect();
-        if kept.is_empty() { Err("none can keep running".to_owned()) } else { Ok(kept) }
+        if kept.is_empty() && !self.lacks_data() {
+            Err("none can keep running".to_owned())
+        } else {
+            Ok(kept)
+        }
     }
 
     fn reason_to_stop(&self, unit: &Unit, next: &Setup) -> Option<&'static str> {

@@ -107,8 +107,10 @@ impl Setup {
             }
         }
         let renewed = layers::mount_all(plan, values, &running)?;
-        volumes::create_missing(plan, values, &renewed)?;
-        project_files::update(plan, values)?;
+        if plan.app.incoming.is_none() {
+            volumes::create_missing(plan, values, &renewed)?;
+            project_files::update(plan, values)?;
+        }
         network::configure(&plan.app, layout, &running)?;
         let order = plan.app.start_order();
         let create = |name: &&str| {

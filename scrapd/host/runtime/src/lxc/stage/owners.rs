@@ -37,7 +37,7 @@ fn map(ids: IdRange, root: u32, (owner, inside): Renamed) -> String {
 
 /// Creates a user namespace with the maps for a mount.
 #[expect(clippy::disallowed_methods, reason = "a fixed program, which ends with its input")]
-pub(super) fn namespace(
+pub(in crate::lxc) fn namespace(
     ids: IdRange,
     root: u32,
     user: Renamed,

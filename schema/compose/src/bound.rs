@@ -1,0 +1,105 @@
+//! Lists the bound files and directories that a client copies into the grain before their services start.
+
+use std::path::Path;
+
+use scrap_schema::spec::app::{MountKind, ServiceMount};
+
+use crate::yaml::Node;
+use crate::{Project, Reader, Remark};
+
+/// A read-only file up to this size follows the project, although it does not fit into the secret.
+const FOLLOWED_MAX: usize = 1 << 20;
+pub(crate) const COPIED_ONCE: &str = "these paths are copied to the grain only at their first use, and are not shared with this machine";
+pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push --keep-owners DIR/. GRAIN:/volumes/_project/DIR` and \
+    `scrapctl pull`: docs/reference/compose.md#volumes-and-files; to mount a shared volume instead, see docs/volumes.md#compose-files";
+
+/// A bound path that exists on the machine of the project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BoundPath {
+    /// The path, as [`crate::Files`] takes it.
+    pub path: String,
+    /// Its place below `/volumes` of the grain.
+    pub source: String,
+    /// What the grain gets of it without a copy.
+    pub in_secret: InSecret,
+    /// The file and the line of its mount.
+    place: (String, u32),
+}
+
+/// What the secret of an application has of a bound path. It keeps neither owners nor links nor times.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InSecret {
+    /// Its files in each version, because services only read them.
+    Followed,
+    /// Its first files.
+    Once,
+    /// Nothing, for this reason.
+    Impossible(String),
+    /// Nothing, because it is outside of the project.
+    Outside,
+}
+
+impl Project {
+    /// Adapts the project to a client or a cluster that cannot copy bound paths. `hint` names one that can.
+    pub fn without_copies(&mut self, hint: &str) {
+        for BoundPath { path, in_secret, place: (file, line), .. } in self.bound.drain(..) {
+            let path = path.escape_debug();
+            let (list, message) = match in_secret {
+                InSecret::Followed => continue,
+                InSecret::Once => (
+                    &mut self.notices,
+                    format!("`{path}` is copied without owners, links and times"),
+                ),
+                InSecret::Outside => {
+                    (&mut self.notices, format!("`{path}` becomes an empty volume"))
+                }
+                InSecret::Impossible(why) => {
+                    (&mut self.missing, format!("cannot copy `{path}` with the project: {why}"))
+                }
+            };
+            list.push(Remark { file, line: Some(line), message, hint: Some(hint.to_owned()) });
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Records a bound path, unless a service of the grain has used its place.
+    pub(crate) fn copy_later(&mut self, at: &Node, path: &str, source: &str, in_secret: InSecret) {
+        let has_run = self.present.filter(|app| app.incoming.is_none());
+        let mut mounts =
+            has_run.iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
+        let is_used = mounts.any(|it| {
+            let is_inside = Path::new(source).starts_with(&it.source);
+            it.kind == MountKind::Folder && (is_inside || Path::new(&it.source).starts_with(source))
+        });
+        if !is_used && self.state.bound.iter().all(|it| it.source != source) {
+            let (path, place) = (self.expand_home(path), (at.source.name.clone(), at.line));
+            self.state.bound.push(BoundPath { path, source: source.to_owned(), in_secret, place });
+        }
+    }
+
+    /// Returns the mount of a file that is too large for the secret.
+    pub(crate) fn large_file(
+        &mut self,
+        mut mount: ServiceMount,
+        (path, content): (&str, &[u8]),
+        at: &Node,
+    ) -> ServiceMount {
+        if mount.read_only && content.len() <= FOLLOWED_MAX {
+            // An edit is a new version with a new place, so an undo finds the old content.
+            let hash = ring::digest::digest(&ring::digest::SHA256, content);
+            let hash: String =
+                hash.as_ref().iter().take(16).map(|it| format!("{it:02x}")).collect();
+            mount.source = format!("_files/{hash}");
+        } else {
+            self.note_item(at, COPIED_ONCE, path, EXCHANGE);
+        }
+        self.copy_later(
+            at,
+            path,
+            &mount.source,
+            InSecret::Impossible(crate::private::NO_ROOM.to_owned()),
+        );
+        mount
+    }
+}

@@ -1,0 +1,163 @@
+//! Copies the bound paths of a project for `apply`. A new grain waits for them. An existing one gets its new paths
+//! before the update that mounts them.
+
+use std::collections::BTreeMap;
+
+use scrap_compose::{InSecret, Project};
+use scrap_schema::api::{ApplyAction, ApplyView, GrainView};
+use scrap_schema::id::Name;
+use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::time::Timestamp;
+
+use super::{Data, Tree, tree_call, unreadable, waiting};
+use crate::client::call::ApiCall;
+use crate::cmd::compose::Folder;
+use crate::cmd::{Ctx, app, grain};
+use crate::failure::CommandFailure;
+
+/// A directory that differs in so many passes is in use.
+const PASSES_MAX: usize = 3;
+
+/// The data for which a new grain waits.
+pub(in crate::cmd) struct FirstData {
+    grain: Name,
+    data: Data,
+    /// Whether the grain should run afterwards.
+    running: bool,
+}
+
+/// Announces the copy. Unless `is_dry`, makes it for an existing grain, and lets the manifest of a new one wait for it.
+pub(in crate::cmd) async fn prepare(
+    ctx: &Ctx,
+    (folder, project): (&Folder, &Project),
+    manifest: &mut Manifest,
+    is_dry: bool,
+) -> Result<Option<FirstData>, CommandFailure> {
+    let (name, ManifestKind::Grain(spec)) = (&project.name, &mut manifest.kind) else {
+        return Ok(None);
+    };
+    if let Some(host) = spec.incoming().and_then(|it| it.docker_host.as_ref()) {
+        let hint = format!(
+            "repeat `scrapctl import` on {host}, or give it up with `scrapctl rm {name} --purge`"
+        );
+        return Err(CommandFailure::local_with_hint(
+            format!("the import of grain {name} is not finished"),
+            hint,
+        ));
+    }
+    let data = select(folder, project, spec.ids())?;
+    if data.0.is_empty() && spec.incoming().is_none() {
+        return Ok(None);
+    }
+    data.announce(ctx, name, spec)?;
+    if is_dry {
+        spec.app.iter_mut().for_each(|app| app.incoming = None);
+        return Ok(None);
+    }
+    if spec.incoming().is_none() {
+        let environment = &ctx.settings.environment;
+        if data.has_library() && environment.stdin_tty && environment.stdout_tty {
+            grain::confirm(
+                ctx,
+                "Each copy and each backup of the grain will contain all of this.",
+                name.as_str(),
+            )?;
+        }
+        if app::present_grain(ctx, name).await?.is_some() {
+            for tree in data.0 {
+                add(ctx, name, tree).await?;
+            }
+            return Ok(None);
+        }
+    }
+    let running = spec.running;
+    data.hold(ctx, spec, None);
+    Ok(Some(FirstData { grain: name.clone(), data, running }))
+}
+
+/// Returns the bound paths of which the secret of the application would lose something.
+fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandFailure> {
+    let mut paths = BTreeMap::new();
+    for bound in &project.bound {
+        let path =
+            folder.resolve(&bound.path).map_err(|it| unreadable(bound.path.as_ref(), &it))?;
+        // Git stores no owners, so the files of a checkout belong to the user of their service.
+        let may_skip = matches!(bound.in_secret, InSecret::Followed | InSecret::Once);
+        if !(may_skip && folder.is_checkout()) {
+            paths.insert(bound.source.clone(), path);
+        }
+    }
+    let mut data = Data::measure(paths)?;
+    data.0.retain(|tree @ Tree { extent, original, .. }| {
+        let is_empty = extent.entries == 1 && original.path.is_dir() && !extent.is_special;
+        match project.bound.iter().find(|it| it.source == tree.place()).map(|it| &it.in_secret) {
+            Some(InSecret::Followed) => extent.is_special && extent.highest_id < ids,
+            Some(InSecret::Once) => !is_empty && extent.highest_id < ids,
+            Some(InSecret::Impossible(_) | InSecret::Outside) | None => !is_empty,
+        }
+    });
+    Ok(data)
+}
+
+/// Copies a path that no service of an existing grain mounts. A marker distinguishes an interrupted copy from the data
+/// of an earlier version.
+async fn add(ctx: &Ctx, name: &Name, tree: Tree) -> Result<(), CommandFailure> {
+    let (grain, path) = (waiting::read(ctx, name).await?, format!("/volumes/{}", tree.place()));
+    let hash = ring::digest::digest(&ring::digest::SHA256, path.as_bytes());
+    let hash: String = hash.as_ref().iter().take(8).map(|it| format!("{it:02x}")).collect();
+    let marker = format!("/app.copying.{hash}");
+    if !waiting::exists(ctx, name, &marker).await? && waiting::exists(ctx, name, &path).await? {
+        ctx.print.note(&format!(
+            "note: {name}:{path} exists from an earlier version, and is kept instead"
+        ));
+        return Ok(());
+    }
+    let call = ApiCall::post(&["grains", name.as_str(), "upload"]).query("path", &marker);
+    ctx.client.send(&call.bytes("application/octet-stream", path.into())).await?;
+    copy_at_rest(ctx, &Data(vec![tree]), &grain, ctx.clock().now).await?;
+    waiting::require_same_owner(ctx, &grain).await?;
+    ctx.client.send(&tree_call(reqwest::Method::DELETE, name, &marker)).await.map(drop)
+}
+
+/// Copies until a pass finds no difference. A copy of a database that is being written would be damaged.
+async fn copy_at_rest(
+    ctx: &Ctx,
+    data: &Data,
+    grain: &GrainView,
+    mut since: Timestamp,
+) -> Result<(), CommandFailure> {
+    let mut changed = String::new();
+    for _ in 0..PASSES_MAX {
+        let Some(path) = data.pass(ctx, grain, &mut since).await? else { return Ok(()) };
+        changed = path.display().to_string();
+    }
+    Err(CommandFailure::local_with_hint(
+        format!("cannot copy `{changed}`: a program keeps changing it"),
+        "stop this program, and repeat the command. `scrapctl import` moves a project while it runs in Docker",
+    ))
+}
+
+impl FirstData {
+    /// Copies the data, and puts the operation that starts the services into the result of `apply`.
+    pub(in crate::cmd) async fn deliver(
+        &self,
+        ctx: &Ctx,
+        applied: &mut ApplyView,
+    ) -> Result<(), CommandFailure> {
+        let item = applied.items.iter_mut().find(|it| it.kind == "Grain" && it.name == self.grain);
+        let Some(item) = item else { return Ok(()) };
+        let copied = async {
+            let (grain, since) = self.data.begin(ctx, &self.grain).await?;
+            copy_at_rest(ctx, &self.data, &grain, since).await.map(|()| grain)
+        };
+        let grain = match copied.await {
+            Ok(grain) => grain,
+            Err(failure) => return Err(waiting::give_up(ctx, &self.grain, failure).await),
+        };
+        item.operation = waiting::release(ctx, &grain, self.running).await?.first().map(|it| it.id);
+        if item.action == ApplyAction::Unchanged {
+            (item.action, applied.changed) = (ApplyAction::Updated, true);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! Implements `export`: writes an application as a compose project for Docker, with its images and its data.
+//!
+//! **Invariant:** the directory appears only when it is complete, and only its owner can enter it. It contains
+//! passwords, and can contain setuid programs.
+//!
+//! **Never:** write or bind a path through a link of the grain.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use scrap_compose::export::{self, SECRETS, SHARED, VOLUMES};
+use scrap_schema::api::{GrainView, SnapshotBody};
+use scrap_schema::id::Name;
+use scrap_schema::problem::Code;
+use scrap_schema::spec::app::{
+    App, MountKind, PrivateValues, Version, is_service_name, is_volume_path,
+};
+use serde_json::{Value, json};
+
+use super::data::waiting;
+use super::{Ctx, files, operation, show, snapshots, update};
+use crate::cli::ExportArgs;
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+
+pub(super) async fn export(ctx: &Ctx, args: &ExportArgs) -> Result<(), CommandFailure> {
+    let grain = update::application(ctx, &args.grain.grain).await?;
+    let (name, shown) = (&grain.metadata.name, args.directory.display());
+    let unwritable = |error| CommandFailure::unwritable(&args.directory, error);
+    let target = std::path::absolute(&args.directory).map_err(unwritable)?;
+    if target.exists() && !target.read_dir().is_ok_and(|mut it| it.next().is_none()) {
+        return Err(CommandFailure::local_with_hint(
+            format!("`{shown}` exists already"),
+            "name a new directory",
+        ));
+    }
+    let mut partial = tempfile::Builder::new();
+    partial.prefix(".scrap-export.").permissions(fs::Permissions::from_mode(0o700));
+    let partial = partial.tempdir_in(target.parent().unwrap_or(&target)).map_err(unwritable)?;
+    let work = Export { ctx, grain: &grain, folder: partial.path() };
+    let written = tokio::select! {
+        written = work.write(args.stop) => written,
+        () = operation::wait_for_interrupt() => Err(CommandFailure::Interrupted { operations: Vec::new() }),
+    };
+    if written.is_err() && args.stop {
+        ctx.print.note(&format!("note: grain {name} may be stopped: scrapctl start {name}"));
+    }
+    written?;
+    rustix::fs::sync();
+    fs::rename(partial.path(), &target).map_err(unwritable)?;
+    show::text(ctx, &json!({"grain": name, "directory": target.to_string_lossy()}), |_| {
+        format!("grain {name} is exported to {shown}\n")
+    })?;
+    work.note_rest(args.stop);
+    ctx.print.note(r#"hint: in this directory: for it in images/*; do docker load -i "$it"; done && docker compose up -d"#);
+    Ok(())
+}
+
+struct Export<'a> {
+    ctx: &'a Ctx,
+    grain: &'a GrainView,
+    folder: &'a Path,
+}
+
+impl Export<'_> {
+    async fn write(&self, stop: bool) -> Result<(), CommandFailure> {
+        let mut app = self.grain.spec.app.clone().unwrap_or_default();
+        let values = self.secrets(&app).await?;
+        self.images(&mut app).await?;
+        if stop {
+            self.operate(ApiCall::post(&["grains", self.name(), "stop"])).await?;
+        }
+        self.volumes().await?;
+        for mount in app.services.values().flat_map(|it| &it.mounts) {
+            if matches!(mount.kind, MountKind::Volume | MountKind::Folder | MountKind::Project) {
+                self.path(&format!("{VOLUMES}/{}", mount.source))?;
+            }
+            let files = values.files.iter().filter(|(it, _)| {
+                mount.kind == MountKind::Project && Path::new(it).starts_with(&mount.source)
+            });
+            for (source, file) in files {
+                // The dataset has the files that services can write. The others belong to the user of their service.
+                let path = format!("{VOLUMES}/{source}");
+                if !self.path(&path)?.exists() {
+                    self.put(&path, &export::content(file).unwrap_or_default(), file.mode | 0o444)?;
+                }
+            }
+        }
+        self.put(".env", export::dotenv(&values.variables).as_bytes(), 0o600)?;
+        let file = show::to_yaml(&export::compose_file(&self.grain.spec, &app))?;
+        self.put("compose.yaml", file.as_bytes(), 0o644)
+    }
+
+    fn name(&self) -> &str {
+        self.grain.metadata.name.as_str()
+    }
+
+    fn download(&self, endpoint: &str) -> ApiCall {
+        let call = ApiCall::get(&["grains", self.name(), endpoint]);
+        let call = call.header("accept", files::accepted_types("-".as_ref()));
+        call.with_node_limit(snapshots::SLOW).with_total_limit(snapshots::SLOW)
+    }
+
+    async fn operate(&self, call: ApiCall) -> Result<(), CommandFailure> {
+        waiting::succeed(self.ctx, vec![self.ctx.client.send_for_json(&call).await?]).await
+    }
+
+    /// Returns a path in the project, and creates the directories above it.
+    fn path(&self, relative: &str) -> Result<PathBuf, CommandFailure> {
+        let path = self.folder.join(relative);
+        if !is_volume_path(relative)
+            || path.ancestors().take_while(|it| *it != self.folder).any(Path::is_symlink)
+        {
+            let message =
+                format!("cannot export `/{relative}`: it is mounted, and leads through a link");
+            return Err(CommandFailure::local_with_hint(
+                message,
+                "remove the link with `scrapctl files rm`",
+            ));
+        }
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+        created.map_err(|error| CommandFailure::unwritable(&path, error)).map(|()| path)
+    }
+
+    fn put(&self, relative: &str, content: &[u8], mode: u32) -> Result<(), CommandFailure> {
+        let path = self.path(relative)?;
+        let written = File::create_new(&path).and_then(|mut file| {
+            file.write_all(content)?;
+            file.set_permissions(fs::Permissions::from_mode(mode & 0o777))
+        });
+        written.map_err(|error| CommandFailure::unwritable(&path, error))
+    }
+
+    /// Writes the secrets of the cluster, and returns that of the application. Only a running grain has them.
+    async fn secrets(&self, app: &App) -> Result<PrivateValues, CommandFailure> {
+        let (mut values, name) = (PrivateValues::default(), self.name());
+        for secret in &self.grain.spec.secrets {
+            let call = self.download("download").query("path", format!("/run/secrets/{secret}"));
+            match self.ctx.client.send(&call).await {
+                Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
+                    self.ctx.print.err(&format!(
+                        "warning: grain {name} does not run, so the project lacks its variables, secrets and small \
+                         read-only files\n  hint: add them from your own project, or export after `scrapctl start {name}`"
+                    ));
+                    break;
+                }
+                read if app.secret.as_ref() == Some(secret) => values = read?.json()?,
+                read => self.put(&format!("{SECRETS}/{secret}"), &read?.body, 0o444)?,
+            }
+        }
+        Ok(values)
+    }
+
+    /// Writes the images, and adds all volumes that a service gets without naming them to its mounts.
+    async fn images(&self, app: &mut App) -> Result<(), CommandFailure> {
+        let mut saved = std::collections::BTreeMap::new();
+        for (name, service) in app.services.iter_mut().filter(|it| is_service_name(it.0)) {
+            let own = self.path(&format!("images/{name}.tar"))?;
+            let path =
+                saved.entry((service.image.clone(), service.digest.clone())).or_insert(own.clone());
+            if *path == own {
+                self.ctx.print.note(&format!("copying the image of {name}"));
+                let response =
+                    self.ctx.client.open(&self.download("image").query("service", name)).await?;
+                files::save_file(self.ctx, response, own).await?;
+            }
+            let config =
+                configuration(path).map_err(|error| CommandFailure::unreadable(&*path, error))?;
+            let declared =
+                config["config"]["Volumes"].as_object().into_iter().flat_map(|it| it.keys());
+            service.mounts = service.all_mounts(name, declared, &self.grain.spec.volumes);
+        }
+        Ok(())
+    }
+
+    /// Writes all volumes from one snapshot.
+    async fn volumes(&self) -> Result<(), CommandFailure> {
+        let Self { ctx, grain, folder } = self;
+        let name = format!("export-{}", ctx.clock().now.0).parse::<Name>();
+        let body = SnapshotBody { name: name.map_err(|it| CommandFailure::usage(it.to_string()))? };
+        self.operate(ApiCall::post(&["grains", self.name(), "snapshots"]).json(&body)).await?;
+        let copied = async {
+            let spec = waiting::read(ctx, &grain.metadata.name).await?.spec;
+            if spec.incoming().is_some()
+                || !Version::of(&grain.spec).is_some_and(|it| it.is_in(&spec))
+            {
+                let message =
+                    format!("grain {} is being updated, or waits for its data", self.name());
+                return Err(CommandFailure::local_with_hint(
+                    message,
+                    "repeat the command when its services run",
+                ));
+            }
+            ctx.print.note("copying the volumes");
+            let call =
+                self.download("download").query("snapshot", &body.name).query("path", "/volumes");
+            files::save_folder(ctx, ctx.client.open(&call).await?, &folder.join(VOLUMES)).await
+        };
+        let copied = copied.await;
+        let remove =
+            ApiCall::delete(&["grains", self.name(), "snapshots", body.name.as_str()], None);
+        if ctx.client.send(&remove).await.is_err() {
+            ctx.print.note(&format!("note: the snapshot {} stays", body.name));
+        }
+        copied
+    }
+
+    /// Prints what the project lacks.
+    fn note_rest(&self, is_stopped: bool) {
+        let (note, spec) =
+            (|text: &str| self.ctx.print.note(&format!("note: {text}")), &self.grain.spec);
+        for volume in &spec.volumes {
+            let name = volume.source();
+            note(&match volume.name {
+                Some(_) => format!(
+                    "copy the shared volume into the directory: mkdir -p {SHARED} && scrapctl pull {name}:/ {SHARED}/{name}"
+                ),
+                None => {
+                    format!("make {SHARED}/{name} a link to the directory `{name}` of the nodes")
+                }
+            });
+        }
+        if !spec.ingress.iter().all(export::is_for_all) {
+            note("ports with a host name or with `from` are published only on 127.0.0.1");
+        }
+        if !rustix::process::geteuid().is_root() {
+            note("all files belong to you; export as root to keep their owners");
+        }
+        if spec.running && !is_stopped {
+            note(
+                "the grain still runs, and the project lacks what it writes from now on; `--stop` prevents this",
+            );
+        }
+    }
+}
+
+/// Returns the first entry of the archive of an image.
+fn configuration(path: &Path) -> io::Result<Value> {
+    let mut archive = tar::Archive::new(io::BufReader::new(File::open(path)?));
+    Ok(serde_json::from_reader(archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??)?)
+}

@@ -1,0 +1,190 @@
+//! Implements `import`: moves a project from the Docker of this machine into a grain, with its images and its data.
+//!
+//! **Invariant:** the containers and the services of the grain never run at the same time.
+//!
+//! **Never:** remove a container, an image or a file of Docker.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::api::{GrainView, ImageView};
+use scrap_schema::id::Name;
+use scrap_schema::image::ImageReference;
+use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::problem::Code;
+use scrap_schema::spec::app::App;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::data::{Data, waiting};
+use super::{Ctx, app, compose, grain, image, proxy, show};
+use crate::cli::ImportProjectArgs;
+use crate::client::call::ApiCall;
+use crate::failure::CommandFailure;
+use crate::render::text::span;
+
+mod cutover;
+mod docker;
+mod journal;
+mod list;
+mod source;
+
+use cutover::Times;
+use journal::Journal;
+use source::Source;
+
+pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<(), CommandFailure> {
+    docker::require_local()?;
+    let Some(wanted) = &args.project else { return list::list(ctx) };
+    let mut source = Source::find(wanted, args.name.as_ref())?;
+    let name = source.local.name()?;
+    let mut journal = Journal::open(wanted)?;
+    if app::has_older_nodes(ctx).await? {
+        let message = "an import needs version 0.1.7 on all nodes";
+        return Err(CommandFailure::local_with_hint(
+            message,
+            "`scrapctl cluster` lists those to upgrade",
+        ));
+    }
+    if own_grain(ctx, &name, &journal).await?.is_some_and(|it| journal.is_for(&it)) && !args.dry_run
+    {
+        if cutover::recover(ctx, &name, &mut journal, false).await? {
+            return report(ctx, &name, &source, &journal, None).await;
+        }
+        source = Source::find(wanted, args.name.as_ref())?;
+    }
+    journal.forget();
+    source.write_description(ctx)?;
+    let present = app::present_grain(ctx, &name).await?;
+    let (mut project, paths) = source.read()?;
+    let mut manifest =
+        compose::manifest_of(ctx, &source.local, &mut project, present.as_ref(), false).await?;
+    let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
+    let data = Data::measure(paths)?;
+    data.announce(ctx, &name, spec)?;
+    if args.dry_run {
+        return show::text(ctx, &json!({"grain": name, "size": data.size()}), |_| {
+            "nothing was changed\n".into()
+        });
+    } else if !args.yes {
+        let question =
+            format!("After the copy, this stops {wanted} in Docker and starts grain {name}.");
+        grain::confirm(ctx, &question, name.as_str())?;
+    }
+    data.hold(ctx, spec, Some(docker::host_name()));
+    if let Some(app) = &mut spec.app {
+        upload_images(ctx, &source, app).await?;
+    }
+    app::store_secret(ctx, &manifest, &project.private).await?;
+    let times = run(ctx, &manifest, (&source, &data), &mut journal).await?;
+    report(ctx, &name, &source, &journal, times).await
+}
+
+/// Returns the grain of an earlier attempt. Fails if another one has its name.
+async fn own_grain(
+    ctx: &Ctx,
+    name: &Name,
+    journal: &Journal,
+) -> Result<Option<GrainView>, CommandFailure> {
+    let grain = match waiting::read(ctx, name).await {
+        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
+            return Ok(None);
+        }
+        read => read?,
+    };
+    let host = grain.spec.incoming().and_then(|it| it.docker_host.clone());
+    if journal.is_for(&grain) || host == Some(docker::host_name()) {
+        return Ok(Some(grain));
+    }
+    let hint = format!("choose another name with `--name`, or remove it: scrapctl rm {name}");
+    Err(CommandFailure::local_with_hint(format!("grain {name} exists already"), hint))
+}
+
+/// Gives each service the image of its container. A new pull of its tag could upgrade a database.
+async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<(), CommandFailure> {
+    let (architectures, mut uploaded) =
+        (app::architectures(ctx).await?, BTreeMap::<_, ImageView>::new());
+    for container in &source.containers {
+        let Some(service) = app.services.get_mut(container.service()) else { continue };
+        let image = match uploaded.get(&container.image) {
+            Some(image) => image.clone(),
+            None => {
+                image::upload(
+                    ctx,
+                    container.image_name(),
+                    docker::save(&container.image),
+                    &architectures,
+                )
+                .await?
+            }
+        };
+        // If the file names another tag, the next `apply` is an update.
+        let started = container.image_name().parse::<ImageReference>().ok();
+        if let Some(started) = started.filter(|it| {
+            it.repository != "library/sha256" && !service.image.starts_with("localhost/")
+        }) {
+            service.image = started.to_string();
+        }
+        app.architecture = Some(image.architecture.clone());
+        uploaded.insert(&container.image, image.clone());
+        service.pin(image);
+    }
+    Ok(())
+}
+
+/// Creates the grain and moves the project. After a failure or a signal, the containers run again.
+async fn run(
+    ctx: &Ctx,
+    manifest: &Manifest,
+    from: (&Source, &Data),
+    journal: &mut Journal,
+) -> Result<Option<Times>, CommandFailure> {
+    let name = &manifest.metadata.name;
+    ctx.client.send(&ApiCall::post(&["apply"]).json(&[manifest])).await?;
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
+    let signals: Result<Vec<_>, _> = kinds.into_iter().map(signal).collect();
+    let mut signals =
+        signals.map_err(|it| CommandFailure::local(format!("cannot handle signals: {it}")))?;
+    let failure = tokio::select! {
+        biased;
+        _ = futures_util::future::select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))) => {
+            CommandFailure::Interrupted { operations: Vec::new() }
+        }
+        moved = cutover::run(ctx, name, from, journal) => match moved {
+            Ok(times) => return Ok(Some(times)),
+            Err(failure) => failure,
+        },
+    };
+    let recovered = cutover::recover(ctx, name, journal, true).await;
+    if recovered.inspect_err(|_| ctx.print.err(&format!("error: {failure}")))? {
+        return Ok(None);
+    }
+    Err(waiting::give_up(ctx, name, failure).await)
+}
+
+async fn report(
+    ctx: &Ctx,
+    name: &Name,
+    source: &Source,
+    journal: &Journal,
+    times: Option<Times>,
+) -> Result<(), CommandFailure> {
+    if let Some(container) = source.running()? {
+        let message = format!("grain {name} is imported, but container {container} runs again");
+        let hint =
+            format!("stop one of them. To import the data of Docker again: scrapctl rm {name}");
+        return Err(CommandFailure::local_with_hint(message, hint));
+    }
+    cutover::wait_for_imported_copy(ctx, name).await;
+    let (first_pass_ms, downtime_ms) = times.map(|it| (it.first_pass_ms, it.downtime_ms)).unzip();
+    let after =
+        downtime_ms.map(|it| format!(", with {} of downtime", span(it))).unwrap_or_default();
+    let result = json!({"grain": name, "firstPassMs": first_pass_ms, "downtimeMs": downtime_ms, "wayBack": journal.way_back()});
+    show::text(ctx, &result, |_| format!("{} is imported as grain {name}{after}\n", source.name))?;
+    proxy::note_address(ctx, name).await;
+    ctx.print.note(&format!(
+        "note: the containers keep their data, and stay stopped after a reboot. Disable your own scripts and units \
+         that start them\n  hint: to go back to their data: scrapctl stop {name}{}",
+        journal.way_back().iter().map(|it| format!(" && {it}")).collect::<String>()
+    ));
+    Ok(())
+}

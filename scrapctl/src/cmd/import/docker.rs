@@ -1,0 +1,118 @@
+//! Runs the `docker` program. Its calls block, and Ctrl-C does not reach it, so that none is left half done.
+
+use std::io;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use scrap_compose::docker::Container;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::client::upload::{self, BodySource};
+use crate::failure::CommandFailure;
+
+const AS_ROOT: &str = "run this command as root on the Docker host, while Docker runs";
+
+/// Runs a command with fixed `words` for some objects. Returns its output.
+pub(super) fn run(words: &str, objects: &[&str]) -> Result<String, CommandFailure> {
+    let failed = |why: &str| {
+        CommandFailure::local_with_hint(
+            format!("`docker {words}` has failed: {}", why.trim()),
+            AS_ROOT,
+        )
+    };
+    let output =
+        Command::new("docker").args(words.split(' ')).args(objects).process_group(0).output();
+    let output = output.map_err(|error| failed(&error.to_string()))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(failed(&String::from_utf8_lossy(&output.stderr))),
+    }
+}
+
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T, CommandFailure> {
+    serde_json::from_str(text)
+        .map_err(|it| CommandFailure::local(format!("cannot read the output of `docker`: {it}")))
+}
+
+/// Returns the descriptions of containers, images, volumes or networks, in the order of their names.
+pub(super) fn inspect<'a, T: DeserializeOwned>(
+    kind: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<Vec<T>, CommandFailure> {
+    let names = Vec::from_iter(names);
+    if names.is_empty() { Ok(Vec::new()) } else { parse(&run(&format!("{kind} inspect"), &names)?) }
+}
+
+pub(super) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Fails unless this process can read the files of Docker, with the owners that containers see.
+pub(super) fn require_local() -> Result<(), CommandFailure> {
+    let info: Value = parse(&run("info --format", &["{{json .}}"])?)?;
+    let (options, root) = (info["SecurityOptions"].to_string(), info["DockerRootDir"].as_str());
+    if options.contains("name=rootless") || options.contains("name=userns") {
+        return Err(CommandFailure::local_with_hint(
+            "cannot import from a Docker with user namespaces: its files have other owners than its containers see",
+            "see docs/move-in.md#without-import",
+        ));
+    }
+    let is_readable = root.is_some_and(|it| Path::new(it).join("containers").read_dir().is_ok());
+    match is_readable && info["Name"] == host_name() {
+        true => Ok(()),
+        false => Err(CommandFailure::local_with_hint(
+            "cannot read the data of Docker on this machine",
+            AS_ROOT,
+        )),
+    }
+}
+
+/// Returns all containers, except those that `docker compose run` has left.
+pub(super) fn containers() -> Result<Vec<Container>, CommandFailure> {
+    let mut all: Vec<Container> = inspect("container", run("ps --all --quiet", &[])?.lines())?;
+    all.retain(|it| it.is_running() || !it.is_one_off());
+    all.sort_by(|one, other| one.name().cmp(other.name()));
+    Ok(all)
+}
+
+/// Adds what containers have from their images and volumes.
+pub(super) fn complete(containers: &mut [Container]) -> Result<(), CommandFailure> {
+    let images: Vec<Value> = inspect("image", containers.iter().map(|it| it.image.as_str()))?;
+    let names = containers.iter().flat_map(|it| &it.mounts).filter_map(|it| it.name.as_deref());
+    let volumes: Vec<Value> = inspect("volume", names)?;
+    for (container, mut image) in containers.iter_mut().zip(images) {
+        container.defaults = image["Config"].take();
+        for mount in &mut container.mounts {
+            let Some(volume) =
+                volumes.iter().find(|it| it["Name"].as_str() == mount.name.as_deref())
+            else {
+                continue;
+            };
+            // Docker unmounts such a volume when its last container stops.
+            let [device, flags] =
+                ["device", "o"].map(|it| volume["Options"][it].as_str().unwrap_or_default());
+            if volume["Driver"] != "local" || !device.is_empty() {
+                mount.source = if flags.contains("bind") { device } else { "" }.to_owned();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the archive of an image as a request body.
+pub(super) fn save(image: &str) -> BodySource {
+    let image = image.to_owned();
+    upload::written(Arc::default(), move |out| {
+        let mut child =
+            Command::new("docker").args(["save", &image]).stdout(Stdio::piped()).spawn()?;
+        let mut out = io::BufWriter::with_capacity(256 << 10, out);
+        let copied = child.stdout.take().map(|mut it| io::copy(&mut it, &mut out)).transpose();
+        match child.wait()?.success() {
+            true => copied.and_then(|_| io::Write::flush(&mut out)),
+            false => Err(io::Error::other("`docker save` has failed")),
+        }
+    })
+}

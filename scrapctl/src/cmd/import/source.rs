@@ -1,0 +1,242 @@
+//! A project or a single container of the Docker on this machine: its definition, its data, and what it leaves behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use scrap_compose::docker::{Container, built_images, describe};
+use scrap_compose::{Project, Remark, export};
+use scrap_schema::id::Name;
+
+use super::{docker, journal};
+use crate::cmd::compose::{Folder, LocalProject};
+use crate::cmd::{Ctx, show};
+use crate::failure::CommandFailure;
+
+/// Containers write here without expecting to keep it.
+const SCRATCH: [&str; 8] = [
+    "/tmp",
+    "/run",
+    "/var/run",
+    "/var/tmp",
+    "/var/cache",
+    "/var/log",
+    "/sbin/docker-init",
+    "/usr/sbin/docker-init",
+];
+/// Number of items that a notice names.
+const NAMED_MAX: usize = 8;
+
+pub(super) struct Source {
+    pub(super) name: String,
+    pub(super) containers: Vec<Container>,
+    pub(super) local: LocalProject,
+    /// The running containers of other projects.
+    others: Vec<Container>,
+    /// Whether the compose file describes the containers, and has not created them.
+    is_described: bool,
+}
+
+impl Source {
+    /// Finds a project. `grain` replaces its name.
+    pub(super) fn find(name: &str, grain: Option<&Name>) -> Result<Self, CommandFailure> {
+        Self::among(docker::containers()?, name, grain)
+    }
+
+    pub(super) fn among(
+        all: Vec<Container>,
+        name: &str,
+        grain: Option<&Name>,
+    ) -> Result<Self, CommandFailure> {
+        let (mut containers, mut others): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| it.project() == name);
+        docker::complete(&mut containers)?;
+        let Some(first) = containers.first() else {
+            let hint = match others.iter().find(|it| it.name() == name) {
+                Some(part) => format!("import its whole project: scrapctl import {}", part.project()),
+                None => "`scrapctl import` lists them. After `docker compose down`, run `docker compose create`".into(),
+            };
+            return Err(CommandFailure::Missing {
+                message: format!("Docker has no project or single container `{name}`"),
+                hint,
+            });
+        };
+        let own = files_of(&containers);
+        let is_described = own.is_none();
+        let (mut folder, names) = match own {
+            Some(own) => own,
+            None => {
+                let path = journal::directory(name).join(first.id.get(..12).unwrap_or_default());
+                (description(path, &containers)?, vec!["compose.yaml".to_owned()])
+            }
+        };
+        let variables = [
+            ("COMPOSE_PROJECT_NAME", grain.map_or(name, Name::as_str).to_owned()),
+            ("PWD", folder.path.display().to_string()),
+        ];
+        folder.variables = variables.into();
+        others.retain(Container::is_running);
+        Ok(Self {
+            name: name.to_owned(),
+            containers,
+            local: LocalProject::at(folder, names),
+            others,
+            is_described,
+        })
+    }
+
+    /// Writes the compose file for containers without one, so that the user can change and keep it.
+    pub(super) fn write_description(&self, ctx: &Ctx) -> Result<(), CommandFailure> {
+        let Folder { path, replaced, .. } = &self.local.folder;
+        if !self.is_described {
+            return Ok(());
+        }
+        for (name, content) in replaced {
+            let written = std::fs::create_dir_all(path)
+                .and_then(|()| std::fs::write(path.join("new"), content));
+            let written = written.and_then(|()| std::fs::rename(path.join("new"), path.join(name)));
+            written.map_err(|error| CommandFailure::unwritable(path, error))?;
+        }
+        let (name, path) = (&self.name, path.display());
+        ctx.print.note(&format!(
+            "note: {name} has no compose file here, so {path}/compose.yaml describes it"
+        ));
+        Ok(())
+    }
+
+    /// Returns the project, and the paths of its data by their places in the grain.
+    pub(super) fn read(&self) -> Result<(Project, BTreeMap<String, PathBuf>), CommandFailure> {
+        let mut project = self.local.read(Some(&built_images(&self.containers)))?;
+        let paths = project.take_over(&self.containers).into_iter();
+        let paths = paths.map(|(place, path)| (place, self.local.folder.path.join(path)));
+        project.notices.extend(self.left_behind()?);
+        Ok((project, paths.collect()))
+    }
+
+    /// Returns the notices about other containers, and about files outside of volumes.
+    fn left_behind(&self) -> Result<Vec<Remark>, CommandFailure> {
+        let (mut peers, mut sharing, mut unsaved) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let paths = |it: &Container| {
+            Vec::from_iter(
+                it.mounts
+                    .iter()
+                    .filter(|it| it.has_data() && !it.source.is_empty())
+                    .map(|it| PathBuf::from(&it.source)),
+            )
+        };
+        for own in &self.containers {
+            for other in &self.others {
+                if other.networks().any(|network| own.networks().any(|it| it == network)) {
+                    peers.insert(other.name().to_owned());
+                }
+                let is_shared = |path: &PathBuf| {
+                    paths(other).iter().any(|it| it.starts_with(path) || path.starts_with(it))
+                };
+                sharing.extend(
+                    paths(own)
+                        .into_iter()
+                        .filter(is_shared)
+                        .map(|it| format!("{} ({})", it.display(), other.name())),
+                );
+            }
+            let changes = docker::run("diff", &[&own.id])?;
+            let changes: BTreeSet<&Path> =
+                changes.lines().filter_map(|it| it.get(2..)).map(Path::new).collect();
+            let parents: BTreeSet<&Path> = changes.iter().filter_map(|it| it.parent()).collect();
+            let ignored =
+                || SCRATCH.into_iter().chain(own.mounts.iter().map(|it| &*it.destination));
+            for path in changes
+                .difference(&parents)
+                .filter(|path| !ignored().any(|it| path.starts_with(it)))
+            {
+                unsaved.insert(format!(
+                    "{}:{}",
+                    own.service(),
+                    PathBuf::from_iter(path.iter().take(4)).display()
+                ));
+            }
+        }
+        let notices = [
+            (
+                peers,
+                "the services and these containers will not find each other by name",
+                "use addresses and published ports instead",
+            ),
+            (
+                sharing,
+                "the grain gets its own copy of these paths, which other containers mount",
+                "to keep sharing one, see docs/volumes.md#compose-files",
+            ),
+            (
+                unsaved,
+                "these files are outside of volumes, and are not imported",
+                "if they are data, copy them into a volume with `docker cp`",
+            ),
+        ];
+        let remark = |(items, message, hint): (BTreeSet<String>, &str, &str)| {
+            let more = if items.len() > NAMED_MAX { ", and more" } else { "" };
+            let message = format!(
+                "{message}: {}{more}",
+                Vec::from_iter(items.into_iter().take(NAMED_MAX)).join(", ")
+            );
+            Remark { file: self.name.clone(), line: None, message, hint: Some(hint.to_owned()) }
+        };
+        Ok(notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect())
+    }
+
+    fn present(&self) -> Result<Vec<Container>, CommandFailure> {
+        Ok(docker::containers()?.into_iter().filter(|it| it.project() == self.name).collect())
+    }
+
+    /// Returns the name of a container that runs now.
+    pub(super) fn running(&self) -> Result<Option<String>, CommandFailure> {
+        Ok(self.present()?.iter().find(|it| it.is_running()).map(|it| it.name().to_owned()))
+    }
+
+    /// Returns the present state of the containers. Fails if one was replaced, because it can have another image.
+    pub(super) fn unchanged(&self) -> Result<Vec<Container>, CommandFailure> {
+        let present = self.present()?;
+        if present.iter().map(|it| &it.id).eq(self.containers.iter().map(|it| &it.id)) {
+            return Ok(present);
+        }
+        let message = format!("the containers of {} have changed during the import", self.name);
+        Err(CommandFailure::local_with_hint(
+            message,
+            "stop tools such as Watchtower, and repeat the command",
+        ))
+    }
+}
+
+/// Returns the directory and the files from which Compose has created containers, if they still exist.
+fn files_of(containers: &[Container]) -> Option<(Folder, Vec<String>)> {
+    // A container keeps its labels if a new override file does not change it.
+    let newest =
+        containers.iter().max_by_key(|it| it.label("project.config_files").map(str::len))?;
+    let path = Path::new(newest.label("project.working_dir")?);
+    let existing = |name: &str| {
+        let file = Some(path.join(name)).filter(|it| it.is_file())?;
+        Some(file.strip_prefix(path).unwrap_or(&file).display().to_string())
+    };
+    let names =
+        newest.label("project.config_files")?.split(',').map(existing).collect::<Option<_>>()?;
+    let mut folder = Folder::new(path.to_owned(), None);
+    if let Some(files) = newest.label("project.environment_file") {
+        let texts: Option<Vec<_>> =
+            files.split(',').map(|it| std::fs::read(path.join(it)).ok()).collect();
+        folder.replaced.insert(".env", texts?.join(&b'\n'));
+    }
+    Some((folder, names))
+}
+
+/// Returns a directory with a project for these containers. Its files are in memory unless they exist.
+fn description(path: PathBuf, containers: &[Container]) -> Result<Folder, CommandFailure> {
+    let mut folder = Folder::new(path, None);
+    if !folder.path.join("compose.yaml").exists() {
+        let networks: BTreeSet<&str> = containers.iter().flat_map(Container::networks).collect();
+        let (file, variables) =
+            describe(containers, &docker::inspect("network", networks.into_iter())?);
+        let files = [(".env", export::dotenv(&variables)), ("compose.yaml", show::to_yaml(&file)?)];
+        folder.replaced = files.map(|(name, text)| (name, text.into_bytes())).into();
+    }
+    Ok(folder)
+}
