@@ -25,6 +25,7 @@ mod isolation;
 mod kernels;
 mod lab;
 mod limits;
+mod move_in;
 mod names;
 mod planted;
 mod share;

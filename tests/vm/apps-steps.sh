@@ -70,3 +70,8 @@ check() {
   [ "$(wget -qO- -t 1 -T 120 "$URL/")" = "version $1" ] &&
     [ "$(wget -qO- -t 1 -T 120 "$URL/cgi-bin/book?" | sort -n | xargs)" = "$(seq -s ' ' "$2")" ]
 }
+
+move_in() {
+  SETTINGS='policy: slow, place: {prefer: node1}, health: {grace: 20m}' REGISTRY=10.77.0.254:5000 ADDRESS=$ADDRESS \
+    /mnt/stage/tests/platform/move-in/steps "$@"
+}

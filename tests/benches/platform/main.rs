@@ -8,6 +8,8 @@ mod backups;
 #[cfg(target_os = "linux")]
 mod image;
 #[cfg(target_os = "linux")]
+mod import;
+#[cfg(target_os = "linux")]
 mod ingress;
 #[cfg(target_os = "linux")]
 mod launch;
@@ -31,7 +33,7 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 10] = [
+const ALL: [&str; 11] = [
     "stream",
     "increment",
     "migrate",
@@ -39,6 +41,7 @@ const ALL: [&str; 10] = [
     "many",
     "backup",
     "image",
+    "import",
     "sync",
     "ingress",
     "volumes",
@@ -89,6 +92,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
 
     if name == "image" {
         return image::image().await;
+    }
+    if name == "import" {
+        return import::import().await;
     }
     if name == "ingress" {
         return ingress::ingress().await;

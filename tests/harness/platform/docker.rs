@@ -1,4 +1,4 @@
-//! A grain with Debian's Docker, as `docs/containers.md` describes it, and a small image for it.
+//! Debian's Docker in a grain, as `docs/containers.md` describes it, or on a machine of the lab.
 
 use std::path::{Path, PathBuf};
 
@@ -38,6 +38,15 @@ pub async fn build_template() -> anyhow::Result<PathBuf> {
 }
 
 impl Lab {
+    /// Runs `tests/platform/move-in/docker-host` on a machine, with these words for the shell.
+    ///
+    /// # Errors
+    /// The command fails.
+    pub async fn docker_host(&self, machine: &str, words: &str) -> anyhow::Result<String> {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/platform/move-in/docker-host");
+        self.sh(machine, &format!("{script} {}/docker {words}", self.dir.display())).await
+    }
+
     /// Launches the grain with the ports 8081 to 8083, and loads the image `web:1`. Its layout is `image` in the folder
     /// of the lab. Returns the address of the grain.
     ///
