@@ -103,7 +103,7 @@ const RULES: &[DependencyRule] = &[
     DependencyRule {
         package: "scrap-compose",
         workspace: &["scrap-schema"],
-        external: &["base64", "ring", "serde", "serde_json", "serde-saphyr"],
+        external: &["base64", "ring", "serde", "serde_json", "serde-saphyr", "toml", "utoipa"],
         forbidden: &[],
     },
     DependencyRule {

@@ -14,6 +14,7 @@ use scrap_schema::spec::{GrainDevice, Ingress, Protocol, VolumeMount};
 use serde_json::{Map, Value};
 
 mod bound;
+pub mod catalogue;
 pub mod docker;
 mod dotenv;
 pub mod export;

@@ -13,6 +13,7 @@ use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 mod cases;
+mod catalogue;
 mod docker;
 mod export;
 mod grain;
