@@ -10,6 +10,7 @@
 //! **Never:** define requests or permissions.
 #![forbid(unsafe_code)]
 
+pub mod catalogue;
 mod connection_string;
 pub mod dashboard;
 mod external;
