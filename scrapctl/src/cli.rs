@@ -4,6 +4,7 @@ mod access;
 mod app;
 mod availability;
 mod backup;
+mod catalogue;
 mod cluster;
 mod context;
 mod familiar;
@@ -30,6 +31,7 @@ pub(crate) use access::*;
 pub(crate) use app::*;
 pub(crate) use availability::*;
 pub(crate) use backup::*;
+pub(crate) use catalogue::*;
 pub(crate) use cluster::*;
 pub(crate) use context::*;
 pub(crate) use forecast::*;
@@ -316,7 +318,7 @@ pub(crate) enum ScrapctlCommand {
     /// Manage templates, the base images of grains
     #[command(subcommand)]
     Template(TemplateCommand),
-    /// Check compose files; `apply` runs them
+    /// Check compose files, or get them from a catalogue; `apply` runs them
     #[command(subcommand)]
     Compose(ComposeCommand),
     /// List and prune the OCI images of applications

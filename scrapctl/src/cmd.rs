@@ -6,6 +6,7 @@ mod app;
 pub(crate) mod audit;
 mod availability;
 mod backup;
+mod catalogue;
 mod changed_grain;
 pub(crate) mod cluster;
 mod compose;

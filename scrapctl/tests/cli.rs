@@ -1,6 +1,8 @@
 //! Tests the program `scrapctl` against fake nodes that respond, reject and fail: exit status, stdout and stderr.
 #![allow(clippy::unwrap_used, reason = "a panic in a helper fails the test")]
 
+#[path = "cli/catalogue.rs"]
+mod catalogue;
 #[path = "cli/fake.rs"]
 mod fake;
 #[path = "cli/files.rs"]

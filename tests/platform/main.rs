@@ -12,6 +12,7 @@ mod applications;
 mod apps;
 mod backups;
 mod by_hand;
+mod catalogue;
 mod chaos;
 mod comparison;
 mod docker;

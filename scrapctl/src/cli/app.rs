@@ -22,6 +22,8 @@ pub(crate) enum ComposeCommand {
     /// Check whether SCRAP can run a compose project, and list what differs from Docker; needs no cluster
     #[command(after_help = "Exit status: 0 if SCRAP can run it, otherwise 2.")]
     Check(ComposeCheckArgs),
+    /// Search a catalogue of applications, or write one as a project with random passwords
+    New(super::ComposeNewArgs),
 }
 
 /// Arguments of `compose check`.

@@ -137,6 +137,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<(), CommandFailure> {
     match command {
         ComposeCommand::Check(args) => check(ctx, &args.files),
+        ComposeCommand::New(args) => super::catalogue::new(ctx, args).await,
         ComposeCommand::Run(args) => {
             super::exec::exec(ctx, ExecArgs { rescue: true, ..args }).await
         }

@@ -1,0 +1,4 @@
+services:
+  web:
+    image: echo
+    env_file: ../other/.env
