@@ -17,6 +17,7 @@ pub mod access;
 mod availability;
 mod backups;
 mod browser;
+mod catalogue;
 mod changes;
 mod cluster;
 mod daemon;
@@ -178,6 +179,8 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(HANDLE, routes!(grains::services::stop))
         .add(HANDLE, routes!(grains::services::start))
         .add(OPERATOR, routes!(manifests::prepare::prepare))
+        .add(OPERATOR, routes!(catalogue::search_catalogue))
+        .add(OPERATOR, routes!(catalogue::new_project))
         .add(OPERATOR, routes!(images::pull))
         .add(OPERATOR, routes!(images::import))
         .add(ADMIN, routes!(templates::import))

@@ -258,8 +258,7 @@ async fn assemble(
     }
     let restarts = Restarts::read(&config.data_dir, machine::boot_identity().ok());
     opened.agent.with(|state| {
-        state.node_restarts = restarts;
-        state.disk = facts.disk;
+        (state.node_restarts, state.disk) = (restarts, facts.disk);
         (state.previous_run_end, state.confirmed) = (last_run.ended, last_run.confirmed);
     });
     if let Some(dashboard) = config.dashboard.clone() {
@@ -280,6 +279,7 @@ async fn assemble(
         audit_buffer: listeners.audit_buffer.clone(),
         limits: ClientLimits::new(config.limits),
         login: config.login.clone().map(api::access::oidc::Login::new),
+        catalogue: config.catalogue.clone(),
         dashboard_name: config.dashboard.as_ref().map(|it| it.name.clone()),
         log_dir: config.log_dir(),
         host_needs: config.host_needs(),

@@ -54,6 +54,8 @@ pub struct Daemon {
     pub login: Option<Login>,
     /// The host name under which this node has a certificate for browsers.
     pub dashboard_name: Option<String>,
+    /// The catalogue of applications for the dashboard.
+    pub catalogue: scrap_wire::catalogue::Source,
     /// The folder with the log of the daemon.
     pub log_dir: PathBuf,
     /// What its configuration requires of the machine.

@@ -1,6 +1,7 @@
-//! Checks the section `[dashboard]`.
+//! Checks the section `[dashboard]`, and the catalogue that the dashboard searches.
 
 use rustls::pki_types::DnsName;
+use scrap_wire::catalogue::{DEFAULT_SOURCE, Source};
 
 use super::fault::Faults;
 use super::file::DashboardSection;
@@ -26,4 +27,14 @@ pub(super) fn dashboard(
     let certificate = file("/dashboard/certificate", &section.certificate);
     let key = file("/dashboard/key", &section.key);
     Some(DashboardConfig { name: name?, certificate: certificate?, key: key? })
+}
+
+/// Returns the location of the catalogue, or `None` if it is invalid.
+pub(super) fn catalogue(text: Option<&str>, faults: &mut Faults<'_>) -> Option<Source> {
+    let source = text.unwrap_or(DEFAULT_SOURCE).parse::<Source>();
+    if let Ok(Source::Directory(path)) = &source {
+        faults.require_absolute("/catalogue", Some(path));
+    }
+    let hint = "such as \"https://apps.example.org\" or \"/srv/catalogue\"";
+    source.map_err(|reason| faults.add("/catalogue", reason.to_owned(), hint)).ok()
 }

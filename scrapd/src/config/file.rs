@@ -24,6 +24,7 @@ pub(super) struct ConfigFile {
     pub(super) name: Option<Name>,
     pub(super) role: NodeRole,
     pub(super) on_shutdown: OnShutdown,
+    pub(super) catalogue: Option<String>,
     pub(super) labels: Labels,
     pub(super) listen: AddressSection,
     pub(super) advertise: AddressSection,

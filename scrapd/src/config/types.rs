@@ -59,6 +59,8 @@ pub struct Config {
     pub login: Option<LoginConfig>,
     /// The certificate for browsers. `None`: they get the one of the node, and show a warning.
     pub dashboard: Option<DashboardConfig>,
+    /// The catalogue of applications for the dashboard.
+    pub catalogue: scrap_wire::catalogue::Source,
     /// The log of the daemon.
     pub log: LogConfig,
     /// The lease timeouts. Only `init` uses them, because they are fixed when the cluster is created.

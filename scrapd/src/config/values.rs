@@ -34,6 +34,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
     let registries = host::registries(&file, faults);
     let login = login::login(&mut file.login, faults);
     let dashboard = dashboard::dashboard(&file.dashboard, faults);
+    let catalogue = dashboard::catalogue(file.catalogue.as_deref(), faults);
     let (timing, raft) = (timing(&mut file.timing, faults), raft(&mut file.raft, faults));
     labels(&file.labels, faults);
     host::check_offers(&file, faults);
@@ -64,6 +65,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
         limits: file.limits,
         login,
         dashboard,
+        catalogue: catalogue?,
         log: file.log,
         timing,
         raft,

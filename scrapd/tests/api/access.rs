@@ -96,7 +96,7 @@ fn least_role(method: &str, path: &str) -> usize {
         _ if ["/v1/backups/discard", "/v1/backups/keep"].contains(&path) => ADMIN,
         _ if path == "/v1/targets/{name}/verify" => 4,
         _ if path.starts_with("/v1/backups/{id}") => 4,
-        "GET" if last == "updates" => 4,
+        "GET" if last == "updates" || last == "catalogue" => 4,
         "GET" => 2,
         "POST" if ["power", "wake"].contains(&last) => 4,
         "POST" if path == "/v1/place" => 2,

@@ -326,6 +326,7 @@ impl Node {
             }),
             login: None,
             dashboard_name: None,
+            catalogue: concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/catalogue").parse().unwrap(),
             log_dir: root.join(format!("{number}/log")),
             host_needs: Default::default(),
             started: clock::boot_time(),

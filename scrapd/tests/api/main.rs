@@ -5,6 +5,7 @@
 mod access;
 mod apply;
 mod browser;
+mod catalogue;
 mod clones;
 mod contract;
 mod document;
