@@ -243,6 +243,7 @@ impl DemoNode {
             run_dir: &self.run_dir,
             name: &self.name,
             on_shutdown: "stop",
+            catalogue: std::env::var("SCRAP_CATALOGUE").ok(),
             labels: NodeLabels { zone: format!("zone-{}", self.name) },
             listen: ListenAddresses { api: self.api, peer: self.peer },
         };
@@ -257,6 +258,7 @@ struct NodeConfig<'a> {
     run_dir: &'a Path,
     name: &'a Name,
     on_shutdown: &'static str,
+    catalogue: Option<String>,
     labels: NodeLabels,
     listen: ListenAddresses,
 }

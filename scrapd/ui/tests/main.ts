@@ -4,6 +4,7 @@ import './overview';
 import './grains';
 import './data';
 import './applications';
+import './catalogue';
 import './routes';
 import './settings';
 import './access';

@@ -11,6 +11,7 @@ import { Card } from '../parts/layout';
 import { scrapctl } from '../text/command';
 import { yaml } from '../text/manifest';
 import { review } from './apply';
+import { CatalogueSearch, ChosenEntry, type Project } from './catalogue';
 import { SourceText } from './editor';
 import { SIZE } from './settings';
 
@@ -19,6 +20,16 @@ const NO_FILES = new Map([[MAIN, ''], ['.env', '']]);
 
 // The draft stays while the user visits other screens, for example to create a network.
 const [name, policy, memory, disk, draft] = [signal(''), signal(''), signal(''), signal(''), signal(NO_FILES)];
+/** The entry of the catalogue that has filled the draft. Its override file contains the name. */
+const chosen = signal<Project>();
+
+/** Fills the form with a project, or empties it. */
+function fill(project?: Project): void {
+  for (const it of [policy, memory, disk]) it.value = '';
+  name.value = project?.name ?? '';
+  draft.value = new Map([...NO_FILES, ...Object.entries(project?.files ?? {})]);
+  chosen.value = project;
+}
 
 /** Returns the file with the settings of the form, as the command needs it. Without settings, there is none. */
 function overrideFile(): Record<string, string> {
@@ -54,6 +65,17 @@ function problemIn(path: string, paths: string[], problem?: ShownProblem): Shown
 }
 
 export function ComposeForm() {
+  return (
+    <div class="stack">
+      {chosen.value
+        ? <ChosenEntry project={chosen.value} files={draft.value} onDiscard={() => fill()} />
+        : <CatalogueSearch name={name} hasDraft={Boolean(draft.value.get(MAIN))} onChosen={fill} />}
+      <FilesForm />
+    </div>
+  );
+}
+
+function FilesForm() {
   const { route } = useLocation();
   const [newPath, texts] = [useSignal(''), draft.value];
   const [problem, setProblem] = useState<ShownProblem>();
@@ -69,15 +91,14 @@ export function ComposeForm() {
     const source = { text: texts.get(MAIN) ?? '', name: name.value, files: { ...overrideFile(), ...files } };
     const command = scrapctl('apply', '-f', `${name.value}/${MAIN}`);
     const applied = (grain?: string) => {
-      for (const it of [name, policy, memory, disk]) it.value = '';
-      draft.value = NO_FILES;
+      fill();
       route(`/ui/grains/${grain ?? ''}`);
     };
     return review(source, command, applied).then(() => undefined, problemOf).then(setProblem);
   };
   return (
     <form class="stack" onSubmit={onSubmit(submit)}>
-      {texts.has(OVERRIDE) ? <div class="card fields"><NameField value={name} /></div> : <Settings />}
+      {texts.has(OVERRIDE) ? !chosen.value && <div class="card fields"><NameField value={name} /></div> : <Settings />}
       {[...texts].map(([path, text]) => (
         <Card key={path} title={path} aside={path === MAIN ? 'Paste it as it is' : 'Viewers cannot read it'}>
           <SourceText label={`Content of ${path}`} text={text} minRows={path === MAIN ? undefined : 4}

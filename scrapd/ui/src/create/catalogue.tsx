@@ -1,0 +1,98 @@
+// Searches the catalogue of the node, as `scrapctl compose new` does. The node reads it only after a click.
+import { type Signal, useSignal } from '@preact/signals';
+import { body, problemOf, type ShownProblem, slowApi } from '../api/client';
+import type { Schemas } from '../api/types';
+import { onSubmit, TextField } from '../parts/fields';
+import { Card } from '../parts/layout';
+import { Table } from '../parts/table';
+import { ProblemNote, Sentence } from '../parts/text';
+import { downloadProject } from '../text/tar';
+
+export type Project = Schemas['NewProjectView'];
+
+interface SearchProps {
+  name: Signal<string>;
+  /** Whether the form has a compose file, which an entry would replace. */
+  hasDraft: boolean;
+  onChosen: (project: Project) => void;
+}
+
+export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
+  const [words, owner, isBusy] = [useSignal(''), useSignal(''), useSignal(false)];
+  const [found, problem] = [useSignal<Schemas['CatalogueView']>(), useSignal<ShownProblem>()];
+  const run = async (work: Promise<unknown>) => {
+    isBusy.value = true;
+    problem.value = await work.then(() => undefined, problemOf);
+    isBusy.value = false;
+  };
+  const search = async () => {
+    found.value = await body(slowApi.GET('/v1/catalogue', { params: { query: { search: words.value } } }));
+  };
+  const choose = async (entry: string) => {
+    const wanted = { entry, name: name.value || undefined, owner: owner.value.trim() || undefined };
+    onChosen(await body(slowApi.POST('/v1/catalogue/project', { body: wanted })));
+  };
+  const title = ({ id, link }: Schemas['CatalogueEntry']) =>
+    link ? <a class="link" href={link} target="_blank" rel="noreferrer">{id}</a> : id;
+  const button = ({ id }: Schemas['CatalogueEntry']) => (
+    <button type="button" class="btn small" disabled={isBusy.value} onClick={() => void run(choose(id))}>
+      {hasDraft ? 'Replace files' : 'Use'}
+    </button>
+  );
+  return (
+    <Card title="Catalogue" aside="Not tested by SCRAP">
+      <form class="fields" onSubmit={onSubmit(() => run(search()))}>
+        <div class="lookup">
+          <TextField label="Application" value={words} placeholder="Such as photo backup" />
+          <button class="btn" disabled={isBusy.value}>Search</button>
+        </div>
+        {found.value && (
+          <>
+            <div class="row">
+              <TextField label="Grain name" value={name} help="Optional. The host name begins with it" />
+              <TextField label="Owner" value={owner} help="Optional, for the instance of one user" />
+            </div>
+            <p>From <code><bdi>{found.value.source}</bdi></code></p>
+          </>
+        )}
+      </form>
+      {problem.value && <div key={problem.value.detail} ref={reveal}><ProblemNote problem={problem.value} /></div>}
+      {found.value && (
+        <Table rows={found.value.entries} id={(it) => it.id} pageRows={8} empty="No entry contains these words."
+          columns={[
+            { head: 'Entry', class: 'text', cell: title },
+            { head: 'Description', class: 'text', cell: (it) => <bdi>{it.description}</bdi> },
+            { head: 'Actions', class: 'buttons', cell: button },
+          ]} />
+      )}
+    </Card>
+  );
+}
+
+/** The button that has caused a problem can be far below it. */
+function reveal(element: Element | null): void {
+  element?.scrollIntoView({ block: 'center' });
+}
+
+export function ChosenEntry(
+  { project, files, onDiscard }: { project: Project; files: Map<string, string>; onDiscard: () => void },
+) {
+  const problem = useSignal<ShownProblem>();
+  const download = () => {
+    try {
+      downloadProject(project.name, files);
+    } catch (error) {
+      problem.value = problemOf(error);
+    }
+  };
+  return (
+    <Card title={`Grain ${project.name}`} aside="Keep the files: later changes need their passwords">
+      <ul class="steps">{project.notes.map((it) => <li key={it}><Sentence text={it} /></li>)}</ul>
+      {problem.value && <ProblemNote problem={problem.value} />}
+      <footer>
+        <button type="button" class="btn" onClick={onDiscard}>Discard</button>
+        <button type="button" class="btn" onClick={download}>Download the files</button>
+      </footer>
+    </Card>
+  );
+}
