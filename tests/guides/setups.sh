@@ -133,6 +133,15 @@ page_apps() {
   answer 'scrapctl update notes --undo' notes
 }
 
+page_catalogue() {
+  cluster
+  network
+  registry
+  cp -R tests/catalogue "$work"
+  replace 'compose new' 'compose new --catalogue catalogue'
+  replace immich echo
+}
+
 page_containers() {
   cluster --runtime process --datasets dir
   ctl launch process old -- sleep infinity
