@@ -293,14 +293,8 @@ pub(crate) enum ScrapctlCommand {
     Restore(RestoreArgs),
     /// Create a new grain from the data of another one
     Clone(CloneArgs),
-    /// Give an application newer images; undo this with its data if they fail
-    Update(UpdateArgs),
-    /// Try the update of an application on a clone without a network
-    Rehearse(RehearseArgs),
-    /// Move a project from the Docker on this machine into a grain, with its images and data
-    Import(ImportProjectArgs),
-    /// Write an application as a project for Docker, with its images and data
-    Export(ExportArgs),
+    #[command(flatten)]
+    App(AppCommand),
     /// Make, list and restore backups on storage outside of the cluster
     #[command(subcommand)]
     Backup(BackupCommand),

@@ -67,7 +67,7 @@ use scrap_schema::problem::Exit;
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
 
-use crate::cli::{Output, ScrapctlCommand};
+use crate::cli::{AppCommand, Output, ScrapctlCommand};
 use crate::client::call::ApiCall;
 use crate::client::{ApiClient, without_scheme};
 use crate::failure::CommandFailure;
@@ -215,8 +215,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Files(args) => snapshots::files(ctx, &args).await,
         ScrapctlCommand::Restore(args) => grain_content::restore(ctx, &args).await,
         ScrapctlCommand::Clone(args) => grain_content::clone(ctx, args).await,
-        ScrapctlCommand::Update(args) => update::update(ctx, &args).await,
-        ScrapctlCommand::Rehearse(args) => update::rehearse(ctx, &args).await,
+        ScrapctlCommand::App(command) => dispatch_for_app(ctx, command).await,
         ScrapctlCommand::Backup(command) => backup::run(ctx, command).await,
         ScrapctlCommand::Target(command) => target::run(ctx, command).await,
         ScrapctlCommand::Cluster(args) => cluster::run(ctx, args.command).await,
@@ -224,8 +223,6 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Policy(command) => kinds::run(ctx, command).await,
         ScrapctlCommand::Template(command) => template::run(ctx, command).await,
         ScrapctlCommand::Compose(command) => compose::run(ctx, command).await,
-        ScrapctlCommand::Import(args) => import::import(ctx, &args).await,
-        ScrapctlCommand::Export(args) => export::export(ctx, &args).await,
         ScrapctlCommand::Image(command) => image::run(ctx, command).await,
         ScrapctlCommand::Volume(command) => volume::run(ctx, command).await,
         ScrapctlCommand::Network(command) => network::run(ctx, command).await,
@@ -249,5 +246,14 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
         ScrapctlCommand::Context(command) => context::run(ctx, command).await,
         ScrapctlCommand::Api(args) => api::api(ctx, args).await,
         ScrapctlCommand::Describe(command) => shell::run(&ctx.print, command),
+    }
+}
+
+async fn dispatch_for_app(ctx: &Ctx, command: AppCommand) -> Result<(), CommandFailure> {
+    match command {
+        AppCommand::Update(args) => update::update(ctx, &args).await,
+        AppCommand::Rehearse(args) => update::rehearse(ctx, &args).await,
+        AppCommand::Import(args) => import::import(ctx, &args).await,
+        AppCommand::Export(args) => export::export(ctx, &args).await,
     }
 }

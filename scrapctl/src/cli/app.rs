@@ -11,6 +11,19 @@ use super::{ExecArgs, GrainArgs, ListArgs, WaitArgs};
 use crate::cmd::names;
 use crate::complete;
 
+// The top-level commands for applications. A doc comment would replace the description of `scrapctl`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AppCommand {
+    /// Give an application newer images; undo this with its data if they fail
+    Update(UpdateArgs),
+    /// Try the update of an application on a clone without a network
+    Rehearse(RehearseArgs),
+    /// Move a project from the Docker on this machine into a grain, with its images and data
+    Import(ImportProjectArgs),
+    /// Write an application as a project for Docker, with its images and data
+    Export(ExportArgs),
+}
+
 /// The `compose` commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ComposeCommand {
