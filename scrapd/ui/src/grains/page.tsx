@@ -79,7 +79,7 @@ function HeadFacts({ grain }: { grain: Grain }) {
   );
 }
 
-function Notes({ grain: { metadata, status: { waiting, operation, updates } } }: { grain: Grain }) {
+function Notes({ grain: { metadata, spec, status: { waiting, operation, updates } } }: { grain: Grain }) {
   const show = (id: string) => openDialog(<OperationDialog id={id} title={`Operation on ${metadata.name}`} />);
   return (
     <>
@@ -87,6 +87,15 @@ function Notes({ grain: { metadata, status: { waiting, operation, updates } } }:
         <div class="note warn">
           <Mark tone="warn" />
           <div><b><Sentence text={waiting.reason} /></b>{waiting.hint && <p><Sentence text={waiting.hint} /></p>}</div>
+        </div>
+      )}
+      {spec.app?.incoming && (
+        <div class="note warn">
+          <Mark tone="warn" />
+          <div>
+            <b>Its services wait for their data.</b>
+            <p>Unless <code>scrapctl {spec.app.incoming.dockerHost ? 'import' : 'apply'}</code> still runs, repeat it.</p>
+          </div>
         </div>
       )}
       {updates?.undone && (
