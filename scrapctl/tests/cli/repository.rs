@@ -47,10 +47,12 @@ fn diff_skips_files_of_other_programs() {
     write(root, "a/dashboard.yml", "services: []");
     write(root, "b/docker-compose.yml", PROJECT);
     write(root, "b/latin.yml", b"name: \xe4");
+    write(root, "b/x/y.yml", "");
     write(root, "pod.yaml", "apiVersion: v1\nkind: Pod");
     write(root, "renovate.json", "{}");
     let (output, sent) = diff(root);
-    let note = "skipped ./a/dashboard.yml, ./b/latin.yml, ./pod.yaml, ./renovate.json;";
+    let note =
+        "skipped ./a/dashboard.yml, ./b/latin.yml, ./b/x/y.yml, ./pod.yaml, ./renovate.json;";
     assert!(output.status == 0 && output.stderr.contains(note), "{output:?}");
     assert_eq!(sent[0]["metadata"], json!({"name": "a", "labels": {"from": "git", "tier": "web"}}));
     assert_eq!(sent[1]["metadata"], json!({"name": "b", "labels": {"from": "git"}}));
@@ -62,6 +64,8 @@ fn diff_rejects_damaged_files_instead_of_skipping_them() {
         ("b/compose.yaml", ""),
         ("b/compose.yaml", "servces: {}"),
         ("b.yaml", "apiVersoin: scrap/v1\nkind: Grain"),
+        ("b.yaml", ""),
+        ("b.yaml", "apiVersion:\u{a0}scrap/v1"),
         ("b.json", "{\n  \"apiVersion\": \"scrap/v1\","),
     ] {
         let root = tempfile::tempdir().unwrap();

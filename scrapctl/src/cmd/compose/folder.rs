@@ -79,8 +79,8 @@ impl Folder {
 
     /// Returns an error for each file that `sops` could not decrypt.
     pub(super) fn errors(&self) -> Vec<Remark> {
-        let hint =
-            "install `sops`, and set SOPS_AGE_KEY_FILE to a key for which the file is encrypted";
+        let hint = "it needs `sops` and its key in SOPS_AGE_KEY_FILE; \
+            undo edits without `sops`, such as CRLF line ends";
         let results = self.decrypted.borrow();
         results
             .iter()

@@ -69,7 +69,7 @@ fn stem(file: &str) -> &str {
 fn is_manifest(text: &str) -> bool {
     let is_json = text.trim_start().starts_with(['{', '[']);
     let top = text.lines().filter(|line| is_json || !line.starts_with([' ', '#']));
-    let top = top.collect::<String>().replace([' ', '\t', '"', '\''], "");
+    let top = top.collect::<String>().replace([' ', '\u{a0}', '\t', '"', '\''], "");
     top.contains("apiVersion:scrap/") || top.contains("kind:Grain") || parse("", text).is_ok()
 }
 
@@ -148,7 +148,7 @@ impl<'a> Search<'a> {
                 })?;
                 search.texts.push(decode("-".to_owned(), bytes)?);
             } else if local.is_dir() {
-                search.add_folder(path)?;
+                search.add_folder(path, false)?;
             } else {
                 search.texts.push(decode(path.display().to_string(), &search.read(path)?)?);
             }
@@ -174,24 +174,27 @@ impl<'a> Search<'a> {
     }
 
     /// Adds the files of a directory, sorted by name, so that the order is the same on every machine.
-    fn add_folder(&mut self, path: &Path) -> Result<(), CommandFailure> {
+    fn add_folder(&mut self, path: &Path, mut in_project: bool) -> Result<(), CommandFailure> {
         let failed = |source| CommandFailure::unreadable(path, source);
         let entries = std::fs::read_dir(self.resolve(path)?).map_err(failed)?;
         let mut entries = entries.collect::<Result<Vec<_>, _>>().map_err(failed)?;
         entries.retain(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
         entries.sort_by_key(std::fs::DirEntry::file_name);
+        in_project |= entries.iter().any(|it| stem(&it.file_name().to_string_lossy()) == "compose");
         for entry in entries {
             let (local, path) = (entry.path(), path.join(entry.file_name()));
             if local.is_dir() {
                 // Do not follow links to directories: they could form a loop.
                 if self.recursive && !local.is_symlink() {
-                    self.add_folder(&path)?;
+                    self.add_folder(&path, in_project)?;
                 }
             } else if has_known_extension(&path) {
                 let (name, bytes) = (path.display().to_string(), self.read(&path)?);
                 let text =
                     decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
-                if stem(&name) == "compose" || is_manifest(&text) {
+                // A failed `scrapctl get >FILE` leaves an empty manifest.
+                let is_emptied = bytes.is_empty() && !in_project;
+                if stem(&name) == "compose" || is_manifest(&text) || is_emptied {
                     self.texts.push(decode(name, &bytes)?);
                 } else if stem(&name) != "compose.override" {
                     self.skipped.push(name);
