@@ -24,6 +24,7 @@ mod bodies;
 mod checks;
 mod file_mode;
 mod forecast;
+mod git;
 mod grains;
 mod images;
 mod join;
@@ -63,6 +64,7 @@ pub use forecast::{
     FailureView, ForecastOutcome, ForecastStart, ForecastView, GrainForecastView, MoveView,
     RebalanceView,
 };
+pub use git::GitReport;
 pub use grains::{
     Condition, CopyView, FailoverView, GrainState, GrainStatus, GrainUsage, GrainView,
     ResourcesView,

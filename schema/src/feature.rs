@@ -75,6 +75,7 @@ features! {
         ServiceIsolation: "separate networks, devices and secrets for the services of an application",
         ServiceOptions: "`start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files",
         MoveIn: "`import`, `export`, `compose run`, `files rm`, large bound directories and the conversion of PostgreSQL",
+        Git: "`cluster follow`",
         ServiceStop: "`stop` and `start` of single services",
         AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
     }

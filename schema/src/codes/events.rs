@@ -15,6 +15,7 @@ code_list! {
             TokenCreated: "A token or an invitation was created.",
             TokenRevoked: "A token was revoked.",
             InvitationRevoked: "An invitation was used too often with a wrong secret." => "scrapctl audit",
+            GitReported: "A commit of the followed git branch was applied, or has failed.",
             ObjectPut: "An object of a kind without codes of its own was created or changed.",
             ObjectRemoved: "Such an object was removed.",
         }

@@ -50,7 +50,8 @@ impl ObjectStatus {
 impl Needs for ObjectSpec {
     fn needs(&self) -> Option<Feature> {
         let of_kind = kind_named(&self.kind).and_then(|kind| (kind.needs)(&self.spec));
-        of_kind.max(Some(Feature::Objects))
+        let is_git = self.kind == crate::api::GitReport::KIND;
+        of_kind.max(Some(if is_git { Feature::Git } else { Feature::Objects }))
     }
 }
 

@@ -43,6 +43,8 @@ const EVENTS: [EventCode; 8] = [
 #[must_use]
 pub fn problems(input: &ViewInput<'_>) -> Option<Vec<Finding>> {
     let mut all = cluster_status(input).reasons;
+    // The event of the undo is reported.
+    all.retain(|it| it.code != FindingCode::GitUndone);
     all.extend(notices(input).into_iter().filter(|it| it.code == FindingCode::NotifierFailing));
     let is_partial =
         |it: &Finding| [FindingCode::AwaitingReports, FindingCode::NoLeader].contains(&it.code);

@@ -1,6 +1,7 @@
 //! `/v1`, `/v1/cluster` and `/v1/orphans`: describes this node, the health of the cluster, its voters and its orphans.
 
 pub(super) mod arm;
+pub(super) mod git;
 pub(super) mod health;
 
 use scrap_schema::api::{ApiInfo, ClusterView, OrphanView, QuorumView, StateHash};

@@ -95,6 +95,7 @@ fn least_role(method: &str, path: &str) -> usize {
         _ if path.starts_with("/v1/recover") => ADMIN,
         _ if ["/v1/backups/discard", "/v1/backups/keep"].contains(&path) => ADMIN,
         _ if path == "/v1/targets/{name}/verify" => 4,
+        _ if path == "/v1/cluster/git" => 4,
         _ if path.starts_with("/v1/backups/{id}") => 4,
         "GET" if last == "updates" || last == "catalogue" => 4,
         "GET" => 2,

@@ -12,6 +12,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/forecast"), ("GET", "/v1/rebalance"), ("GET", "/v1/availability"), ("GET", "/v1/grains/{name}/availability"),
     ("POST", "/v1/cluster/disarm"), ("POST", "/v1/cluster/arm"),
     ("GET", "/v1/catalogue"), ("POST", "/v1/catalogue/project"),
+    ("GET", "/v1/cluster/git"), ("PUT", "/v1/cluster/git"), ("DELETE", "/v1/cluster/git"),
     ("GET", "/v1/routes"), ("GET", "/v1/integrations/traefik"),
     ("GET", "/v1/grains"), ("POST", "/v1/grains"),
     ("GET", "/v1/grains/{name}"), ("PUT", "/v1/grains/{name}"), ("PATCH", "/v1/grains/{name}"), ("DELETE", "/v1/grains/{name}"),

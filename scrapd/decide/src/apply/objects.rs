@@ -1,5 +1,6 @@
 //! Commands about objects of the kinds that the cluster only stores.
 
+use scrap_schema::api::GitReport;
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{ObjectSpec, ObjectStatus, words_of};
@@ -26,6 +27,12 @@ pub(super) fn put(
     let status = before.and_then(|before| before.status.clone());
     let state = ObjectState { object: object.clone(), modified: change.index, status };
     change.cluster.objects.insert(key.clone(), state);
+    if object.kind == GitReport::KIND {
+        let summary = change.cluster.git_report().0.summary();
+        change.emit_info(EventCode::GitReported, EventSubject::default(), summary);
+        change.touch(Key::Object(key));
+        return Ok(Outcome::Done);
+    }
     Ok(record(change, key, EventCode::ObjectPut, verb))
 }
 

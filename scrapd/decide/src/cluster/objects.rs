@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::access::Grant;
+use scrap_schema::api::GitReport;
 use scrap_schema::codes::Finding;
 use scrap_schema::id::{Name, NodeId, TemplateId};
 use scrap_schema::kind::{
@@ -54,6 +55,14 @@ impl Cluster {
     #[must_use]
     pub fn object(&self, kind: &str, name: &Name) -> Option<&ObjectState> {
         self.objects.get(&(kind.to_owned(), name.clone()))
+    }
+
+    /// Returns the last report about the git branch or an empty one, and about when it was last sent.
+    #[must_use]
+    pub fn git_report(&self) -> (GitReport, Option<Timestamp>) {
+        let state = self.objects.values().find(|it| it.object.kind == GitReport::KIND);
+        let report = state.and_then(|it| GitReport::deserialize(&it.object.spec).ok());
+        (report.unwrap_or_default(), state.and_then(|it| it.status.as_ref()?.1.of()))
     }
 }
 

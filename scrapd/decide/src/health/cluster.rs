@@ -180,7 +180,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));
     reasons.extend(super::zones::reasons(input));
-    reasons.extend(super::routes::reasons(input));
+    reasons.extend(super::routes::reasons(input).into_iter().chain(super::git::reasons(input)));
     reasons
 }
 

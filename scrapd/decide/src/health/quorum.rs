@@ -62,6 +62,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         super::backups::notices(input),
         super::notifiers::notices(input),
         super::routes::notices(input),
+        super::git::notices(input),
     ];
     let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
     let all =
