@@ -19,6 +19,7 @@ mod export;
 pub(crate) mod files;
 mod forecast;
 pub(crate) mod forward;
+mod git;
 pub(crate) mod grain;
 pub(crate) mod grain_content;
 mod image;

@@ -19,6 +19,7 @@ mod docker;
 mod faults;
 mod files;
 mod full;
+mod git;
 mod groups;
 mod health;
 mod ingress;

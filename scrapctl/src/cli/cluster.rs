@@ -178,6 +178,12 @@ pub(crate) enum ClusterCommand {
     Disarm(DisarmArgs),
     /// Enable them again; waits until every grain is protected by its lease
     Arm(ArmArgs),
+    /// Apply the newest commit of a git branch once; scrap-git.timer repeats this
+    ///
+    /// Without a token, it acts only on the leader. With -v, it prints why it does nothing.
+    Follow(super::FollowArgs),
+    /// Remove the result of the last commit from the status; grains stay
+    Unfollow,
 }
 
 /// Arguments of `cluster disarm`.

@@ -115,6 +115,22 @@ pub(crate) struct DiffArgs {
     pub(crate) files: FilesArgs,
 }
 
+/// Arguments of `cluster follow`.
+#[derive(Debug, Args)]
+pub(crate) struct FollowArgs {
+    /// Address of the repository, as for `git clone`
+    pub(crate) url: String,
+    /// Name of the branch
+    #[arg(long, default_value = "main")]
+    pub(crate) branch: String,
+    /// File or directory in the repository; may be repeated
+    #[arg(short, long, value_name = "PATH", default_value = ".")]
+    pub(crate) file: Vec<PathBuf>,
+    /// Move grains to the trash when a commit removes their files
+    #[arg(long)]
+    pub(crate) prune: bool,
+}
+
 /// Arguments of `get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {

@@ -8,7 +8,7 @@ use scrap_schema::kind::Noun;
 use tokio::time::Instant;
 
 use super::names::NODE;
-use super::{Ctx, status};
+use super::{Ctx, git, status};
 use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
@@ -25,6 +25,8 @@ pub(crate) async fn run(ctx: &Ctx, command: Option<ClusterCommand>) -> Result<()
         None => status::quorum(ctx).await,
         Some(ClusterCommand::Disarm(args)) => disarm(ctx, args).await,
         Some(ClusterCommand::Arm(args)) => arm(ctx, args).await,
+        Some(ClusterCommand::Follow(args)) => git::follow(ctx, &args).await,
+        Some(ClusterCommand::Unfollow) => git::unfollow(ctx).await,
     }
 }
 

@@ -1,0 +1,319 @@
+//! Applies the objects that a commit changes.
+//!
+//! **Invariant:** a grain gets the hash of its definition in the same log entry as the definition, and keeps it through
+//! an undo or a restore. So no run repeats a change, even if the previous run was killed before its report.
+//!
+//! **Never:** prune after an error, or start a stopped grain.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::api::{GitReport, GrainView, MetadataView, OperationView};
+use scrap_schema::id::Name;
+use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::operation::{OperationState, Phase};
+use scrap_schema::problem::{Code, Exit};
+use scrap_schema::spec::app::MountKind;
+use serde::Serialize;
+
+use super::checkout::Checkout;
+use crate::cli::FollowArgs;
+use crate::client::call::ApiCall;
+use crate::cmd::manifest::{self, Options, Sources};
+use crate::cmd::names::Named;
+use crate::cmd::{Ctx, operation};
+use crate::failure::CommandFailure;
+use crate::render::failure;
+use crate::render::text::Theme;
+
+/// The annotation `NAME HASH`. The name distinguishes a grain from its clones, which inherit annotations.
+const MARK: &str = "git-definition";
+
+/// A grain or a volume of the commit.
+struct Definition {
+    manifest: Manifest,
+    sources: Sources,
+}
+
+/// The application of one commit.
+struct Run<'a> {
+    ctx: &'a Ctx,
+    report: GitReport,
+}
+
+pub(super) fn hash(value: &impl Serialize) -> String {
+    let json = serde_json::to_vec(value).unwrap_or_default();
+    let digest = ring::digest::digest(&ring::digest::SHA256, &json);
+    digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Applies a commit, and returns the report that replaces `last`.
+pub(super) async fn apply(
+    ctx: &Ctx,
+    args: &FollowArgs,
+    checkout: &Checkout,
+    last: GitReport,
+) -> Result<GitReport, CommandFailure> {
+    let commit = checkout.id(None).await?;
+    let mut run = Run { ctx, report: GitReport { commit, retry: false, ..last } };
+    let result = run.apply_all(args, checkout).await;
+    run.record("the repository", result)?;
+    Ok(run.report)
+}
+
+/// Returns whether a grain was applied from the branch.
+fn is_followed(grain: &MetadataView) -> bool {
+    let mark = grain.annotations.get(MARK).and_then(|it| it.split_once(' '));
+    mark.is_some_and(|(name, _)| name == grain.name.as_str())
+}
+
+fn is_temporary(failure: &CommandFailure) -> bool {
+    if let CommandFailure::Problem { problem, .. } = failure {
+        return [Code::Busy, Code::Changed, Code::Timeout, Code::UnknownOutcome]
+            .contains(&problem.code);
+    }
+    // A failed pull is a local failure.
+    matches!(failure, CommandFailure::Local { .. } | CommandFailure::Timeout { .. })
+}
+
+impl Run<'_> {
+    async fn apply_all(
+        &mut self,
+        args: &FollowArgs,
+        checkout: &Checkout,
+    ) -> Result<(), CommandFailure> {
+        let sources = Sources::read(self.ctx, &args.file, true, Some(&checkout.root))?;
+        let (manifests, settings) =
+            sources.manifests.into_iter().partition(|it| matches!(it.kind, ManifestKind::Grain(_)));
+        let (definitions, folders) = read(Sources { manifests, ..sources }, checkout).await?;
+        let grains: Vec<GrainView> =
+            self.ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
+        let removed = removed(&grains, &definitions, args.prune)?;
+        // Until here, an error keeps the results of the previous commit.
+        (self.report.failed, self.report.undone, self.report.notes) = Default::default();
+        for (folder, id) in folders {
+            if self.report.hashes.insert(folder.clone(), id.clone()).is_some_and(|it| it != id) {
+                self.report
+                    .notes
+                    .push(format!("{folder} has changed, but is copied only at its first use"));
+            }
+        }
+        let result = self.apply_settings(settings).await;
+        self.record("the cluster's settings", result)?;
+        for definition in &definitions {
+            let result = self.apply_grain(definition).await;
+            self.record(&format!("grains/{}", definition.manifest.metadata.name), result)?;
+        }
+        let prunes = args.prune && self.report.failed.is_empty() && self.report.undone.is_empty();
+        for GrainView { metadata, .. } in removed {
+            let (name, etag) = (&metadata.name, format!("\"{}\"", metadata.modify_index));
+            if prunes {
+                let result = self
+                    .ctx
+                    .client
+                    .send(&ApiCall::delete(&["grains", name.as_str()], Some(&etag)))
+                    .await;
+                let result = result
+                    .map(|_| self.ctx.print.note(&format!("grain/{name}: moved to the trash")));
+                self.record(&format!("grains/{name}"), result)?;
+            } else {
+                self.report
+                    .notes
+                    .push(format!("grain {name} is not in the repository, and was not pruned"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a failure to the report. Returns it instead if the run cannot continue.
+    fn record(
+        &mut self,
+        subject: &str,
+        result: Result<(), CommandFailure>,
+    ) -> Result<(), CommandFailure> {
+        let Err(error) = result else { return Ok(()) };
+        if [Exit::Unreachable, Exit::Interrupted].map(Exit::code).contains(&error.exit()) {
+            return Err(error);
+        }
+        let text = self.print(&error);
+        let lines: Vec<_> = text.trim_start_matches("error: ").lines().map(str::trim).collect();
+        self.report.failed.insert(subject.to_owned(), format!("{:.500}", lines.join("; ")));
+        self.report.retry |= is_temporary(&error);
+        Ok(())
+    }
+
+    fn print(&self, error: &CommandFailure) -> String {
+        let text =
+            failure::text(error, false, &self.ctx.clock(), Theme { color: false, utf8: false });
+        self.ctx.print.err(&text);
+        text
+    }
+
+    /// Applies the changed objects of the kinds without annotations, such as policies.
+    async fn apply_settings(&mut self, mut manifests: Vec<Manifest>) -> Result<(), CommandFailure> {
+        let key = |it: &Manifest| format!("{} {}", it.kind.name(), it.metadata.name);
+        manifests.retain(|it| self.report.hashes.get(&key(it)) != Some(&hash(it)));
+        let sources = Sources { manifests, ..Sources::default() };
+        if !sources.manifests.is_empty() {
+            manifest::submit(self.ctx, &sources, &Options::default()).await?;
+        }
+        self.report.hashes.extend(sources.manifests.iter().map(|it| (key(it), hash(it))));
+        Ok(())
+    }
+
+    async fn apply_grain(&mut self, definition: &Definition) -> Result<(), CommandFailure> {
+        let (ctx, Definition { manifest, sources }) = (self.ctx, definition);
+        let name = &manifest.metadata.name;
+        let (present, mark) =
+            (present_grain(ctx, manifest).await?, format!("{name} {}", hash(manifest)));
+        let is_applied =
+            present.as_ref().is_some_and(|it| it.metadata.annotations.get(MARK) == Some(&mark));
+        let options = Options {
+            labels: [("source".to_owned(), "git".to_owned())].into(),
+            annotations: [(MARK.to_owned(), mark)].into(),
+            replace: true,
+            stopped: present.as_ref().is_some_and(|it| !it.spec.running),
+            // An operator or another run can change the grain while images are pulled.
+            check_index: Some(present.map_or(0, |it| it.metadata.modify_index)),
+            ..Options::default()
+        };
+        if !is_applied {
+            match manifest::submit(ctx, sources, &options).await {
+                // The text contains the grain's log, which viewers of the report may not read.
+                Err(error @ CommandFailure::Operations { .. }) => drop(self.print(&error)),
+                result => return result,
+            }
+        }
+        self.compare(name, sources, &Options { check_index: None, ..options }).await
+    }
+
+    /// Reports why a grain differs from a definition that this run or an earlier one has applied.
+    async fn compare(
+        &mut self,
+        name: &Name,
+        sources: &Sources,
+        options: &Options,
+    ) -> Result<(), CommandFailure> {
+        let (ctx, subject) = (self.ctx, format!("grains/{name}"));
+        let all: Vec<OperationView> = ctx
+            .client
+            .send_for_json(&ApiCall::get(&["operations"]).query("limit", u32::MAX))
+            .await?;
+        let mut update = all.into_iter().find(|it| it.kind == "update" && it.target == subject);
+        if let Some(running) = update.take_if(|it| it.state == OperationState::Running) {
+            update =
+                operation::watch(ctx, vec![running], Some(operation::START_LIMIT)).await?.pop();
+        }
+        let (plan, _) = manifest::plan(ctx, sources, options).await?;
+        let mut changes = plan.items.iter().flat_map(|it| &it.changes);
+        let has_other_version = changes.any(|it| it.pointer.starts_with("/spec/app"));
+        if let Some(update) =
+            update.filter(|it| has_other_version && it.state == OperationState::Failed)
+        {
+            let is_undone = update.phases.iter().any(|it| it.phase == Phase::Undo);
+            let list = if is_undone { &mut self.report.undone } else { &mut self.report.failed };
+            list.insert(subject, update.summary.message);
+        } else if plan.changed {
+            self.report
+                .notes
+                .push(format!("grain {name} differs from its files, until a commit changes them"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the definitions, volumes first, and the ids of the directories that are copied only once.
+async fn read(
+    mut all: Sources,
+    checkout: &Checkout,
+) -> Result<(Vec<Definition>, BTreeMap<String, String>), CommandFailure> {
+    let (mut definitions, mut folders) = (Vec::new(), BTreeMap::new());
+    all.manifests.sort_by_key(|it| it.kind.name() != "Volume");
+    for manifest in all.manifests {
+        let sources = Sources { manifests: vec![manifest.clone()], ..Sources::default() };
+        definitions.push(Definition { manifest, sources });
+    }
+    for local in all.projects {
+        let project = local.read(None)?;
+        if definitions.iter().any(|it| it.manifest.metadata.name == project.name) {
+            let message = format!(
+                "`{}` defines grain {} a second time",
+                local.prefix.display(),
+                project.name
+            );
+            return Err(CommandFailure::usage_with_hint(
+                message,
+                "set another `name:` at the top of its compose file",
+            ));
+        }
+        for mount in project.app.services.values().flat_map(|it| &it.mounts) {
+            if mount.kind == MountKind::Folder
+                && !project.private.followed.contains(&mount.source)
+                && let Some(path) = mount.source.strip_prefix("_project/")
+                && let Ok(path) = local.folder.resolve(path)
+                && let Ok(path) = path.strip_prefix(&checkout.root)
+            {
+                folders.insert(
+                    format!("directory {}", path.display()),
+                    checkout.id(Some(path)).await?,
+                );
+            }
+        }
+        let manifest = local.portable(&project)?;
+        definitions.push(Definition {
+            manifest,
+            sources: Sources { projects: vec![local], ..Sources::default() },
+        });
+    }
+    Ok((definitions, folders))
+}
+
+/// Returns the grains that have left the repository. With `prune`, rejects a commit that looks like a mistake.
+fn removed<'a>(
+    grains: &'a [GrainView],
+    definitions: &[Definition],
+    prune: bool,
+) -> Result<Vec<&'a GrainView>, CommandFailure> {
+    let manifests =
+        definitions.iter().map(|it| &it.manifest).filter(|it| it.kind.name() == "Grain");
+    let names: Vec<&Name> = manifests.map(|it| &it.metadata.name).collect();
+    let is_removed =
+        |it: &&GrainView| is_followed(&it.metadata) && !names.contains(&&it.metadata.name);
+    let removed: Vec<_> = grains.iter().filter(is_removed).collect();
+    let Some(old) = removed.first().filter(|_| prune).map(|it| &it.metadata.name) else {
+        return Ok(removed);
+    };
+    let (message, way) =
+        match names.iter().find(|name| grains.iter().all(|it| it.metadata.name != ***name)) {
+            Some(new) => (
+                format!("the commit removes grain {old} and creates the empty grain {new}"),
+                format!("keep the data with `name: {old}` in the moved file"),
+            ),
+            None if names.is_empty() => {
+                ("the commit removes all grains".to_owned(), "revert it".to_owned())
+            }
+            None => return Ok(removed),
+        };
+    Err(CommandFailure::usage_with_hint(message, format!("{way}, or run `scrapctl rm {old}`")))
+}
+
+/// Returns a grain if it exists. Rejects one in the trash, which `apply` would replace with an empty grain.
+async fn present_grain(
+    ctx: &Ctx,
+    manifest: &Manifest,
+) -> Result<Option<GrainView>, CommandFailure> {
+    let name = &manifest.metadata.name;
+    match ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await {
+        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => (),
+        result => return result.map(Some),
+    }
+    let list = if manifest.kind.name() == "Volume" { "volumes" } else { "grains" };
+    let trash: Vec<Named> =
+        ctx.client.send_for_json(&ApiCall::get(&[list]).query("trashed", true)).await?;
+    if trash.into_iter().any(|it| String::from(it) == name.as_str()) {
+        let hint = format!(
+            "run `scrapctl undelete {name}`, or delete its data with `scrapctl rm --purge {name}`"
+        );
+        return Err(CommandFailure::usage_with_hint(format!("grain {name} is in the trash"), hint));
+    }
+    Ok(None)
+}
