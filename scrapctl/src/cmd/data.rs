@@ -54,7 +54,9 @@ pub(super) struct Data(pub(super) Vec<Tree>);
 
 fn unreadable(path: &Path, error: &io::Error) -> CommandFailure {
     let hint = match error.kind() {
-        io::ErrorKind::PermissionDenied => "run the command as root",
+        io::ErrorKind::PermissionDenied if error.raw_os_error().is_some() || path.is_absolute() => {
+            "run the command as root"
+        }
         _ => "check the path and its disk, and repeat the command",
     };
     CommandFailure::local_with_hint(format!("cannot read `{}`: {error}", path.display()), hint)

@@ -79,11 +79,10 @@ pub(in crate::cmd) async fn prepare(
 fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandFailure> {
     let mut paths = BTreeMap::new();
     for bound in &project.bound {
-        let path =
-            folder.resolve(&bound.path).map_err(|it| unreadable(bound.path.as_ref(), &it))?;
-        // Git stores no owners, so the files of a checkout belong to the user of their service.
-        let may_skip = matches!(bound.in_secret, InSecret::Followed | InSecret::Once);
-        if !(may_skip && folder.is_checkout()) {
+        // A checkout has no owners to keep, and must not reach the directories of its machine.
+        if !folder.is_checkout() || matches!(bound.in_secret, InSecret::Impossible(_)) {
+            let path =
+                folder.resolve(&bound.path).map_err(|it| unreadable(bound.path.as_ref(), &it))?;
             paths.insert(bound.source.clone(), path);
         }
     }

@@ -66,6 +66,11 @@ fn is_followed(grain: &MetadataView) -> bool {
     mark.is_some_and(|(name, _)| name == grain.name.as_str())
 }
 
+/// Returns whether a run has ended while it copied the first data of a grain.
+fn is_interrupted(grain: &GrainView) -> bool {
+    grain.spec.incoming().is_some() && grain.spec.running && grain.status.updates.is_none()
+}
+
 fn is_temporary(failure: &CommandFailure) -> bool {
     if let CommandFailure::Problem { problem, .. } = failure {
         return [Code::Busy, Code::Changed, Code::Timeout, Code::UnknownOutcome]
@@ -165,8 +170,9 @@ impl Run<'_> {
         let name = &manifest.metadata.name;
         let (present, mark) =
             (present_grain(ctx, manifest).await?, format!("{name} {}", hash(manifest)));
-        let is_applied =
-            present.as_ref().is_some_and(|it| it.metadata.annotations.get(MARK) == Some(&mark));
+        let is_applied = present.as_ref().is_some_and(|it| {
+            it.metadata.annotations.get(MARK) == Some(&mark) && !is_interrupted(it)
+        });
         let options = Options {
             labels: [("source".to_owned(), "git".to_owned())].into(),
             annotations: [(MARK.to_owned(), mark)].into(),
