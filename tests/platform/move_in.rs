@@ -24,7 +24,7 @@ async fn round_trip_keeps_files_and_owners() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs lab"]
 async fn interrupted_import_never_runs_both_sides() -> anyhow::Result<()> {
-    Host::start(1, &[]).await?.end_with("interrupted_import").await
+    Host::start(1, &[]).await?.end_with("interrupted_import untidy_project").await
 }
 
 #[tokio::test]

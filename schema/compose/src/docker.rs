@@ -113,6 +113,18 @@ impl Container {
         self.state["Running"] == true
     }
 
+    /// Returns its first process, if it has one.
+    #[must_use]
+    pub fn pid(&self) -> Option<u64> {
+        self.state["Pid"].as_u64().filter(|it| *it > 0)
+    }
+
+    /// Returns a text that changes with each start.
+    #[must_use]
+    pub fn last_start(&self) -> String {
+        format!("{} {}", self.id, self.state["StartedAt"])
+    }
+
     /// Returns whether it was killed.
     #[must_use]
     pub fn was_killed(&self) -> bool {
@@ -165,6 +177,7 @@ impl Project {
     pub fn take_over(&mut self, containers: &[Container]) -> BTreeMap<String, String> {
         let is_about_data = |hint: &String| hint.starts_with(IMPORT) || hint == EXCHANGE;
         self.notices.retain(|it| !it.hint.as_ref().is_some_and(is_about_data));
+        self.notices.retain(|it| it.message != crate::load::NO_COMPOSE_FILE);
         let mut paths = BTreeMap::new();
         for container in containers {
             let name = container.service();
@@ -173,7 +186,8 @@ impl Project {
                     if container.is_running() { &mut self.missing } else { &mut self.notices };
                 let hint = "to import it, select its profile with `COMPOSE_PROFILES` in `.env`; otherwise stop it";
                 list.push(
-                    container.remark("it is no active service of the compose file".into(), hint),
+                    container
+                        .remark("it is not an active service of the compose file".into(), hint),
                 );
                 continue;
             };

@@ -130,7 +130,7 @@ fn service(spec: &GrainSpec, app: &App, service: &Service) -> Value {
     let own = json!({
         "image": image.parse().map_or_else(|_| image.clone(), |it: ImageReference| it.tagged()),
         "user": user, "group_add": groups, "working_dir": working_dir,
-        "volumes": Value::from_iter(mounts.iter().filter_map(bind).chain(secrets)),
+        "volumes": Value::from_iter(mounts.iter().filter_map(|it| bind(app, it)).chain(secrets)),
         "tmpfs": Value::from_iter(mounts.iter().filter(|it| it.kind == MountKind::Tmpfs).map(tmpfs)),
         "devices": Value::from_iter(devices.map(|it| format!("{}:{}", it.source, it.target()))),
         "ports": Value::from_iter(ports.iter().filter(|_| network.mode.is_none()).map(|it| port(spec, it))),
@@ -204,12 +204,22 @@ fn process_keys(process: &ServiceProcess) -> Value {
         "stop_grace_period": duration(stop_timeout)})
 }
 
-fn bind(mount: &ServiceMount) -> Option<Value> {
+/// Returns the path in the project for a mount with files of the grain. Those that only its secret has are apart,
+/// because a volume can have a link with the same path.
+#[must_use]
+pub fn place_of(app: &App, mount: &ServiceMount) -> String {
+    let mut same =
+        app.services.values().flat_map(|it| &it.mounts).filter(|it| it.source == mount.source);
+    let is_in_secret = mount.kind == MountKind::Project && same.all(|it| it.read_only);
+    format!("{}/{}", if is_in_secret { "files" } else { VOLUMES }, mount.source)
+}
+
+fn bind(app: &App, mount: &ServiceMount) -> Option<Value> {
     let ServiceMount { kind, source, target, read_only, size: _, options: _, name: _ } = mount;
     let source = match kind {
         MountKind::Project if source == "_host/dev/null" => "/dev/null".to_owned(),
         MountKind::Volume | MountKind::Folder | MountKind::Project => {
-            format!("./{VOLUMES}/{source}")
+            format!("./{}", place_of(app, mount))
         }
         MountKind::Shared => format!("./{SHARED}/{source}"),
         MountKind::TimeZone if target == "/etc/localtime" => {

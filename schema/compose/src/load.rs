@@ -24,6 +24,7 @@ const MAPPINGS: [&str; 6] =
     ["depends_on", "environment", "extra_hosts", "labels", "networks", "sysctls"];
 /// Keys of a service whose single value stands for a list.
 const LISTS: [&str; 3] = ["dns", "env_file", "tmpfs"];
+pub(crate) const NO_COMPOSE_FILE: &str = "`COMPOSE_FILE` has no effect";
 const SPLIT_UP: &str = "use fewer aliases, and no circle of `include` or `extends`";
 
 /// Returns a path that starts at a folder, without `.` and with `..` only at its beginning.
@@ -55,7 +56,7 @@ impl Reader<'_> {
         let mut root = whole(names.first().map_or("compose.yaml", String::as_str));
         self.add_variables(&whole(".env"), &[".env".to_owned()]);
         if self.state.variables.contains_key("COMPOSE_FILE") {
-            self.note(&whole(".env"), "`COMPOSE_FILE` has no effect", "name each file with `-f`");
+            self.note(&whole(".env"), NO_COMPOSE_FILE, "name each file with `-f`");
         }
         let mut documents = Vec::new();
         for name in names.iter().cloned().chain(self.override_file(names)) {

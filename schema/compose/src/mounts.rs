@@ -364,6 +364,7 @@ impl Reader<'_> {
                 self.state.folders.entry(mount.source.clone()).or_insert(place);
                 return Some(mount);
             }
+            Err(_) if self.has_copy(&mount.source) => return Some(mount),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let message = "these folders of the host become empty volumes";
                 self.note_item(at, message, path, &format!("{IMPORT}; {SHARE}"));

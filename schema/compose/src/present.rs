@@ -65,15 +65,15 @@ impl Reader<'_> {
             return;
         };
         self.state.emptied.extend(at.gap.iter().map(|gap| gap.name.clone()));
-        if before.kind == MountKind::Volume
-            && mount.kind == MountKind::Volume
-            && !self.has_volume(&mount.source)
-        {
+        let is_data = |it: &ServiceMount| {
+            it.kind == MountKind::Volume || it.kind == MountKind::Folder && !it.read_only
+        };
+        if is_data(&before) && is_data(mount) && !self.has_volume(&mount.source) {
             let message = format!(
                 "gets a new volume at `{}`, and its data stay in `/volumes/{}`",
                 mount.target, before.source
             );
-            self.note(at, &message, "to keep using them, give the volume its previous key");
+            self.note(at, &message, "to keep using them, give the volume its previous key or path");
         }
     }
 

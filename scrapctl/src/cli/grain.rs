@@ -283,7 +283,8 @@ pub(crate) struct ExecArgs {
     /// Use no terminal even if stdin and stdout are terminals
     #[arg(short = 'T', long)]
     pub(crate) no_tty: bool,
-    /// User inside the grain, with its groups and its HOME; by default root. `UID:GID` gives only this group
+    /// User inside the grain, with its groups and its HOME; by default root, or that of the service. `UID:GID` gives
+    /// only this group
     #[arg(long)]
     pub(crate) user: Option<String>,
     /// Environment variable in addition to those of the grain; may be repeated

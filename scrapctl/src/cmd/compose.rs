@@ -50,7 +50,7 @@ pub(super) struct LocalProject {
     pub(super) prefix: PathBuf,
     folder_name: String,
     /// The compose file and those that override it.
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
 }
 
 impl LocalProject {

@@ -25,7 +25,7 @@ use super::{Ctx, operation};
 use crate::client::call::ApiCall;
 use crate::client::{retry, upload};
 use crate::failure::CommandFailure;
-use crate::render::text::{clean, count};
+use crate::render::text::clean;
 use crate::settings::ProgressDisplay;
 
 pub(super) mod bound;
@@ -175,8 +175,8 @@ impl Data {
         ctx.print.note(&format!("{} to copy into grain {grain}", self.size().rounded()));
         for Tree { original, extent, .. } in &self.0 {
             let (path, id) = (clean(&original.path.display().to_string()), extent.highest_id);
-            let (size, files) = (Bytes(extent.bytes).rounded(), count(extent.entries, "file"));
-            ctx.print.note(&format!("  {path}: {size}, {files}"));
+            let (size, place) = (Bytes(extent.bytes).rounded(), original.name.display());
+            ctx.print.note(&format!("  {path}: {size} to /volumes/{place}"));
             if extent.bytes >= LIBRARY {
                 ctx.print.note("  hint: a library can be a shared volume, or stay where it is: docs/volumes.md#compose-files");
             }

@@ -74,15 +74,16 @@ impl Export<'_> {
         }
         self.volumes().await?;
         for mount in app.services.values().flat_map(|it| &it.mounts) {
+            let place = export::place_of(&app, mount);
             if matches!(mount.kind, MountKind::Volume | MountKind::Folder | MountKind::Project) {
-                self.path(&format!("{VOLUMES}/{}", mount.source))?;
+                self.path(&place)?;
             }
             let files = values.files.iter().filter(|(it, _)| {
                 mount.kind == MountKind::Project && Path::new(it).starts_with(&mount.source)
             });
             for (source, file) in files {
                 // The dataset has the files that services can write. The others belong to the user of their service.
-                let path = format!("{VOLUMES}/{source}");
+                let path = source.replacen(&mount.source, &place, 1);
                 if !self.path(&path)?.exists() {
                     self.put(&path, &export::content(file).unwrap_or_default(), file.mode | 0o444)?;
                 }

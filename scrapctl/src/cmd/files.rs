@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_archive::Destination;
-use scrap_schema::api::{PACKED_FILE, file_mode, file_type};
+use scrap_schema::api::{GrainView, PACKED_FILE, file_mode, file_type};
+use scrap_schema::spec::app::MountKind;
 
 use super::Ctx;
 use super::names::GRAIN;
@@ -196,7 +197,20 @@ pub(super) async fn save_folder(
 /// Removes a file or a folder of a grain.
 pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<(), CommandFailure> {
     let GrainFile { grain, path } = &args.file;
-    ctx.send_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    let GrainView { spec, .. } =
+        ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    let mut mounts = spec.app.iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
+    if spec.running
+        && mounts.any(|it| {
+            it.kind != MountKind::Shared && Path::new("/volumes").join(&it.source).starts_with(path)
+        })
+    {
+        let hint = format!("remove the files in it, or run `scrapctl stop {grain}` first");
+        return Err(CommandFailure::local_with_hint(
+            format!("a service mounts {grain}:{path}, or a part of it"),
+            hint,
+        ));
+    }
     if !args.yes {
         let question = format!("This removes {grain}:{} with all below it.", clean(path));
         super::grain::confirm(ctx, &question, grain.as_str())?;

@@ -20,7 +20,7 @@ use super::{Ctx, app, compose, grain, image, proxy, show};
 use crate::cli::ImportProjectArgs;
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
-use crate::render::text::span;
+use crate::render::text::{clean, span};
 
 mod cutover;
 mod docker;
@@ -168,10 +168,14 @@ async fn report(
     journal: &Journal,
     times: Option<Times>,
 ) -> Result<(), CommandFailure> {
-    if let Some(container) = source.running()? {
-        let message = format!("grain {name} is imported, but container {container} runs again");
-        let hint =
-            format!("stop one of them. To import the data of Docker again: scrapctl rm {name}");
+    if let Some(container) = source.present()?.iter().find(|it| journal.has_run_again(it)) {
+        let message = format!(
+            "grain {name} has an earlier import, and container {} has run since",
+            container.name()
+        );
+        let hint = format!(
+            "to import the data of Docker again, first remove the grain with its own: scrapctl rm {name}"
+        );
         return Err(CommandFailure::local_with_hint(message, hint));
     }
     cutover::wait_for_imported_copy(ctx, name).await;
@@ -181,6 +185,7 @@ async fn report(
     let result = json!({"grain": name, "firstPassMs": first_pass_ms, "downtimeMs": downtime_ms, "wayBack": journal.way_back()});
     show::text(ctx, &result, |_| format!("{} is imported as grain {name}{after}\n", source.name))?;
     proxy::note_address(ctx, name).await;
+    ctx.print.note(&clean(&source.how_to_apply(name)));
     ctx.print.note(&format!(
         "note: the containers keep their data, and stay stopped after a reboot. Disable your own scripts and units \
          that start them\n  hint: to go back to their data: scrapctl stop {name}{}",

@@ -106,7 +106,11 @@ async fn pull_newer(
             image = tagged
                 .map_err(|error| CommandFailure::usage_with_hint(format!("{error}"), hint))?;
         }
-        let pulled = app::pull_for(ctx, app, &image.to_string()).await?;
+        let pulled = app::pull_for(ctx, app, &image.to_string()).await.inspect_err(|_| {
+            if args.service.is_empty() && app.services.len() > 1 {
+                ctx.print.note("note: if no registry has this image, select the other services with `--service`");
+            }
+        })?;
         for service in app.services.values_mut().filter(|it| it.moving_tag().as_ref() == Some(&old))
         {
             if image != old {

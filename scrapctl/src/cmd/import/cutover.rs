@@ -46,13 +46,16 @@ pub(super) async fn run(
     data.pass(ctx, &grain, &mut since).await?;
     let (indexes, mut containers) = (data.indexes(ctx, &grain).await?, source.unchanged()?);
     let order = grain.spec.app.as_ref().map(|it| it.start_order()).unwrap_or_default();
+    containers.retain(|it| order.contains(&it.service()));
     containers.sort_by_key(|it| order.iter().position(|service| *service == it.service()));
     journal.disarm(&grain, &containers)?;
     ctx.print.note("stopping the containers, and copying the rest");
     let stopped = Instant::now();
     journal.stop()?;
     data.send(ctx, &grain, indexes, since).await?;
-    for container in source.unchanged()? {
+    let after = source.unchanged()?;
+    for container in &after {
+        let has_run = containers.iter().any(|it| it.id == container.id && it.is_running());
         let name = container.name();
         if container.is_running() {
             let hint = "disable the unit or the tool that starts it, and repeat the command";
@@ -60,13 +63,16 @@ pub(super) async fn run(
                 format!("container {name} was started again"),
                 hint,
             ));
-        } else if container.was_killed() && container.mounts.iter().any(|it| it.is_writable) {
+        } else if has_run
+            && container.was_killed()
+            && container.mounts.iter().any(|it| it.is_writable)
+        {
             ctx.print.note(&format!(
                 "note: container {name} was killed, so it had no time to save its data"
             ));
         }
     }
-    journal.permit_start()?;
+    journal.permit_start(&after)?;
     ctx.print.note("starting the services on trial");
     waiting::succeed(ctx, waiting::release(ctx, &grain, true).await?).await?;
     Ok(Times { first_pass_ms, downtime_ms: ms_since(stopped) })

@@ -102,6 +102,30 @@ pub(super) fn complete(containers: &mut [Container]) -> Result<(), CommandFailur
     Ok(())
 }
 
+/// Fails if a bound path was moved, replaced or deleted while its container runs. The stop could lose the last copy.
+#[cfg(target_os = "linux")]
+pub(super) fn require_same_files(container: &Container) -> Result<(), CommandFailure> {
+    use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2, stat};
+    let Some(root) = container.pid().map(|pid| format!("/proc/{pid}/root")) else { return Ok(()) };
+    let (identity, flags) = (|it: Stat| (it.st_dev, it.st_ino), OFlags::PATH | OFlags::CLOEXEC);
+    for mount in container.mounts.iter().filter(|it| it.name.is_none() && it.has_data()) {
+        let (name, source, target) = (container.name(), &mount.source, &mount.destination);
+        let inside = open(&root, flags, Mode::empty())
+            .and_then(|root| openat2(root, target, flags, Mode::empty(), ResolveFlags::IN_ROOT));
+        if inside.and_then(fstat).is_ok_and(|it| stat(source).map(identity) != Ok(identity(it))) {
+            return Err(CommandFailure::local_with_hint(
+                format!(
+                    "`{source}` was moved, replaced or deleted, and container {name} still uses the old one"
+                ),
+                format!(
+                    "if you need the old one, copy it back from `{root}{target}`. Then run `docker restart {name}`"
+                ),
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the archive of an image as a request body.
 pub(super) fn save(image: &str) -> BodySource {
     let image = image.to_owned();

@@ -34,6 +34,8 @@ struct Record {
     grain: Option<String>,
     /// Whether the cluster can have received the request to start its services.
     may_run: bool,
+    /// The last start of each container whose data the grain has got.
+    starts: Vec<String>,
     /// The containers as they were, in the order of their start.
     containers: Vec<Before>,
 }
@@ -51,6 +53,19 @@ fn identity(grain: &GrainView) -> Option<String> {
     Some(format!("{} {}", grain.metadata.id.as_ref()?, grain.metadata.created?))
 }
 
+fn read(path: &Path) -> io::Result<Record> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
+        read => Ok(serde_json::from_slice(&read?)?),
+    }
+}
+
+/// Returns whether an import has stopped a container for a grain, and it has not run since.
+pub(super) fn is_handed_over(container: &Container) -> bool {
+    read(&directory(container.project()).join(RECORD))
+        .is_ok_and(|it| it.starts.contains(&container.last_start()))
+}
+
 impl Journal {
     pub(super) fn open(project: &str) -> Result<Self, CommandFailure> {
         let (folder, path) = (directory(project), directory(project).join(RECORD));
@@ -64,10 +79,7 @@ impl Journal {
                 "wait until it has ended",
             )
         })?;
-        let record = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
-            read => read.and_then(|it| Ok(serde_json::from_slice(&it)?)),
-        };
+        let record = read(&path);
         Ok(Self { record: record.map_err(|it| CommandFailure::unreadable(&path, it))?, path, lock })
     }
 
@@ -92,6 +104,13 @@ impl Journal {
         self.record = Record::default();
     }
 
+    /// Returns whether an imported container has been started or replaced since its data were copied.
+    pub(super) fn has_run_again(&self, container: &Container) -> bool {
+        let Record { containers, starts, .. } = &self.record;
+        containers.iter().any(|it| it.name == container.name())
+            && !starts.contains(&container.last_start())
+    }
+
     pub(super) fn may_run(&self) -> bool {
         self.record.may_run
     }
@@ -111,6 +130,7 @@ impl Journal {
         self.record = Record {
             grain: identity(grain),
             may_run: false,
+            starts: Vec::new(),
             containers: containers.iter().map(before).collect(),
         };
         self.store()?;
@@ -124,8 +144,9 @@ impl Journal {
         running.try_for_each(|it| docker::run("stop", &[&it.id]).map(drop))
     }
 
-    pub(super) fn permit_start(&mut self) -> Result<(), CommandFailure> {
+    pub(super) fn permit_start(&mut self, stopped: &[Container]) -> Result<(), CommandFailure> {
         self.record.may_run = true;
+        self.record.starts = stopped.iter().map(Container::last_start).collect();
         self.store()
     }
 

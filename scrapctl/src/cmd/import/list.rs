@@ -6,7 +6,7 @@ use scrap_compose::docker::Container;
 use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
-use super::{Source, docker};
+use super::{Source, docker, journal};
 use crate::cli::ListArgs;
 use crate::cmd::data::Data;
 use crate::cmd::{Ctx, show};
@@ -23,11 +23,14 @@ const COLUMNS: &[Column] = &[
 ];
 
 #[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Candidate<'a> {
     name: &'a str,
     kind: &'a str,
     containers: usize,
     running: usize,
+    /// Whether an import has stopped it.
+    stopped_by_import: bool,
     size: Option<Bytes>,
     /// What would differ.
     notices: Vec<String>,
@@ -52,6 +55,7 @@ fn examine<'a>(all: &[Container], name: &'a str) -> Candidate<'a> {
         source.read()
     });
     match read {
+        _ if own().all(journal::is_handed_over) => found.stopped_by_import = true,
         Ok((project, _)) => {
             found.notices = project.notices.into_iter().map(|it| it.message).collect();
             found.errors = project.missing.iter().map(ToString::to_string).collect();
@@ -70,6 +74,7 @@ pub(super) fn list(ctx: &Ctx) -> Result<(), CommandFailure> {
     let all: Vec<_> = names.into_iter().map(|name| examine(&containers, name)).collect();
     let row = |it: &Candidate<'_>| {
         let verdict = match it.errors.len() {
+            _ if it.stopped_by_import => "stopped by an import".to_owned(),
             0 => format!("possible, with {}", count(it.notices.len(), "difference")),
             errors => format!("needs {}", count(errors, "change")),
         };

@@ -105,6 +105,8 @@ impl Source {
 
     /// Returns the project, and the paths of its data by their places in the grain.
     pub(super) fn read(&self) -> Result<(Project, BTreeMap<String, PathBuf>), CommandFailure> {
+        #[cfg(target_os = "linux")]
+        self.containers.iter().try_for_each(docker::require_same_files)?;
         let mut project = self.local.read(Some(&built_images(&self.containers)))?;
         let paths = project.take_over(&self.containers).into_iter();
         let paths = paths.map(|(place, path)| (place, self.local.folder.path.join(path)));
@@ -184,13 +186,31 @@ impl Source {
         Ok(notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect())
     }
 
-    fn present(&self) -> Result<Vec<Container>, CommandFailure> {
+    pub(super) fn present(&self) -> Result<Vec<Container>, CommandFailure> {
         Ok(docker::containers()?.into_iter().filter(|it| it.project() == self.name).collect())
     }
 
-    /// Returns the name of a container that runs now.
-    pub(super) fn running(&self) -> Result<Option<String>, CommandFailure> {
-        Ok(self.present()?.iter().find(|it| it.is_running()).map(|it| it.name().to_owned()))
+    /// Returns how later changes of the project reach its grain. Docker can have got options that `apply` lacks.
+    pub(super) fn how_to_apply(&self, grain: &Name) -> String {
+        let files =
+            Vec::from_iter(self.local.names.iter().map(|it| self.local.folder.path.join(it)));
+        let own_name = LocalProject::open(&files, None).and_then(|it| it.name()).ok();
+        let env = self.containers.iter().find_map(|it| it.label("project.environment_file"));
+        let mut text = "to change it later".to_owned();
+        text.extend(
+            env.filter(|it| {
+                !self.is_described && Path::new(it) != self.local.folder.path.join(".env")
+            })
+            .map(|it| format!(", copy {it} to `.env`")),
+        );
+        text.extend(
+            (own_name.as_ref() != Some(grain))
+                .then(|| format!(", write COMPOSE_PROJECT_NAME={grain} into `.env`")),
+        );
+        let options = files
+            .iter()
+            .map(|it| format!(" -f '{}'", it.display().to_string().replace('\'', r"'\''")));
+        format!("{text}: scrapctl apply{}", String::from_iter(options))
     }
 
     /// Returns the present state of the containers. Fails if one was replaced, because it can have another image.
@@ -217,8 +237,14 @@ fn files_of(containers: &[Container]) -> Option<(Folder, Vec<String>)> {
         let file = Some(path.join(name)).filter(|it| it.is_file())?;
         Some(file.strip_prefix(path).unwrap_or(&file).display().to_string())
     };
-    let names =
-        newest.label("project.config_files")?.split(',').map(existing).collect::<Option<_>>()?;
+    // Each service can also have been started from a file of its own.
+    let mut names = Vec::new();
+    for container in [newest].into_iter().chain(containers) {
+        container.label("project.working_dir").filter(|it| Path::new(it) == path)?;
+        for name in container.label("project.config_files")?.split(',') {
+            names.extend(Some(existing(name)?).filter(|it| !names.contains(it)));
+        }
+    }
     let mut folder = Folder::new(path.to_owned(), None);
     if let Some(files) = newest.label("project.environment_file") {
         let texts: Option<Vec<_>> =
