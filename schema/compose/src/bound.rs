@@ -1,4 +1,6 @@
 //! Lists the bound files and directories that a client copies into the grain before their services start.
+//!
+//! **Invariant:** no listed path has a place that a service of the existing grain uses.
 
 use std::path::Path;
 
@@ -11,7 +13,7 @@ use crate::{Project, Reader, Remark};
 const FOLLOWED_MAX: usize = 1 << 20;
 pub(crate) const COPIED_ONCE: &str = "these paths are copied to the grain only at their first use, and are not shared with this machine";
 pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push --keep-owners DIR/. GRAIN:/volumes/_project/DIR` and \
-    `scrapctl pull`: docs/reference/compose.md#volumes-and-files; to mount a shared volume instead, see docs/volumes.md#compose-files";
+    `pull`: docs/reference/compose.md#volumes-and-files; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
 /// A bound path that exists on the machine of the project.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use scrap_schema::spec::app::{
 
 use crate::bound::{COPIED_ONCE, EXCHANGE, InSecret};
 use crate::load::join;
-use crate::private::{FILE_BYTES_MAX, NOT_SHARED};
+use crate::private::NOT_SHARED;
 use crate::service::{NO_DOCKER, RUN_DOCKER};
 use crate::shared::SHARE;
 use crate::values::{is_among, locate, size};
@@ -335,7 +335,7 @@ impl Reader<'_> {
         let is_like_file = is_like_file(path) || is_like_file(&mount.target);
         let is_in_project = !path.starts_with(['/', '~']);
         match self.files.read(&self.expand_home(path)) {
-            Ok(Entry::File { content, .. }) if content.len() > FILE_BYTES_MAX => {
+            Ok(Entry::File { content, .. }) if !self.fits(&mount.source, &content) => {
                 return Some(self.large_file(mount, (path, &content), at));
             }
             Ok(Entry::File { mode, content }) => {

@@ -23,8 +23,6 @@ const SECRET_BYTES_MAX: usize = (64 << 10) - 1;
 const FILE_OVERHEAD_BYTES: usize = 32;
 pub(crate) const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
 const USE_VOLUME: &str = "put large files into a directory, and bind it in `volumes`";
-/// A larger file never fits.
-pub(crate) const FILE_BYTES_MAX: usize = SECRET_BYTES_MAX / 4 * 3;
 
 pub(crate) const NOT_SHARED: &str =
     "these folders are in the grain, and are not shared with this machine";
@@ -78,8 +76,16 @@ impl Reader<'_> {
         self.state.missing.add(at, "", &message, hint);
     }
 
+    /// Returns whether the secret has room for a file beside those that it has.
+    pub(crate) fn fits(&self, source: &str, content: &[u8]) -> bool {
+        let private = &self.state.private;
+        let used = || serde_json::to_vec(private).map_or(SECRET_BYTES_MAX, |json| json.len());
+        let needed = source.len() + content.len().div_ceil(3) * 4 + FILE_OVERHEAD_BYTES;
+        private.files.contains_key(source) || used() + needed <= SECRET_BYTES_MAX
+    }
+
     pub(crate) fn add_file(&mut self, at: &Node, source: &str, mode: u32, content: &[u8]) {
-        if content.len() > FILE_BYTES_MAX {
+        if content.len() > SECRET_BYTES_MAX / 4 * 3 {
             let message = format!("the file in line {} is too large: {NO_ROOM}", at.line);
             self.refuse(at, &message, USE_VOLUME);
         } else if spend(&mut self.budget, content.len()).is_some() {

@@ -69,7 +69,7 @@ code_list! {
             RuntimeFault: "A node cannot start grains." => "scrapctl node logs {}",
             NetworkFault: "The grain network of a node has a problem." => "scrapctl node logs {}",
             GrainStarting: "A grain does not run yet." => "scrapctl info {}",
-            DataIncomplete: "The services of an application wait for its first data." => "unless `scrapctl apply` or `scrapctl import` still runs, repeat it, or remove the grain: scrapctl rm {} --purge",
+            DataIncomplete: "The services of an application wait for its first data." => "unless its `apply` or `import` still runs, repeat it, or remove the grain: scrapctl rm {} --purge",
             MigrationBlocked: "A grain cannot move." => "scrapctl op ls",
             OperationStalled: "An operation makes no progress." => "scrapctl op attach {}",
             DeviceMissing: "A grain runs without a device that it requires." => "scrapctl node devices",

@@ -118,7 +118,7 @@ impl Export<'_> {
                 format!("cannot export `/{relative}`: it is mounted, and leads through a link");
             return Err(CommandFailure::local_with_hint(
                 message,
-                "remove the link with `scrapctl files rm`",
+                "remove the link with `scrapctl files rm GRAIN:/PATH`",
             ));
         }
         let created = path.parent().map_or(Ok(()), fs::create_dir_all);

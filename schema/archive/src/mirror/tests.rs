@@ -1,3 +1,5 @@
+//! Mirrors real directories.
+
 use std::process::Command;
 
 use super::*;

@@ -279,9 +279,10 @@ fn what_the_user_must_supply_is_listed() {
         ("ports: ['1:${PORT:?choose one}']", "`PORT` needs a value: choose one"),
         ("volumes: ['${DATA:?}:/data']", "`DATA` needs a value"),
         ("\n|  b: {image: 'x:${TAG?}'}", "`TAG` needs a value"),
-        ("volumes: [./data:/data]", "GRAIN:/volumes/_project/data`"),
+        ("volumes: [./data:/data]", "cannot copy `data` with the project"),
     ] {
-        let project = accepted(run(with(keys), &[("data/a", &large), ("data/b", &large)]));
+        let mut project = accepted(run(with(keys), &[("data/a", &large), ("data/b", &large)]));
+        project.without_copies("");
         assert!(text(&project.missing).contains(expected), "{}", text(&project.missing));
         assert!(project.missing.len() == 1 && project.private.files.is_empty(), "{keys}");
     }
@@ -308,11 +309,23 @@ fn variables_of_a_grain_are_missing_without_their_file() {
 }
 
 #[test]
-fn large_folder_is_not_missing_after_its_first_use() {
+fn large_folder_is_not_copied_after_its_first_use() {
     let compose = with("volumes: [./d:/d]");
     let present = accepted(run(&compose, &[])).app;
     let project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
-    assert_eq!((project.missing, project.app), (Vec::new(), present));
+    assert_eq!((project.bound, project.app), (Vec::new(), present));
+}
+
+#[test]
+fn files_without_room_in_the_secret_are_copied() {
+    let places = |text: &str| {
+        let (compose, text) = (with("volumes: [./a:/a, ./b:/b, './c:/c:ro']"), text.repeat(30_000));
+        let project = accepted(run(compose, &[("a", &text), ("b", &text), ("c", &text)]));
+        <[_; 2]>::try_from(project.bound).unwrap().map(|it| it.source)
+    };
+    let ([written, read], [edited, read_edited]) = (places("x"), places("y"));
+    assert_eq!([written, edited], ["_project/b"; 2]);
+    assert_ne!(read, read_edited);
 }
 
 #[test]

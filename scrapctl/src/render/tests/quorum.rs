@@ -186,6 +186,7 @@ fn quorum_report_shows_different_versions() {
             the warning about a backup target on a node's own disk
             separate networks, devices and secrets for the services of an application
             `start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files
+            `import`, `export`, `compose run`, `files rm`, large bound directories and the conversion of PostgreSQL
             `cluster follow`
             `stop` and `start` of single services
             `auto` for the CPU, the memory and the disk of applications
