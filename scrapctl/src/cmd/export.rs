@@ -11,8 +11,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use scrap_compose::export::{self, SECRETS, SHARED, VOLUMES};
-use scrap_schema::api::{GrainView, SnapshotBody};
-use scrap_schema::id::Name;
+use scrap_schema::api::GrainView;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::app::{
     App, MountKind, PrivateValues, Version, is_service_name, is_volume_path,
@@ -70,7 +69,8 @@ impl Export<'_> {
         let values = self.secrets(&app).await?;
         self.images(&mut app).await?;
         if stop {
-            self.operate(ApiCall::post(&["grains", self.name(), "stop"])).await?;
+            let call = ApiCall::post(&["grains", self.name(), "stop"]);
+            waiting::succeed(self.ctx, vec![self.ctx.client.send_for_json(&call).await?]).await?;
         }
         self.volumes().await?;
         for mount in app.services.values().flat_map(|it| &it.mounts) {
@@ -102,10 +102,6 @@ impl Export<'_> {
         let call = ApiCall::get(&["grains", self.name(), endpoint]);
         let call = call.header("accept", files::accepted_types("-".as_ref()));
         call.with_node_limit(snapshots::SLOW).with_total_limit(snapshots::SLOW)
-    }
-
-    async fn operate(&self, call: ApiCall) -> Result<(), CommandFailure> {
-        waiting::succeed(self.ctx, vec![self.ctx.client.send_for_json(&call).await?]).await
     }
 
     /// Returns a path in the project, and creates the directories above it.
@@ -179,9 +175,8 @@ impl Export<'_> {
     /// Writes all volumes from one snapshot.
     async fn volumes(&self) -> Result<(), CommandFailure> {
         let Self { ctx, grain, folder } = self;
-        let name = format!("export-{}", ctx.clock().now.0).parse::<Name>();
-        let body = SnapshotBody { name: name.map_err(|it| CommandFailure::usage(it.to_string()))? };
-        self.operate(ApiCall::post(&["grains", self.name(), "snapshots"]).json(&body)).await?;
+        let snapshot = format!("export-{}", ctx.clock().now.0);
+        waiting::take_snapshot(ctx, &grain.metadata.name, &snapshot).await?;
         let copied = async {
             let spec = waiting::read(ctx, &grain.metadata.name).await?.spec;
             if spec.incoming().is_some()
@@ -196,15 +191,11 @@ impl Export<'_> {
             }
             ctx.print.note("copying the volumes");
             let call =
-                self.download("download").query("snapshot", &body.name).query("path", "/volumes");
+                self.download("download").query("snapshot", &snapshot).query("path", "/volumes");
             files::save_folder(ctx, ctx.client.open(&call).await?, &folder.join(VOLUMES)).await
         };
         let copied = copied.await;
-        let remove =
-            ApiCall::delete(&["grains", self.name(), "snapshots", body.name.as_str()], None);
-        if ctx.client.send(&remove).await.is_err() {
-            ctx.print.note(&format!("note: the snapshot {} stays", body.name));
-        }
+        waiting::remove_snapshot(ctx, &grain.metadata.name, &snapshot).await;
         copied
     }
 

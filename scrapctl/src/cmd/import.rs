@@ -179,6 +179,7 @@ async fn report(
         return Err(CommandFailure::local_with_hint(message, hint));
     }
     cutover::wait_for_imported_copy(ctx, name).await;
+    waiting::remove_snapshot(ctx, name, waiting::FIRST_PASS).await;
     let (first_pass_ms, downtime_ms) = times.map(|it| (it.first_pass_ms, it.downtime_ms)).unzip();
     let after =
         downtime_ms.map(|it| format!(", with {} of downtime", span(it))).unwrap_or_default();

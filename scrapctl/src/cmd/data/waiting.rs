@@ -3,6 +3,7 @@
 use scrap_schema::api::{GrainState, GrainView, OperationView};
 use scrap_schema::id::Name;
 use scrap_schema::operation::OperationState;
+use scrap_schema::problem::Exit;
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::Incoming;
 use scrap_schema::time::Timestamp;
@@ -11,6 +12,9 @@ use super::{Data, tree_call};
 use crate::client::call::ApiCall;
 use crate::cmd::{Ctx, changed_grain, operation, update};
 use crate::failure::CommandFailure;
+
+/// The snapshot of an import after its first pass.
+pub(in crate::cmd) const FIRST_PASS: &str = "import-first-pass";
 
 pub(in crate::cmd) async fn read(ctx: &Ctx, grain: &Name) -> Result<GrainView, CommandFailure> {
     ctx.client.send_for_json(&ApiCall::get(&["grains", grain.as_str()])).await
@@ -89,6 +93,27 @@ pub(in crate::cmd) async fn succeed(
     operation::check_ended(ctx, ended, OperationState::Succeeded).await
 }
 
+pub(in crate::cmd) async fn take_snapshot(
+    ctx: &Ctx,
+    grain: &Name,
+    name: &str,
+) -> Result<(), CommandFailure> {
+    let call = ApiCall::post(&["grains", grain.as_str(), "snapshots"])
+        .json(&serde_json::json!({"name": name}));
+    succeed(ctx, vec![ctx.client.send_for_json(&call).await?]).await
+}
+
+/// Removes a temporary snapshot if it exists.
+pub(in crate::cmd) async fn remove_snapshot(ctx: &Ctx, grain: &Name, name: &str) {
+    let removed = ctx
+        .client
+        .send(&ApiCall::delete(&["grains", grain.as_str(), "snapshots", name], None))
+        .await;
+    if let Some(failure) = removed.err().filter(|it| it.exit() != Exit::NotFound.code()) {
+        ctx.print.note(&format!("note: cannot remove the snapshot {name}: {failure}"));
+    }
+}
+
 /// Begins the trial of the services. `grain` is the result of [`Data::begin`].
 pub(in crate::cmd) async fn release(
     ctx: &Ctx,
@@ -128,8 +153,9 @@ pub(in crate::cmd) async fn give_up(
     };
     if let Some(found) = found
         && let Ok(GrainView { spec, status, .. }) = found.json()
-        // Only a grain without snapshots has certainly never had other data.
-        && spec.incoming().is_some() && status.snapshots.is_empty() && (is_full || status.node.is_none() && text.contains("more disk"))
+        // Only a grain without other snapshots has certainly never had other data.
+        && spec.incoming().is_some() && status.snapshots.iter().all(|it| it.name_or_guid() == FIRST_PASS)
+        && (is_full || status.node.is_none() && text.contains("more disk"))
     {
         let call = ApiCall::delete(&["grains", name.as_str()], found.etag.as_deref());
         let call = call.query("purge", true).query("force", true);

@@ -8,11 +8,13 @@ use scrap_schema::unit::Bytes;
 
 use super::{Journal, Source};
 use crate::client::call::ApiCall;
-use crate::cmd::data::{Data, waiting};
+use crate::cmd::data::Data;
+use crate::cmd::data::waiting::{self, FIRST_PASS};
 use crate::cmd::{Ctx, operation};
 use crate::failure::CommandFailure;
 
-/// The start waits for a copy on another node. It may lack this much when the containers stop.
+/// The trial needs a snapshot, and waits until another node has it. For more data than this, an earlier snapshot takes
+/// most of this work out of the downtime.
 const BACKLOG_MAX: Bytes = Bytes(64 << 20);
 /// A copy without progress for this time is not awaited.
 const STALL: Duration = Duration::from_secs(120);
@@ -41,6 +43,8 @@ pub(super) async fn run(
     data.pass(ctx, &grain, &mut since).await?;
     let (copied, first_pass_ms) = (Instant::now(), ms_since(began));
     if data.size() > BACKLOG_MAX {
+        waiting::remove_snapshot(ctx, name, FIRST_PASS).await;
+        waiting::take_snapshot(ctx, name, FIRST_PASS).await?;
         wait_for_copy(ctx, name, |_, it| it.lag_ms.is_some_and(|it| it <= ms_since(copied))).await;
     }
     data.pass(ctx, &grain, &mut since).await?;
