@@ -108,6 +108,7 @@ async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<(), 
         let image = match uploaded.get(&container.image) {
             Some(image) => image.clone(),
             None => {
+                ctx.print.note(&format!("saving the image of {}", container.service()));
                 image::upload(
                     ctx,
                     container.image_name(),

@@ -1,10 +1,10 @@
 //! Runs the `docker` program. Its calls block, and Ctrl-C does not reach it, so that none is left half done.
 
-use std::io;
+use std::io::{self, BufRead as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use scrap_compose::docker::Container;
 use serde::de::DeserializeOwned;
@@ -126,16 +126,26 @@ pub(super) fn require_same_files(container: &Container) -> Result<(), CommandFai
     Ok(())
 }
 
-/// Returns the archive of an image as a request body.
+/// Returns the archive of an image as a request body, when its first bytes are ready. Docker can need minutes for
+/// them, and a node ends a silent upload.
 pub(super) fn save(image: &str) -> BodySource {
     let image = image.to_owned();
-    upload::written(Arc::default(), move |out| {
+    let start = move || {
         let mut child =
             Command::new("docker").args(["save", &image]).stdout(Stdio::piped()).spawn()?;
-        let mut out = io::BufWriter::with_capacity(256 << 10, out);
-        let copied = child.stdout.take().map(|mut it| io::copy(&mut it, &mut out)).transpose();
+        let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut output = io::BufReader::with_capacity(256 << 10, output);
+        output.fill_buf()?;
+        io::Result::Ok((child, output))
+    };
+    let first = Mutex::new(Some(start()));
+    upload::written(Arc::default(), move |mut out| {
+        let first = first.lock().ok().and_then(|mut it| it.take());
+        let (mut child, mut output) = first.unwrap_or_else(&start)?;
+        let copied = io::copy(&mut output, &mut out);
+        drop(output);
         match child.wait()?.success() {
-            true => copied.and_then(|_| io::Write::flush(&mut out)),
+            true => copied.map(drop),
             false => Err(io::Error::other("`docker save` has failed")),
         }
     })
