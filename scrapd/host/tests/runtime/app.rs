@@ -412,15 +412,14 @@ async fn service_that_cannot_start_fails_the_application() {
     ] {
         bench.wait_for(ALL_SERVICES, Activity::Failed, words).await;
     }
-    for (name, words) in
-        [("once", "does not run"), ("other", "no service `other`"), ("", "`--service`")]
-    {
+    for (name, words, hint) in [
+        ("once", "does not run", "scrapctl compose run"),
+        ("other", "no service `other`", "absent, once"),
+        ("", "`--service`", "absent, once"),
+    ] {
         let (text, code) =
             bench.lxc.run_inside(&[PROGRAM, "service", "exec", name, "--", "true"]).await;
-        assert!(
-            code == Some(125) && text.contains(words) && text.contains("absent, once"),
-            "{text}"
-        );
+        assert!(code == Some(125) && text.contains(words) && text.contains(hint), "{text}");
     }
     bench.stop().await;
 }
