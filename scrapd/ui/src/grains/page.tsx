@@ -94,7 +94,9 @@ function Notes({ grain: { metadata, spec, status: { waiting, operation, updates 
           <Mark tone="warn" />
           <div>
             <b>Its services wait for their data.</b>
-            <p>Unless <code>scrapctl {spec.app.incoming.dockerHost ? 'import' : 'apply'}</code> still runs, repeat it.</p>
+            <p>
+              Unless <code>scrapctl {spec.app.incoming.dockerHost ? 'import' : 'apply'}</code> still runs, repeat it.
+            </p>
           </div>
         </div>
       )}
