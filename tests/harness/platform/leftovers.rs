@@ -147,6 +147,9 @@ impl LabTrace {
         let inside = |line: &str| line.ends_with(&group) || line.contains(&format!("{group}/"));
         if groups.lines().any(inside) {
             reasons.push("its control group".to_owned());
+        } else if groups.contains("/scrap-lab.") {
+            // An older process of another lab can create a network that gets the name of one of ours.
+            return reasons;
         }
         let mut seen = BTreeSet::new();
         let threads = paths_in(&process.join("task"));
