@@ -111,7 +111,13 @@ pub(crate) fn fail_refused_operation(
     let has_settled = |node: NodeId| {
         let has_reported = view.observed.has_full_report(node);
         let data = view.observed.data(node, grain.id);
-        !view.is_online(node) || has_reported && !data.is_some_and(|data| data.owner)
+        match view.cluster.nodes.get(&node).map(|it| &it.liveness) {
+            Some(Liveness::Online) => has_reported && !data.is_some_and(|data| data.owner),
+            // One late renewal is enough for a suspicion.
+            Some(Liveness::Suspect { .. }) => false,
+            Some(Liveness::Joining | Liveness::Fenced { .. } | Liveness::ShutDown { .. })
+            | None => true,
+        }
     };
     let remedy = match waiting.reason.cause() {
         BlockedReason::LossTooLarge { .. } => "to accept that: ",

@@ -324,6 +324,16 @@ fn requested_failover_waits_for_the_reports_of_the_chosen_node() {
         fail_refused_operation(view, world.grain_state(WEB), &waiting).is_some()
     };
     assert!(fails(&world));
+    let mut late = world.clone();
+    late.fence(2);
+    assert!(fails(&late));
+    let mut late = world.clone();
+    late.apply_ok(Command::SuspectNode {
+        node: NodeId(2),
+        boot: scrap_schema::id::BootId(1),
+        last_contact: late.now.wall,
+    });
+    assert!(!fails(&late));
     world.report(2, [(WEB, data("1.5", true, Epoch(1)))].into());
     assert!(!fails(&world));
     world.observed.nodes.remove(&NodeId(2));
