@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use scrap_compose::export::{self, SECRETS, SHARED, VOLUMES};
 use scrap_schema::api::GrainView;
-use scrap_schema::problem::Code;
 use scrap_schema::spec::app::{
     App, MountKind, PrivateValues, Version, is_service_name, is_volume_path,
 };
@@ -130,21 +129,15 @@ impl Export<'_> {
         written.map_err(|error| CommandFailure::unwritable(&path, error))
     }
 
-    /// Writes the secrets of the cluster, and returns that of the application. Only a running grain has them.
+    /// Writes the secrets of the cluster, and returns that of the application.
     async fn secrets(&self, app: &App) -> Result<PrivateValues, CommandFailure> {
-        let (mut values, name) = (PrivateValues::default(), self.name());
+        let mut values = PrivateValues::default();
         for secret in &self.grain.spec.secrets {
             let call = self.download("download").query("path", format!("/run/secrets/{secret}"));
-            match self.ctx.client.send(&call).await {
-                Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
-                    self.ctx.print.err(&format!(
-                        "warning: grain {name} does not run, so the project lacks its variables, secrets and small \
-                         read-only files\n  hint: add them from your own project, or export after `scrapctl start {name}`"
-                    ));
-                    break;
-                }
-                read if app.secret.as_ref() == Some(secret) => values = read?.json()?,
-                read => self.put(&format!("{SECRETS}/{secret}"), &read?.body, 0o444)?,
+            let read = self.ctx.client.send(&call).await?;
+            match app.secret.as_ref() == Some(secret) {
+                true => values = read.json()?,
+                false => self.put(&format!("{SECRETS}/{secret}"), &read.body, 0o444)?,
             }
         }
         Ok(values)

@@ -85,6 +85,17 @@ pub async fn deliver(
     grain: GrainId,
     owner: Option<u32>,
 ) -> Result<PathBuf, SecretError> {
+    place.write_grain(grain, owner, &fetch(certificates, grain).await?).map_err(SecretError::Place)
+}
+
+/// Returns the secrets of a grain that this node owns. A node without the CA key gets them from another one.
+///
+/// # Errors
+/// Returns an error if a secret cannot be decrypted, or if no node with the key responds.
+pub async fn fetch(
+    certificates: &CertificateManager,
+    grain: GrainId,
+) -> Result<DecryptedSecrets, SecretError> {
     let mut opened = open(certificates, grain)?;
     let mut last = "no other node has it".to_owned();
     for node in certificates.signers() {
@@ -96,6 +107,5 @@ pub async fn deliver(
             Err(error) => last = chain(&error),
         }
     }
-    let opened = opened.ok_or(SecretError::NoKeyHolder(last))?;
-    place.write_grain(grain, owner, &opened).map_err(SecretError::Place)
+    opened.ok_or(SecretError::NoKeyHolder(last))
 }

@@ -155,6 +155,9 @@ async fn read(
     };
     let who = authorization::count_audited_action(api, &request)?;
     api.daemon.audit_buffer.record(&who, &format!("copy files out of grain {name}"), None);
+    if let Some(secret) = data_at_rest::secret(api, grain, &copy).await? {
+        return Ok(download_response(Downloaded::File(Some(0o400)), secret.into()));
+    }
     let hint = format!(
         "start it with `scrapctl start {name}`, or copy from a snapshot: `scrapctl snapshots {name}` lists them"
     );

@@ -87,6 +87,25 @@ impl Drop for DataAtRest {
     }
 }
 
+/// Returns the file in `/run/secrets` that a copy reads, if its application does not run. `scrapctl export` needs it,
+/// and its user could also start the grain.
+pub(super) async fn secret(
+    api: &Api,
+    grain: GrainId,
+    copy: &FileCopy,
+) -> ApiResult<Option<Vec<u8>>> {
+    let name = api.read(|cluster| {
+        let FileCopy::Read { path, .. } = copy else { return None };
+        let grain = cluster.grains.get(&grain).filter(|it| it.trashed_until.is_none())?;
+        let name = path.strip_prefix("/run/secrets/")?.parse().ok()?;
+        (grain.spec.app.is_some() && grain.started.is_none() && grain.spec.secrets.contains(&name))
+            .then_some(name)
+    });
+    let Some(name) = name else { return Ok(None) };
+    let all = crate::peer::secrets::fetch(&api.daemon.certificates, grain).await;
+    Ok(all.map_err(|error| ApiError::unavailable(chain(&error)))?.remove(&name))
+}
+
 /// Takes the locks of all actions that start the grain or use its present files.
 async fn take_locks(api: &Api, grain: GrainId) -> ApiResult<Vec<Reserved>> {
     let (limit, pause) = ACTIONS_END;
