@@ -47,7 +47,7 @@
       ansible.builtin.assert:
         that:
           - preview['items'][0].action == 'created' and created['items'][0].action == 'created'
-          - created.notices | select('search', 'only at their first use') | length == 1
+          - created.notices | select('search', 'copied to the grain') | length == 1
           - other is changed and '/spec/app/secret' in other.diff[0].after
           - repeated is not changed
           - inside.stdout_lines == ['HUSH-1']
