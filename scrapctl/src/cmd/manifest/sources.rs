@@ -38,11 +38,15 @@ impl Sources {
         if !skipped.is_empty() {
             let shown: Vec<_> = skipped.iter().take(SKIPPED_SHOWN).map(|it| clean(it)).collect();
             let more = if skipped.len() > SKIPPED_SHOWN { ", and more" } else { "" };
+            let below = if recursive { "" } else { ". -R reads subdirectories" };
             ctx.print.note(&format!(
-                "note: skipped {}{more}; to apply such a file, name it with -f",
+                "note: skipped {}{more}; to apply such a file, name it with -f{below}",
                 shown.join(", ")
             ));
         }
+        let found = Vec::from_iter(
+            texts.iter().map(|it| PathBuf::from(&it.0)).filter(|it| !paths.contains(it)),
+        );
         let (composed, texts): (Vec<_>, _) = texts.into_iter().partition(|(name, text)| {
             is_compose(text) || stem(name) == "compose" && !is_manifest(text)
         });
@@ -54,10 +58,38 @@ impl Sources {
             if group.len() < composed.len() || checkout.is_some() {
                 project.prefix.extend(files.first().and_then(|it| it.parent()));
             }
+            if checkout.is_none() {
+                reject_files_in_data(&project, &found)?;
+            }
             sources.projects.push(project);
         }
         Ok(sources)
     }
+}
+
+/// Fails if a file was found in a directory that a service writes. Any user of this service can have put it there.
+fn reject_files_in_data(local: &LocalProject, found: &[PathBuf]) -> Result<(), CommandFailure> {
+    let place = |file: &PathBuf| {
+        let file = std::path::absolute(file).ok()?;
+        let below = file.parent()?.strip_prefix(&local.folder.path).ok()?;
+        below.file_name().map(|_| Path::new("_project").join(below))
+    };
+    let mut inner = found.iter().filter_map(|file| Some((file, place(file)?))).peekable();
+    let Some(project) = inner.peek().and_then(|_| local.read(None).ok()) else { return Ok(()) };
+    let written =
+        || project.app.services.values().flat_map(|it| &it.mounts).filter(|it| !it.read_only);
+    let is_data = |place: &Path| {
+        written().any(|it| it.source.starts_with("_project/") && place.starts_with(&it.source))
+    };
+    let Some((file, _)) = inner.find(|(_, place)| is_data(place)) else { return Ok(()) };
+    Err(CommandFailure::usage_with_hint(
+        format!(
+            "`{}` is among the data of project {}, so it may not be yours",
+            file.display(),
+            project.name
+        ),
+        "name each project and each manifest with -f, without -R",
+    ))
 }
 
 fn stem(file: &str) -> &str {
@@ -129,7 +161,7 @@ struct Search<'a> {
     checkout: Option<&'a Path>,
     /// The names and the contents of the files.
     texts: Vec<(String, String)>,
-    /// The YAML and JSON files of other programs.
+    /// The YAML and JSON files of other programs, and the projects in subdirectories that are not read.
     skipped: Vec<String>,
 }
 
@@ -180,13 +212,19 @@ impl<'a> Search<'a> {
         let mut entries = entries.collect::<Result<Vec<_>, _>>().map_err(failed)?;
         entries.retain(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
         entries.sort_by_key(std::fs::DirEntry::file_name);
-        in_project |= entries.iter().any(|it| stem(&it.file_name().to_string_lossy()) == "compose");
+        in_project |= compose_file_in(&self.resolve(path)?).is_some();
         for entry in entries {
             let (local, path) = (entry.path(), path.join(entry.file_name()));
             if local.is_dir() {
+                // Only its own user can read the directory of a database.
+                let is_closed = in_project && local.read_dir().is_err();
                 // Do not follow links to directories: they could form a loop.
-                if self.recursive && !local.is_symlink() {
+                if self.recursive && !local.is_symlink() && !is_closed {
                     self.add_folder(&path, in_project)?;
+                } else if let Some(name) =
+                    self.resolve(&path).ok().and_then(|it| compose_file_in(&it))
+                {
+                    self.skipped.push(path.join(name).display().to_string());
                 }
             } else if has_known_extension(&path) {
                 let (name, bytes) = (path.display().to_string(), self.read(&path)?);
@@ -203,6 +241,11 @@ impl<'a> Search<'a> {
         }
         Ok(())
     }
+}
+
+fn compose_file_in(folder: &Path) -> Option<String> {
+    let names = folder.read_dir().ok()?.flatten().map(|it| it.file_name().display().to_string());
+    names.filter(|it| stem(it) == "compose" && has_known_extension(it.as_ref())).min()
 }
 
 fn has_known_extension(path: &Path) -> bool {
