@@ -30,7 +30,7 @@ async fn interrupted_import_never_runs_both_sides() -> anyhow::Result<()> {
 #[tokio::test]
 #[ignore = "needs lab"]
 async fn apply_copies_data_first_and_a_service_can_be_repaired() -> anyhow::Result<()> {
-    Host::start(1, &[POSTGRES]).await?.end_with("first_apply").await
+    Host::start(1, &[POSTGRES]).await?.end_with("first_apply edited_directory").await
 }
 
 #[tokio::test]

@@ -25,4 +25,5 @@ run start 1
 step 1 'move-in: after a power cut, it has all entries, and the containers stay stopped' <<<'move_in after_power_cut'
 step 1 'move-in: import, export and import give equal files' <<<'move_in round_trip'
 step 1 'move-in: apply copies the data first, and a failing service is repaired' <<<'move_in first_apply'
+step 1 'move-in: a large read-only directory follows its edits' <<<'move_in edited_directory'
 step 1 'move-in: the database is converted' <<<'move_in convert_database && scrapctl rm postgres --purge --yes'

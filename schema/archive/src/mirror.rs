@@ -10,7 +10,7 @@ use std::io::{self, BufRead, BufWriter, ErrorKind, Read, Write};
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Stat, statat, unlinkat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, openat, readlinkat, statat, unlinkat};
 
 use crate::read::read_entries;
 use crate::target::{Existing, Target};
@@ -106,6 +106,11 @@ pub fn write_index(parent: &File, name: &OsStr, out: impl Write) -> io::Result<(
     out.flush()
 }
 
+/// Returns the paths in an index.
+pub fn indexed_paths(index: impl BufRead) -> impl Iterator<Item = io::Result<PathBuf>> {
+    index.split(0).skip(1).step_by(2).map(|it| Ok(OsString::from_vec(it?).into()))
+}
+
 /// Removes an entry with all below it. Follows no link.
 ///
 /// # Errors
@@ -164,6 +169,31 @@ impl Original {
             Ok(())
         })?;
         Ok(extent)
+    }
+
+    /// Writes what a reader of the tree depends on: names, content and the permissions to read. The result is the same
+    /// for each clone of a repository. Each entry counts as at least 4 KiB.
+    ///
+    /// # Errors
+    /// Returns an error if the tree exceeds `limit` bytes or cannot be read, or the error of `out`.
+    pub fn write_content(&self, mut limit: u64, mut out: impl Write) -> io::Result<()> {
+        self.visit(|entry| {
+            let left = limit.checked_sub(entry.stat.st_size.unsigned_abs().max(4 << 10));
+            left.map(|it| limit = it).ok_or_else(|| ErrorKind::FileTooLarge.into())
+        })?;
+        self.visit(|entry @ Entry { parent, name, path, stat, .. }| {
+            let owner = if stat.st_mode & 0o4 == 0 { [stat.st_uid, stat.st_gid] } else { [0; 2] };
+            out.write_all(path.as_os_str().as_bytes())?;
+            write!(out, "\0{:o} {owner:?} ", stat.st_mode & !0o2222)?;
+            if entry.kind().is_symlink() {
+                out.write_all(readlinkat(parent, *name, [])?.as_bytes_with_nul())?;
+            } else if entry.kind().is_file() {
+                let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+                writeln!(out, "{}", stat.st_size)?;
+                io::copy(&mut File::from(openat(parent, *name, flags, Mode::empty())?), &mut out)?;
+            }
+            Ok(())
+        })
     }
 
     /// Packs what differs from the copy with this index. A file can change and keep its size and its modification

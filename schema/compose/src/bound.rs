@@ -4,13 +4,11 @@
 
 use std::path::Path;
 
-use scrap_schema::spec::app::{MountKind, ServiceMount};
+use scrap_schema::spec::app::{App, HASHED_COPIES, MountKind};
 
 use crate::yaml::Node;
 use crate::{Project, Reader, Remark};
 
-/// A read-only file up to this size follows the project, although it does not fit into the secret.
-const FOLLOWED_MAX: usize = 1 << 20;
 pub(crate) const COPIED_ONCE: &str = "these paths are copied to the grain only at their first use, and are not shared with this machine";
 pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push --keep-owners DIR/. GRAIN:/volumes/_project/DIR` and \
     `pull`: docs/reference/compose.md#volumes-and-files; to mount a shared volume instead, see docs/volumes.md#compose-files";
@@ -26,6 +24,8 @@ pub struct BoundPath {
     pub in_secret: InSecret,
     /// The file and the line of its mount.
     place: (String, u32),
+    /// The place with an older copy, which the grain mounts until now.
+    replaces: Option<String>,
 }
 
 /// What the secret of an application has of a bound path. It keeps neither owners nor links nor times.
@@ -44,9 +44,15 @@ pub enum InSecret {
 impl Project {
     /// Adapts the project to a client or a cluster that cannot copy bound paths. `hint` names one that can.
     pub fn without_copies(&mut self, hint: &str) {
-        for BoundPath { path, in_secret, place: (file, line), .. } in self.bound.drain(..) {
+        for BoundPath { path, source, in_secret, place: (file, line), replaces } in
+            self.bound.drain(..)
+        {
             let path = path.escape_debug();
+            replaces.iter().for_each(|old| move_mounts(&mut self.app, &source, old));
             let (list, message) = match in_secret {
+                _ if replaces.is_some() => {
+                    (&mut self.notices, format!("edits of `{path}` are not copied"))
+                }
                 InSecret::Followed => continue,
                 InSecret::Once => (
                     &mut self.notices,
@@ -64,6 +70,11 @@ impl Project {
     }
 }
 
+fn move_mounts(app: &mut App, from: &str, to: &str) {
+    let mounts = app.services.values_mut().flat_map(|it| &mut it.mounts);
+    mounts.filter(|it| it.source == from).for_each(|it| to.clone_into(&mut it.source));
+}
+
 impl Reader<'_> {
     /// Records a bound path, unless a service of the grain has used its place.
     pub(crate) fn copy_later(&mut self, at: &Node, path: &str, source: &str, in_secret: InSecret) {
@@ -76,32 +87,36 @@ impl Reader<'_> {
         });
         if !is_used && self.state.bound.iter().all(|it| it.source != source) {
             let (path, place) = (self.expand_home(path), (at.source.name.clone(), at.line));
-            self.state.bound.push(BoundPath { path, source: source.to_owned(), in_secret, place });
+            self.state.bound.push(BoundPath {
+                path,
+                source: source.to_owned(),
+                in_secret,
+                place,
+                replaces: None,
+            });
         }
     }
 
-    /// Returns the mount of a file that is too large for the secret.
-    pub(crate) fn large_file(
-        &mut self,
-        mut mount: ServiceMount,
-        (path, content): (&str, &[u8]),
-        at: &Node,
-    ) -> ServiceMount {
-        if mount.read_only && content.len() <= FOLLOWED_MAX {
-            // An edit is a new version with a new place, so an undo finds the old content.
-            let hash = ring::digest::digest(&ring::digest::SHA256, content);
-            let hash: String =
-                hash.as_ref().iter().take(16).map(|it| format!("{it:02x}")).collect();
-            mount.source = format!("_files/{hash}");
-        } else {
+    /// Records a path that is not in the secret for this reason. All services must have their mounts.
+    pub(crate) fn copy_large(&mut self, at: &Node, (path, source): (&str, &str), reason: String) {
+        let hash = self.is_only_read(source).then(|| self.files.hash(&self.expand_home(path)));
+        let Some(hash) = hash.flatten() else {
             self.note_item(at, COPIED_ONCE, path, EXCHANGE);
-        }
-        self.copy_later(
+            return self.copy_later(at, path, source, InSecret::Impossible(reason));
+        };
+        let name = source.rsplit('/').next().unwrap_or_default();
+        let hashed = format!("{HASHED_COPIES}/{hash}-{name:.40}");
+        move_mounts(&mut self.state.app, source, &hashed);
+        self.note_item(
             at,
+            "these paths are copied to the grain by each `apply` after an edit",
             path,
-            &mount.source,
-            InSecret::Impossible(crate::private::NO_ROOM.to_owned()),
+            "",
         );
-        mount
+        self.copy_later(at, path, &hashed, InSecret::Impossible(reason));
+        let replaces = self.has_volume(source).then(|| source.to_owned());
+        if let Some(bound) = self.state.bound.last_mut().filter(|it| it.source == hashed) {
+            bound.replaces = replaces;
+        }
     }
 }

@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use scrap_schema::spec::app::{App, MountKind, Service, ServiceMount, image_volume};
+use scrap_schema::spec::app::{
+    App, MountKind, Service, ServiceMount, image_volume, is_hashed_copy,
+};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -203,7 +205,7 @@ impl Project {
                 if source.is_empty() {
                     let message = format!("the volume at `{destination}` is on other storage");
                     self.missing.push(container.remark(message, crate::shared::SHARE));
-                } else if !place.starts_with("_files/") && paths.iter().any(is_ambiguous) {
+                } else if !is_hashed_copy(&place) && paths.iter().any(is_ambiguous) {
                     let message =
                         format!("`{destination}` would not be shared with the same services");
                     let hint = "write its volume or its path in the same way in all services";

@@ -55,6 +55,11 @@ pub trait Files {
 
     /// Returns a variable of the environment of the process.
     fn variable(&self, name: &str) -> Option<String>;
+
+    /// Returns a hash of a file or a directory, if the client can copy each of its versions.
+    fn hash(&self, _path: &str) -> Option<String> {
+        None
+    }
 }
 
 /// What a path contains.

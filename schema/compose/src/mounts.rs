@@ -334,9 +334,16 @@ impl Reader<'_> {
     fn bind_content(&mut self, mount: ServiceMount, path: &str, at: &Node) -> Option<ServiceMount> {
         let is_like_file = is_like_file(path) || is_like_file(&mount.target);
         let is_in_project = !path.starts_with(['/', '~']);
-        match self.files.read(&self.expand_home(path)) {
+        let entry = self.files.read(&self.expand_home(path));
+        if entry.is_err()
+            && let Some(source) = self.hashed_copy_for(&mount)
+        {
+            self.note_item(at, "these paths cannot be read, so the grain keeps its copy", path, "");
+            return Some(ServiceMount { source, ..mount });
+        }
+        match entry {
             Ok(Entry::File { content, .. }) if !self.fits(&mount.source, &content) => {
-                return Some(self.large_file(mount, (path, &content), at));
+                return Some(self.bind_later(mount, path, at));
             }
             Ok(Entry::File { mode, content }) => {
                 self.add_file(at, &mount.source, mode, &content);
@@ -359,11 +366,7 @@ impl Reader<'_> {
                 }
                 return Some(mount);
             }
-            _ if is_in_project => {
-                let place = (path.to_owned(), Node::at(&at.source, at.line));
-                self.state.folders.entry(mount.source.clone()).or_insert(place);
-                return Some(mount);
-            }
+            _ if is_in_project => return Some(self.bind_later(mount, path, at)),
             Err(_) if self.has_copy(&mount.source) => return Some(mount),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let message = "these folders of the host become empty volumes";
@@ -377,6 +380,13 @@ impl Reader<'_> {
             }
         }
         Some(ServiceMount { kind: MountKind::Project, ..mount })
+    }
+
+    /// Leaves a directory or a large file to `fill_folders`, because its copy depends on the mounts of all services.
+    fn bind_later(&mut self, mount: ServiceMount, path: &str, at: &Node) -> ServiceMount {
+        let place = (path.to_owned(), Node::at(&at.source, at.line));
+        self.state.folders.entry(mount.source.clone()).or_insert(place);
+        mount
     }
 }
 

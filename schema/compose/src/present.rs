@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use scrap_schema::spec::app::{MountKind, Service, ServiceMount};
+use scrap_schema::spec::app::{MountKind, Service, ServiceMount, is_hashed_copy};
 
 use crate::Reader;
 use crate::yaml::{Node, Source};
@@ -26,6 +26,12 @@ impl Reader<'_> {
         let mut mounts = self.present_service().into_iter().flat_map(|it| &it.mounts);
         self.present.is_some_and(|app| app.incoming.is_none())
             && mounts.any(|it| it.kind == MountKind::Folder && it.source == source)
+    }
+
+    /// Returns the hashed copy that the service has at the target of a read-only mount.
+    pub(crate) fn hashed_copy_for(&self, mount: &ServiceMount) -> Option<String> {
+        let before = self.present_service()?.mounts.iter().find(|it| it.target == mount.target)?;
+        (mount.read_only && is_hashed_copy(&before.source)).then(|| before.source.clone())
     }
 
     /// Returns the image of the service if it was uploaded.

@@ -21,7 +21,7 @@ use crate::{Entry, Reader};
 const SECRET_BYTES_MAX: usize = (64 << 10) - 1;
 /// Upper limit of the JSON around the path and the content of a file.
 const FILE_OVERHEAD_BYTES: usize = 32;
-pub(crate) const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
+const NO_ROOM: &str = "variables and files of a project must fit into 64 KiB";
 const USE_VOLUME: &str = "put large files into a directory, and bind it in `volumes`";
 
 pub(crate) const NOT_SHARED: &str =
@@ -223,16 +223,13 @@ impl Reader<'_> {
                     self.state.private.files.extend(found.files);
                     self.state.private.directories.extend(found.directories);
                 }
-                Err(reason) => {
-                    self.note_item(&at, COPIED_ONCE, &path, EXCHANGE);
-                    self.copy_later(&at, &path, &source, InSecret::Impossible(reason));
-                }
+                Err(reason) => self.copy_large(&at, (&path, &source), reason),
             }
         }
     }
 
     /// Returns whether no service can write to a bound folder, or to a part of it.
-    fn is_only_read(&self, source: &str) -> bool {
+    pub(crate) fn is_only_read(&self, source: &str) -> bool {
         let mounts = self.state.app.services.values().flat_map(|it| &it.mounts);
         let mut written = mounts.filter(|it| it.kind == MountKind::Folder && !it.read_only);
         !written.any(|it| {

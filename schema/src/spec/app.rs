@@ -17,7 +17,7 @@ mod private;
 mod version;
 
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
-pub use mounts::image_volume;
+pub use mounts::{HASHED_COPIES, image_volume, is_hashed_copy};
 pub use private::{PrivateValues, ProjectFile, escape};
 pub use version::{Version, named_secrets};
 

@@ -107,8 +107,15 @@ impl Tree {
     }
 }
 
-/// Returns a request for a tree in a grain.
-pub(super) fn tree_call(method: reqwest::Method, grain: &Name, path: &str) -> ApiCall {
+/// Removes a path of a grain with all below it.
+pub(super) async fn remove(ctx: &Ctx, grain: &Name, path: &str) -> Result<(), CommandFailure> {
+    ctx.client
+        .send(&tree_call(reqwest::Method::DELETE, grain, path).send_at_most_once())
+        .await
+        .map(drop)
+}
+
+fn tree_call(method: reqwest::Method, grain: &Name, path: &str) -> ApiCall {
     let call = ApiCall::new(method, &["grains", grain.as_str(), "tree"]).query("path", path);
     call.with_total_limit(LIMIT).with_node_limit(LIMIT)
 }
@@ -127,7 +134,7 @@ async fn index(ctx: &Ctx, grain: &Name, path: &str) -> Result<File, CommandFailu
     while let Some(piece) = response.chunk().await.map_err(cut)? {
         file.write_all(&piece).map_err(unwritable)?;
     }
-    Ok(file)
+    file.rewind().map_err(unwritable).map(|()| file)
 }
 
 impl Data {

@@ -215,8 +215,7 @@ pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<(), CommandF
         let question = format!("This removes {grain}:{} with all below it.", clean(path));
         super::grain::confirm(ctx, &question, grain.as_str())?;
     }
-    let call = super::data::tree_call(reqwest::Method::DELETE, grain, path);
-    ctx.client.send(&call.send_at_most_once()).await?;
+    super::data::remove(ctx, grain, path).await?;
     ctx.print.note(&format!("{grain}:{} is removed", clean(path)));
     Ok(())
 }

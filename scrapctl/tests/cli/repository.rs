@@ -77,6 +77,48 @@ fn diff_rejects_damaged_files_instead_of_skipping_them() {
 }
 
 #[test]
+fn diff_rejects_a_project_among_the_data_of_another_one() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    write(root, "a/compose.yaml", "services: {web: {image: a, volumes: [./data:/data]}}");
+    write(root, "a/b/compose.yaml", PROJECT);
+    assert_eq!(diff(root).1.as_array().map(Vec::len), Some(2));
+    write(root, "a/data/uploads/compose.yaml", PROJECT);
+    let (output, sent) = diff(root);
+    assert!(output.stderr.contains("among the data of project a") && sent.is_null(), "{output:?}");
+}
+
+#[test]
+fn large_read_only_directory_gets_a_new_place_after_each_edit() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let project = |other: &str| {
+        let text = format!("services: {{web: {{image: a, volumes: [./site:/a:ro, {other}]}}}}");
+        write(root, "a/compose.yaml", text);
+    };
+    let place = || {
+        let (output, sent) = diff(root);
+        let source = sent[0]["spec"]["app"]["services"]["web"]["mounts"][0]["source"].as_str();
+        source.unwrap_or_else(|| panic!("{output:?}")).to_owned()
+    };
+    project("");
+    write(root, "a/site/large", vec![1; 100_000]);
+    let first = place();
+    write(root, "a/site/large", vec![2; 100_000]);
+    assert_ne!(place(), first);
+    write(root, "a/site/large", vec![1; 100_000]);
+    assert_eq!(place(), first);
+    std::fs::rename(root.join("a/site/large"), root.join("a/site/other")).unwrap();
+    assert_ne!(place(), first);
+    // Neither what a service writes nor a library is ever replaced.
+    project("./site/uploads:/b");
+    assert_eq!(place(), "_project/site");
+    project("");
+    std::fs::File::create(root.join("a/site/film")).unwrap().set_len(1 << 30).unwrap();
+    assert_eq!(place(), "_project/site");
+}
+
+#[test]
 #[ignore = "needs sops"]
 fn encrypted_files_give_the_same_manifest_as_plain_ones() {
     let root = tempfile::tempdir().unwrap();

@@ -1,10 +1,20 @@
 //! Combines the mounts of a service with those of its image and of its grain.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::{MountKind, Service, ServiceMount, is_volume_path};
 use crate::spec::VolumeMount;
+
+/// The directory below `/volumes` for the read-only paths of a project that exceed its secret. Each copy has the hash of
+/// its content in its name. So an edit is a new version of the application, which can be undone.
+pub const HASHED_COPIES: &str = "_files";
+
+/// Returns whether the source of a mount is in [`HASHED_COPIES`].
+#[must_use]
+pub fn is_hashed_copy(source: &str) -> bool {
+    Path::new(source).starts_with(HASHED_COPIES)
+}
 
 /// Returns the volume for a path that the image of a service declares, unless the path is invalid.
 #[must_use]

@@ -11,11 +11,14 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use scrap_archive::mirror::Original;
 use scrap_compose::{Entry, Files, Remark};
 use serde_json::{Map, Value};
 
 /// No file of a project is read beyond this size. The reader of projects rejects much smaller ones.
 const FILE_MAX: u64 = 16 << 20;
+/// Up to this size, a read-only path is copied again after each edit. A larger one is probably a library.
+const FOLLOWED_MAX: u64 = 256 << 20;
 
 /// The directory of a project on this machine.
 #[derive(Clone, Default)]
@@ -146,6 +149,14 @@ impl Files for Folder {
     fn variable(&self, name: &str) -> Option<String> {
         let of_process = || std::env::var(name).ok().filter(|_| self.checkout.is_none());
         self.variables.get(name).cloned().or_else(of_process)
+    }
+
+    fn hash(&self, path: &str) -> Option<String> {
+        let (path, mut hasher) =
+            (self.resolve(path).ok()?.canonicalize().ok()?, blake3::Hasher::new());
+        let original = Original { path, name: PathBuf::new(), except: Vec::new() };
+        original.write_content(FOLLOWED_MAX, &mut hasher).ok()?;
+        Some(format!("{:.24}", hasher.finalize().to_hex()))
     }
 }
 

@@ -2,14 +2,17 @@
 //! before the update that mounts them.
 
 use std::collections::BTreeMap;
+use std::io::BufReader;
 
+use scrap_archive::mirror::indexed_paths;
 use scrap_compose::{InSecret, Project};
 use scrap_schema::api::{ApplyAction, ApplyView, GrainView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::spec::app::{HASHED_COPIES, is_hashed_copy};
 use scrap_schema::time::Timestamp;
 
-use super::{Data, Tree, tree_call, unreadable, waiting};
+use super::{Data, Tree, remove, unreadable, waiting};
 use crate::client::call::ApiCall;
 use crate::cmd::compose::Folder;
 use crate::cmd::{Ctx, app, grain};
@@ -64,7 +67,12 @@ pub(in crate::cmd) async fn prepare(
             )?;
         }
         if app::present_grain(ctx, name).await?.is_some() {
-            for tree in data.0 {
+            let (hashed, others) =
+                data.0.into_iter().partition::<Vec<_>, _>(|it| is_hashed_copy(&it.place()));
+            if !hashed.is_empty() {
+                replace_hashed(ctx, name, &Data(hashed)).await?;
+            }
+            for tree in others {
                 add(ctx, name, tree).await?;
             }
             return Ok(None);
@@ -98,13 +106,27 @@ fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandF
     Ok(data)
 }
 
+/// Copies new versions of read-only paths, and removes the unused ones. An undo finds those in its snapshot.
+async fn replace_hashed(ctx: &Ctx, name: &Name, data: &Data) -> Result<(), CommandFailure> {
+    let index = super::index(ctx, name, &format!("/volumes/{HASHED_COPIES}")).await?;
+    let grain = waiting::read(ctx, name).await?;
+    for path in indexed_paths(BufReader::new(index)).map_while(Result::ok) {
+        let place = format!("{HASHED_COPIES}/{}", path.display());
+        let is_needed =
+            || waiting::mounts(&grain, &place) || data.0.iter().any(|it| it.place() == place);
+        // The spec does not show the version of an update in progress.
+        if path.iter().count() == 1 && grain.status.operation.is_none() && !is_needed() {
+            remove(ctx, name, &format!("/volumes/{place}")).await?;
+        }
+    }
+    copy_at_rest(ctx, data, &grain, ctx.clock().now).await
+}
+
 /// Copies a path that no service of an existing grain mounts. A marker distinguishes an interrupted copy from the data
 /// of an earlier version.
 async fn add(ctx: &Ctx, name: &Name, tree: Tree) -> Result<(), CommandFailure> {
     let (grain, path) = (waiting::read(ctx, name).await?, format!("/volumes/{}", tree.place()));
-    let hash = ring::digest::digest(&ring::digest::SHA256, path.as_bytes());
-    let hash: String = hash.as_ref().iter().take(8).map(|it| format!("{it:02x}")).collect();
-    let marker = format!("/app.copying.{hash}");
+    let marker = format!("/app.copying.{:.16}", blake3::hash(path.as_bytes()).to_hex());
     if !waiting::exists(ctx, name, &marker).await? && waiting::exists(ctx, name, &path).await? {
         ctx.print.note(&format!(
             "note: {name}:{path} exists from an earlier version, and is kept instead"
@@ -115,7 +137,7 @@ async fn add(ctx: &Ctx, name: &Name, tree: Tree) -> Result<(), CommandFailure> {
     ctx.client.send(&call.bytes("application/octet-stream", path.into())).await?;
     copy_at_rest(ctx, &Data(vec![tree]), &grain, ctx.clock().now).await?;
     waiting::require_same_owner(ctx, &grain).await?;
-    ctx.client.send(&tree_call(reqwest::Method::DELETE, name, &marker)).await.map(drop)
+    remove(ctx, name, &marker).await
 }
 
 /// Copies until a pass finds no difference. A copy of a database that is being written would be damaged.

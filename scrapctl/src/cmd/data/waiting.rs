@@ -8,7 +8,7 @@ use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::Incoming;
 use scrap_schema::time::Timestamp;
 
-use super::{Data, tree_call};
+use super::Data;
 use crate::client::call::ApiCall;
 use crate::cmd::{Ctx, changed_grain, operation, update};
 use crate::failure::CommandFailure;
@@ -63,9 +63,8 @@ impl Data {
 
 /// Removes what an earlier attempt has copied of a path that the project no longer has.
 async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<(), CommandFailure> {
-    let (name, services) =
-        (&grain.metadata.name, grain.spec.app.iter().flat_map(|it| it.services.values()));
-    if services.flat_map(|it| &it.mounts).any(|it| it.source == path) {
+    let name = &grain.metadata.name;
+    if mounts(grain, path) {
         return Err(CommandFailure::local_with_hint(
             format!("grain {name} waits for `/volumes/{path}`, whose original is missing or empty"),
             format!(
@@ -75,9 +74,15 @@ async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<(), Com
     }
     let path = format!("/volumes/{path}");
     if exists(ctx, name, &path).await? {
-        ctx.client.send(&tree_call(reqwest::Method::DELETE, name, &path)).await?;
+        super::remove(ctx, name, &path).await?;
     }
     Ok(())
+}
+
+/// Returns whether a service mounts a place below `/volumes`.
+pub(super) fn mounts(grain: &GrainView, place: &str) -> bool {
+    let services = grain.spec.app.iter().flat_map(|it| it.services.values());
+    services.flat_map(|it| &it.mounts).any(|it| it.source == place)
 }
 
 pub(super) async fn exists(ctx: &Ctx, grain: &Name, path: &str) -> Result<bool, CommandFailure> {

@@ -42,8 +42,7 @@ struct Run<'a> {
 
 pub(super) fn hash(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).unwrap_or_default();
-    let digest = ring::digest::digest(&ring::digest::SHA256, &json);
-    digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
+    format!("{:.24}", blake3::hash(&json).to_hex())
 }
 
 /// Applies a commit, and returns the report that replaces `last`.

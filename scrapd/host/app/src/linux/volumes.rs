@@ -13,7 +13,9 @@ use base64::Engine as _;
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::fs::XattrFlags;
 use rustix::thread::{capabilities, set_capabilities};
-use scrap_schema::spec::app::{MountKind, PrivateValues, ProjectFile, is_volume_path};
+use scrap_schema::spec::app::{
+    MountKind, PrivateValues, ProjectFile, is_hashed_copy, is_volume_path,
+};
 use serde_json::json;
 
 use super::{Context as _, Result, remove};
@@ -111,6 +113,11 @@ pub(super) fn create_missing(
             let path = path_of(&mount.source)?;
             if path.exists() && !(may_refill && is_empty_folder(&path)) {
                 continue;
+            } else if is_hashed_copy(&mount.source) {
+                return Err(format!(
+                    "the files for `{}` of `{name}` are missing: edit one in the project, and apply it",
+                    mount.target
+                ));
             }
             let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
             let new =
