@@ -24,6 +24,7 @@ fn diff(root: &Path) -> (CommandOutput, Value) {
         "GET /v1/nodes" => {
             let mut ada = values::node("ada");
             ada.status.facts.runtimes = [RuntimeKind::Lxc].into();
+            ada.status.facts.version = env!("CARGO_PKG_VERSION").to_owned();
             ok(&[ada])
         }
         "GET /v1/networks" => empty_list(),

@@ -1,7 +1,9 @@
 //! Translates small projects, and compares the results with what Docker makes of them.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use proptest::prelude::*;
 use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
@@ -42,6 +44,11 @@ impl Files for Memory {
 
     fn variable(&self, name: &str) -> Option<String> {
         String::from_utf8(self.0.get(&format!("${name}"))?.clone()).ok()
+    }
+
+    fn hash(&self, path: &str) -> Option<String> {
+        let files = Vec::from_iter(self.0.iter().filter(|it| Path::new(it.0).starts_with(path)));
+        Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(files).to_string())
     }
 }
 
@@ -314,6 +321,17 @@ fn large_folder_is_not_copied_after_its_first_use() {
     let present = accepted(run(&compose, &[])).app;
     let project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
     assert_eq!((project.bound, project.app), (Vec::new(), present));
+}
+
+#[test]
+fn large_read_only_folder_keeps_its_place_beside_older_nodes() {
+    let compose = with("volumes: ['./d:/d:ro']");
+    let present = accepted(run(&compose, &[])).app;
+    let mut project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
+    assert_ne!(project.app, present);
+    project.without_copies("upgrade");
+    assert!(text(&project.notices).contains("edits of `d` are not copied"));
+    assert_eq!((project.missing.len(), project.app), (0, present));
 }
 
 #[test]
