@@ -281,6 +281,25 @@ fn address_in_use_is_detected() {
 
 #[test]
 #[ignore = "needs network"]
+fn own_announcement_is_no_conflict() {
+    let (_lab, nodes) = Lab::with_grains();
+    let grain = &attachment(77, vec![], vec![]);
+    for address in grain.addresses() {
+        let in_use = nodes["a"].block_on(|net| async move {
+            let announce = async {
+                loop {
+                    net.announce(grain).await.unwrap();
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::select! { in_use = net.in_use(grain, address) => in_use, never = announce => never }
+        });
+        assert!(!in_use.unwrap(), "{address}");
+    }
+}
+
+#[test]
+#[ignore = "needs network"]
 fn network_is_configured_for_hundreds_of_grains_at_once() {
     let lab = Lab::new();
     let mut node = lab.node("a");

@@ -143,6 +143,8 @@ impl NeighbourProbe {
         // Neighbours accept only packets with this hop limit, which cannot have passed a router.
         rustix::net::sockopt::set_ipv6_multicast_hops(&socket, 255)?;
         rustix::net::sockopt::set_ipv6_unicast_hops(&socket, Some(255))?;
+        // Otherwise a probe can receive an announcement of this node, and report the address as used.
+        rustix::net::sockopt::set_ipv6_multicast_loop(&socket, false)?;
         Ok(socket)
     }
 
