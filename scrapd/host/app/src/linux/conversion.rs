@@ -127,7 +127,9 @@ fn dump(plan: &Plan, name: &str) -> Result<()> {
     Server::start(plan, name)?.finish_with("dump the data", DUMP, Stdio::null(), file.into())?;
     layers::unmount(name)?;
     for (file, _) in SETTINGS.iter().filter(|(it, _)| is_plain_file(&directory.join(it))) {
-        fs::copy(directory.join(file), work.join(file)).cannot(format_args!("copy {file}"))?;
+        as_owner_of(&directory, || fs::read(directory.join(file)))
+            .and_then(|it| fs::write(work.join(file), it))
+            .cannot(format_args!("copy {file}"))?;
     }
     record::store(&work.join("origin").to_string_lossy(), &directory)?;
     commit(&work, &pending(name))
@@ -138,9 +140,13 @@ fn load(plan: &Plan, name: &str, directory: &Path) -> Result<()> {
     let (work, done) = (pending(name), pending(&format!(".{name}")));
     // The snapshot from before the update keeps the old files.
     for path in [&super::read_json::<PathBuf>(&work.join("origin"))?, directory] {
-        let entries =
-            fs::read_dir(volumes::path_of(&path.to_string_lossy())?).into_iter().flatten();
-        entries.flatten().try_for_each(|it| remove(&it.path()))?;
+        let path = volumes::path_of(&path.to_string_lossy())?;
+        let clear = || {
+            fs::read_dir(&path)?.try_for_each(|it| remove(&it?.path()).map_err(io::Error::other))
+        };
+        if path.exists() {
+            as_owner_of(&path, clear).cannot("remove the old data")?;
+        }
     }
     let file = File::open(work.join("dump")).cannot("open the dump")?;
     Server::start(plan, name)?.finish_with("load the data", LOAD, file.into(), Stdio::null())?;
@@ -152,6 +158,10 @@ fn load(plan: &Plan, name: &str, directory: &Path) -> Result<()> {
     let (path, image) = receipt(plan, name);
     write(&path, image)?;
     commit(&work, &done).and_then(|()| remove(&done))
+}
+
+fn as_owner_of<T>(directory: &Path, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    volumes::as_owner(volumes::owner_of(directory)?, work)
 }
 
 fn is_plain_file(path: &Path) -> bool {

@@ -214,7 +214,10 @@ fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) 
 
 /// Runs work whose new files belong to `owner`. On zfs-fuse, the root of a grain can neither change an owner nor write
 /// to the folders of other users. So files are created by their owner, in folders that are open to all at that time.
-fn as_owner<T>((user, group): Owner, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn as_owner<T>(
+    (user, group): Owner,
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
     let before = capabilities(None)?;
     let switch = |(user, group): Owner| {
         setfsgid(Gid::from_raw(group));
