@@ -21,7 +21,7 @@ use crate::rules::{
     awaited_backup, common_limit, has_changed_owner, is_owner_confirmed_stopped, loss_text,
     missing_label_hint, shared_hint, start_obstacle, template_source,
 };
-use crate::update::{self, Next};
+use crate::update::{self, Next, unchecked};
 
 /// How long the leader looks for a node for a new grain before the operation fails. All nodes have reported to a new
 /// leader by then.
@@ -92,9 +92,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
     match &operation.work {
         Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. } => {
             match (grain.should_run(), grain.started) {
-                (true, Some(_)) => {
-                    succeeded(format!("grain {} is running on node {owner}", grain.name))
-                }
+                (true, Some(_)) => succeeded(is_running(grain, &owner) + &unchecked(grain)),
                 (false, _) if grain.has_dataset => {
                     let state = if grain.is_volume() { "" } else { ", stopped" };
                     succeeded(format!("grain {} is on node {owner}{state}", grain.name))
@@ -141,6 +139,10 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
     }
 }
 
+fn is_running(grain: &Grain, owner: &str) -> String {
+    format!("grain {} is running on node {owner}", grain.name)
+}
+
 fn update_end(view: PlannerInput<'_>, update: &Operation, grain: &Grain, owner: String) -> End {
     match update::next(view, update, grain) {
         Next::Step(command) => End::Advances(command),
@@ -162,9 +164,7 @@ fn start_end(view: PlannerInput<'_>, grain: &Grain, owner: String) -> End {
         (true, Some(_)) if matches!(grain.stage, Stage::Restarting { .. }) => {
             End::Waits(Some(BlockedReason::Stopping { owner }))
         }
-        (true, Some(_)) if !is_failing(view, grain) => {
-            succeeded(format!("grain {} is running on node {owner}", grain.name))
-        }
+        (true, Some(_)) if !is_failing(view, grain) => succeeded(is_running(grain, &owner)),
         (true, _) => End::Waits(Some(starting(view, grain, owner))),
     }
 }

@@ -57,7 +57,9 @@ pub(crate) fn next(view: PlannerInput<'_>, update: &Operation, grain: &Grain) ->
                 .and_then(|it| it.why.as_deref())
                 .unwrap_or("it has failed");
             let state = match grain.spec.incoming() {
-                Some(_) => "has not started, and has its data as they were copied",
+                Some(_) => {
+                    "has not started, and keeps the copied data for the next `apply` or `import`"
+                }
                 None => "has its previous version and data again",
             };
             Next::Undone(format!("grain {} {state}: {why}", grain.name))
@@ -125,7 +127,7 @@ fn result(update: &Operation, grain: &Grain) -> Summary {
 }
 
 /// Returns a remark about the services for which the spec has neither a health check nor a TCP port.
-fn unchecked(grain: &Grain) -> String {
+pub(crate) fn unchecked(grain: &Grain) -> String {
     let services = grain.spec.app.iter().flat_map(|app| &app.services);
     let names: Vec<&str> =
         services.filter(|(_, it)| !it.is_checked()).map(|(name, _)| name.as_str()).collect();

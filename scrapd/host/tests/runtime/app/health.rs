@@ -6,6 +6,7 @@ mod contained_tests {
     super::contained! {
         check_does_not_pass_against_a_temporary_database_server
         check_that_cannot_run_fails_at_once_and_restarts_nothing
+        new_database_is_not_up_before_it_listens
         new_version_is_up_only_with_the_ports_of_the_old_one
         service_may_end_repeatedly_while_another_one_starts
         stopped_service_stays_stopped_until_it_is_started
@@ -58,6 +59,16 @@ async fn check_that_cannot_run_fails_at_once_and_restarts_nothing() {
     for name in ["plain", "shell", "wrong"] {
         assert_eq!(bench.starts(name).await, 1, "{name}");
     }
+    bench.stop().await;
+}
+
+async fn new_database_is_not_up_before_it_listens() {
+    let config = json!({"ExposedPorts": {"3306/tcp": {}}});
+    let bench = AppBench::new(json!({"db": {"command": script(IDLE), "config": config}})).await;
+    bench.start(1).await;
+    bench.wait_for("db", Activity::Changing, "its port 3306 accepts no connections").await;
+    bench.shell("db", "httpd -p 3306").await;
+    bench.wait_for(ALL_SERVICES, Activity::Active, "up").await;
     bench.stop().await;
 }
 

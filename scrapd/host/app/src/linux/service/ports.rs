@@ -30,6 +30,9 @@ const LISTENS: &str = " 00010000 ";
 /// The first of the ports that the kernel assigns at random.
 const EPHEMERAL: u16 = 32768;
 const MONGODB_PORT: u16 = 27017;
+const DATABASE_PORTS: [u16; 3] = [3306, 5432, MONGODB_PORT];
+/// A new service with the image of a database counts as a client, such as a backup job, if it runs no server by then.
+const SERVER_WITHIN: Duration = Duration::from_secs(20);
 const DATABASE_SERVERS: [&str; 5] = ["postgres", "postmaster", "mariadbd", "mysqld", "mongod"];
 
 pub(super) struct Ports {
@@ -170,6 +173,16 @@ impl Ports {
             {
                 awaited.extend(&seen.declared);
             }
+        }
+        // An entrypoint can reject its variables or its data after some seconds.
+        let is_first_start = self.seen.is_none() && self.up_at.is_none();
+        if is_first_start
+            && !has_check
+            && self.address.is_some()
+            && listening.is_empty()
+            && (age < SERVER_WITHIN || age < ALL_WITHIN && self.has_temporary_database(pid))
+        {
+            awaited.extend(DATABASE_PORTS.iter().filter(|it| self.declared.contains(it)));
         }
         let has_open_port = self.published.iter().any(|it| !closed.contains(&it.1));
         let is_late = !self.is_on_trial && age >= ALL_WITHIN;
