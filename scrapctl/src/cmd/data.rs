@@ -57,6 +57,7 @@ fn unreadable(path: &Path, error: &io::Error) -> CommandFailure {
         io::ErrorKind::PermissionDenied if error.raw_os_error().is_some() || path.is_absolute() => {
             "run the command as root"
         }
+        io::ErrorKind::PermissionDenied => "move it into the repository, or use a named volume",
         _ => "check the path and its disk, and repeat the command",
     };
     CommandFailure::local_with_hint(format!("cannot read `{}`: {error}", path.display()), hint)

@@ -158,8 +158,9 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
         true => format!("`--env` does not change the command of {name}; "),
         false => String::new(),
     };
+    let file = if grain.spec.app.is_some() { "in its file and apply it again, or " } else { "" };
     Some(format!(
-        "{note}correct {name} with `scrapctl edit grain {name}`, or remove it with `scrapctl rm {name}`"
+        "{note}correct {name} {file}with `scrapctl edit grain {name}`, or remove it with `scrapctl rm {name}`"
     ))
 }
 
