@@ -120,7 +120,7 @@ fn notes(project: &Project, secrets: &[String], from_shell: BTreeSet<String>) ->
         let value = interpolate(value, &lookup, &mut { BUDGET_BYTES }).map(|it| it.0.plain());
         let value = value.unwrap_or_default();
         ["PASSWORD", "PASS", "SECRET", "SECRET_KEY"].iter().any(|it| key.ends_with(it))
-            && !["", "true", "false", "yes", "no"].contains(&value.as_str())
+            && !["", "0", "1", "true", "false", "yes", "no"].contains(&value.as_str())
             && !secrets.iter().any(|it| value.contains(it))
     };
     for (name, service) in &project.app.services {

@@ -103,7 +103,9 @@ fn routes(domains: &Value, variables: &mut Variables) -> Result<Vec<Route>, Stri
             item["serviceName"].as_str().ok_or("a domain has no `serviceName`")?.to_owned();
         let path = join("/", &text(&item["path"]));
         let port = variables.expand(&item["port"], 0)?.replace('_', "").parse::<u16>();
-        let port = port.map_err(|_| format!("the domain of service `{service}` has no port"))?;
+        let port = port.map_err(|_| {
+            format!("the domain of service `{service}` has no port from 1 to 65535")
+        })?;
         let mut host = variables.expand(&item["host"], 0)?;
         match routes.iter().find(|it| it.host == host) {
             Some(other) if other.service == service && other.port == port => continue,
