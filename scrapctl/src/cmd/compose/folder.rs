@@ -5,7 +5,7 @@
 //! **Never:** write a decrypted file to a disk.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,19 @@ const FILE_MAX: u64 = 16 << 20;
 /// Up to this size, a read-only path is copied again after each edit. A larger one is probably a library.
 const FOLLOWED_MAX: u64 = 256 << 20;
 
+/// A message and its hint.
+type Notice = (&'static str, &'static str);
+const OUTER_LINK: Notice =
+    ("the target of this link is not copied", "if a service needs it, bind it, too");
+const ENCRYPTED: Notice = (
+    "this file stays encrypted",
+    "to decrypt it, mount it by itself, and append `.sops` to its name, but not in the compose file",
+);
+const HIDES_ENCRYPTED: Notice = (
+    "this file hides the one with the suffix `.sops`",
+    "move its content into that one with `sops`, and remove it",
+);
+
 /// The directory of a project on this machine.
 #[derive(Clone, Default)]
 pub(crate) struct Folder {
@@ -30,9 +43,8 @@ pub(crate) struct Folder {
     checkout: Option<PathBuf>,
     /// The results of `sops`. A project is read several times, and a hardware key needs a touch for each run.
     decrypted: RefCell<BTreeMap<String, Result<Vec<u8>, String>>>,
-    /// The first link in a bound directory that leaves the project.
-    outer_link: RefCell<Option<String>>,
-    left_encrypted: RefCell<BTreeSet<String>>,
+    /// The first file for each notice.
+    notices: RefCell<BTreeMap<Notice, String>>,
 }
 
 /// Resolves the links of a path. Returns an error if it leaves `checkout`, which is a path without links.
@@ -72,41 +84,36 @@ impl Folder {
             {
                 names.push(entry.file_name().to_string_lossy().into_owned());
             } else {
-                self.outer_link
-                    .borrow_mut()
-                    .get_or_insert_with(|| entry.path().display().to_string());
+                self.note(OUTER_LINK, &entry.path().to_string_lossy());
             }
         }
         Ok(names)
     }
 
-    /// Returns an error for each file that `sops` could not decrypt.
+    /// Returns an error for each encrypted file that is needed and cannot be used.
     pub(super) fn errors(&self) -> Vec<Remark> {
         let hint = "it needs `sops` and its key in SOPS_AGE_KEY_FILE; \
             undo edits without `sops`, such as CRLF line ends";
         let results = self.decrypted.borrow();
+        // On a user's machine, the plain file can be a decrypted copy.
+        let is_fatal = |it: &Remark| self.is_checkout() && it.message == HIDES_ENCRYPTED.0;
         results
             .iter()
             .filter_map(|(file, it)| Some(remark(file, it.as_ref().err()?, hint)))
+            .chain(self.notices().into_iter().filter(is_fatal))
             .collect()
     }
 
-    /// Returns a notice for each encrypted file that services get unchanged, and one about links.
     pub(super) fn notices(&self) -> Vec<Remark> {
-        let hint = "to decrypt it, mount it by itself, and append `.sops` to its name, but not in the compose file";
-        let files = self.left_encrypted.borrow();
-        let link = self.outer_link.borrow().as_deref().map(|it| {
-            remark(
-                it,
-                "the target of this link is not copied",
-                "if a service needs it, bind it, too",
-            )
-        });
-        files
+        self.notices
+            .borrow()
             .iter()
-            .map(|file| remark(file, "this file stays encrypted", hint))
-            .chain(link)
+            .map(|((message, hint), file)| remark(file, message, hint))
             .collect()
+    }
+
+    fn note(&self, notice: Notice, file: &str) {
+        self.notices.borrow_mut().entry(notice).or_insert_with(|| file.to_owned());
     }
 }
 
@@ -134,14 +141,19 @@ impl Files for Folder {
         }
         let mut content = Vec::new();
         std::fs::File::open(&path)?.take(FILE_MAX).read_to_end(&mut content)?;
-        let format = sops_format(&String::from_utf8_lossy(&content));
-        if is_missing || format == Some("dotenv") {
+        let text = String::from_utf8_lossy(&content);
+        let format = sops_format(&text);
+        let has_lost_metadata = name.ends_with(".env") && text.contains("=ENC[AES256_GCM,");
+        if self.resolve(&format!("{name}.sops")).is_ok() {
+            self.note(HIDES_ENCRYPTED, &name);
+        }
+        if is_missing || format == Some("dotenv") || has_lost_metadata {
             let mut results = self.decrypted.borrow_mut();
             let result = results.entry(name).or_insert_with(|| decrypt(&path, format));
             content = result.clone().map_err(io::Error::other)?;
-        } else if format.is_some() {
+        } else if format.is_some() && !name.ends_with(".sops") {
             // A service can have its own key.
-            self.left_encrypted.borrow_mut().insert(name);
+            self.note(ENCRYPTED, &name);
         }
         Ok(Entry::File { mode: about.permissions().mode() & 0o777, content })
     }
