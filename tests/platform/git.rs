@@ -131,6 +131,8 @@ async fn reject_mistakes(git: &Repository<'_>) -> anyhow::Result<()> {
         ("rm -r wiki; echo [ >notes/compose.yaml", "notes/compose.yaml"),
         ("rm -r wiki; sed -i s/good/absent/ notes/compose.yaml", "cannot pull"),
         ("mv wiki pages", "creates the empty grain pages"),
+        ("touch notes/.env notes/.env.sops", "hides the one"),
+        ("echo 'A=ENC[AES256_GCM,data:AA==]' >notes/.env", "cannot decrypt"),
         ("mkdir old; cp -r wiki old", "a second time"),
         (&format!("ln -s {outside} notes/.env"), leaves),
         (&format!("ln -s {outside} link.yaml"), leaves),
@@ -150,6 +152,10 @@ async fn reject_mistakes(git: &Repository<'_>) -> anyhow::Result<()> {
 
 async fn prune(git: &Repository<'_>) -> anyhow::Result<()> {
     git.lab.ctl(&["clone", "notes", "twin"]).await?;
+    for script in ["mv pages/compose.yaml pages/Compose.yaml", "rm -r pages; ln -s missing pages"] {
+        git.change(script, "not pruned while `./pages` exists").await?;
+        git.push("git revert -n HEAD").await?;
+    }
     git.change("rm -r pages", "grain/wiki: moved to the trash").await?;
     git.lab.api.grain("twin").await.context("a clone was pruned")?;
     git.change("git revert -n HEAD", "scrapctl undelete wiki").await?;

@@ -20,6 +20,8 @@ pub struct GitReport {
     pub retry: bool,
     /// Hashes with which the client detects what the next commit changes.
     pub hashes: BTreeMap<String, String>,
+    /// The directory that the project of each grain has last had.
+    pub directories: BTreeMap<String, String>,
 }
 
 impl GitReport {

@@ -101,6 +101,12 @@ impl Run<'_> {
                     .push(format!("{folder} has changed, but is copied only at its first use"));
             }
         }
+        for Definition { manifest, sources } in &definitions {
+            let directory = sources.projects.first().map(|it| it.prefix.display().to_string());
+            self.report
+                .directories
+                .extend(directory.map(|it| (manifest.metadata.name.to_string(), it)));
+        }
         let result = self.apply_settings(settings).await;
         self.record("the cluster's settings", result)?;
         for definition in &definitions {
@@ -110,7 +116,13 @@ impl Run<'_> {
         let prunes = args.prune && self.report.failed.is_empty() && self.report.undone.is_empty();
         for GrainView { metadata, .. } in removed {
             let (name, etag) = (&metadata.name, format!("\"{}\"", metadata.modify_index));
-            if prunes {
+            // The project can have become a link or a submodule, or its file can be misspelled.
+            let exists = |it: &&String| checkout.root.join(it).symlink_metadata().is_ok();
+            if let Some(left) = self.report.directories.get(name.as_str()).filter(exists) {
+                self.report.notes.push(format!(
+                    "no file defines grain {name}, but it is not pruned while `{left}` exists"
+                ));
+            } else if prunes {
                 let result = self
                     .ctx
                     .client
@@ -239,17 +251,6 @@ async fn read(
     }
     for local in all.projects {
         let project = local.read(None)?;
-        if definitions.iter().any(|it| it.manifest.metadata.name == project.name) {
-            let message = format!(
-                "`{}` defines grain {} a second time",
-                local.prefix.display(),
-                project.name
-            );
-            return Err(CommandFailure::usage_with_hint(
-                message,
-                "set another `name:` at the top of its compose file",
-            ));
-        }
         for mount in project.app.services.values().flat_map(|it| &it.mounts) {
             if mount.kind == MountKind::Folder
                 && !project.private.followed.contains(&mount.source)
@@ -316,7 +317,7 @@ async fn present_grain(
         ctx.client.send_for_json(&ApiCall::get(&[list]).query("trashed", true)).await?;
     if trash.into_iter().any(|it| String::from(it) == name.as_str()) {
         let hint = format!(
-            "run `scrapctl undelete {name}`, or delete its data with `scrapctl rm --purge {name}`"
+            "run `scrapctl undelete {name}`, or delete its data with `scrapctl rm --purge {name}`. Then push a commit, which can be empty"
         );
         return Err(CommandFailure::usage_with_hint(format!("grain {name} is in the trash"), hint));
     }

@@ -3,7 +3,7 @@
 //! **Invariant:** a file that the user names is never skipped. Neither is an invalid file that is recognizable as a
 //! manifest or a project, because `--prune` would remove its grain.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use scrap_compose::is_compose;
@@ -51,6 +51,9 @@ impl Sources {
             is_compose(text) || stem(name) == "compose" && !is_manifest(text)
         });
         let mut sources = Self { manifests: parse_texts(texts)?, projects: Vec::new() };
+        let grains =
+            sources.manifests.iter().filter(|it| matches!(it.kind, ManifestKind::Grain(_)));
+        let mut names = BTreeSet::from_iter(grains.map(|it| it.metadata.name.clone()));
         // A file with a default name begins a project. Other files override the one before them.
         for group in composed.chunk_by(|_, (next, _)| stem(next) != "compose") {
             let files: Vec<PathBuf> = group.iter().map(|(name, _)| name.into()).collect();
@@ -58,7 +61,13 @@ impl Sources {
             if group.len() < composed.len() || checkout.is_some() {
                 project.prefix.extend(files.first().and_then(|it| it.parent()));
             }
-            if checkout.is_none() {
+            if let Some(name) = project.name().ok().and_then(|it| names.replace(it)) {
+                let file = group.first().map_or("", |it| &it.0);
+                return Err(CommandFailure::usage_with_hint(
+                    format!("`{file}` defines grain {name} a second time"),
+                    "set another `name:` at its top",
+                ));
+            } else if checkout.is_none() {
                 reject_files_in_data(&project, &found)?;
             }
             sources.projects.push(project);
