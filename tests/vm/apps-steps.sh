@@ -75,3 +75,10 @@ move_in() {
   SETTINGS='policy: slow, place: {prefer: node1}, health: {grace: 20m}' REGISTRY=10.77.0.254:5000 ADDRESS=$ADDRESS \
     /mnt/stage/tests/platform/move-in/steps "$@"
 }
+
+commit_page() {
+  echo "$1" >home/pages/html/index.html && git -C home add .
+  git -C home -c user.name=test -c user.email=test@example.org commit --message "$1"
+}
+
+serves_page() { prints "^$1$" wget -qO- -t 1 -T 20 http://10.77.0.109/; }
