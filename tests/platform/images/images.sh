@@ -23,15 +23,16 @@ build_redis() {
 
 # All three tags contain PostgreSQL 15. Their digests differ, so that tests can update from one to another.
 build_postgres() {
-  local data=/var/lib/postgresql/data tag
+  local data=/var/lib/postgresql/data
   unpack postgresql-15 postgres 999 "$data" /var/run/postgresql
   cp "$recipe/start-postgres" "$root/usr/bin/"
   pack library/postgres:15 --config.entrypoint start-postgres --config.cmd postgres --config.stopsignal SIGINT \
     --config.env PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin --config.env PGDATA=$data --config.env PG_MAJOR=15 \
     --config.volume $data
-  for tag in 15.1 16; do
-    derive library/postgres:15 "library/postgres:$tag" --config.env "PG_MAJOR=${tag%.*}" --config.env "PG_VERSION=$tag"
-  done
+  derive library/postgres:15 library/postgres:15.1 --config.env PG_VERSION=15.1
+  # The layout of the official images since version 18.
+  derive library/postgres:15 library/postgres:16 --config.env PG_MAJOR=16 --config.env "PGDATA=${data%/*}/16/docker" \
+    --clear config.volume --config.volume "${data%/*}"
 }
 
 for image in nginx php redis postgres; do "build_$image"; done
