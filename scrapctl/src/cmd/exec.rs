@@ -26,7 +26,10 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs a program inside a grain.
 pub(crate) async fn exec(ctx: &Ctx, args: ExecArgs) -> Result<(), CommandFailure> {
-    let result = run_when_ready(ctx, &args).await;
+    let result = match run_when_ready(ctx, &args).await {
+        Err(failure) => Err(super::upgrade::name_outdated_nodes(ctx, failure).await),
+        ended => ended,
+    };
     exit_with(ctx, result)
 }
 
