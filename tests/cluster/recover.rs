@@ -11,6 +11,7 @@ use scrap_tests::cluster::grain::{Guestbook, GuestbookEntry, idle_grain, policy}
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
+use crate::lease::long_lease;
 use crate::members::wait_for_ca_key;
 
 /// Returns the output of `scrapd recover --show` on a node.
@@ -32,7 +33,8 @@ async fn fail_over(cluster: &LocalCluster, grain: &str, to: &str) -> anyhow::Res
 
 /// Starts a cluster with `book` on bob and a copy on ada, and `alone` on cy without a copy.
 async fn start_with_books() -> anyhow::Result<(LocalCluster, Guestbook, Guestbook)> {
-    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3)).await?;
+    // No lease has to expire here. A short one would, while the leader waits for its disk.
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).timing(long_lease())).await?;
     let book = Guestbook::new("book", cluster.port()?)?.prefer_node("bob");
     let mut single = Guestbook::new("alone", cluster.port()?)?.prefer_node("cy");
     "none".clone_into(&mut single.policy);
@@ -65,10 +67,7 @@ async fn recovery_from_one_survivor_restores_grains_without_double_runs() -> any
     // The other nodes continue without ada, so their log and their data are newer.
     cluster.node_mut("ada")?.kill9_with_grains()?;
     cluster.api.apply(&idle_grain("never-seen", "none")).await?;
-    // If ada was the leader, the short lease of this test can expire before the next election has ended. The book is
-    // then down for a moment.
-    let newer = async || Ok(Some(book.add_entry("after ada was gone").await?));
-    wait_for(SOON, "grain book accepts an entry without node ada", newer).await?;
+    book.add_entry("after ada was gone").await?;
     for name in ["bob", "cy"] {
         cluster.node_mut(name)?.kill9_with_grains()?;
     }
