@@ -33,7 +33,7 @@ async fn fail_over(cluster: &LocalCluster, grain: &str, to: &str) -> anyhow::Res
 
 /// Starts a cluster with `book` on bob and a copy on ada, and `alone` on cy without a copy.
 async fn start_with_books() -> anyhow::Result<(LocalCluster, Guestbook, Guestbook)> {
-    // No lease has to expire here. A short one would, while the leader waits for its disk.
+    // No lease has to expire here. A short one would, when the leader stalls on a busy machine.
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).timing(long_lease())).await?;
     let book = Guestbook::new("book", cluster.port()?)?.prefer_node("bob");
     let mut single = Guestbook::new("alone", cluster.port()?)?.prefer_node("cy");

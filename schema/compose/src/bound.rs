@@ -97,7 +97,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Records a path that is not in the secret for this reason. All services must have their mounts.
+    /// Records a path that the secret cannot contain. Call it after the mounts of all services are translated.
     pub(crate) fn copy_large(&mut self, at: &Node, (path, source): (&str, &str), reason: String) {
         let hash = self.is_only_read(source).then(|| self.files.hash(&self.expand_home(path)));
         let Some(hash) = hash.flatten() else {

@@ -113,7 +113,7 @@ pub(crate) fn fail_refused_operation(
         let data = view.observed.data(node, grain.id);
         match view.cluster.nodes.get(&node).map(|it| &it.liveness) {
             Some(Liveness::Online) => has_reported && !data.is_some_and(|data| data.owner),
-            // One late renewal is enough for a suspicion.
+            // A node can be suspect after a short delay of its renewals, and online again a moment later.
             Some(Liveness::Suspect { .. }) => false,
             Some(Liveness::Joining | Liveness::Fenced { .. } | Liveness::ShutDown { .. })
             | None => true,

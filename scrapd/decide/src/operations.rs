@@ -92,7 +92,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
     match &operation.work {
         Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. } => {
             match (grain.should_run(), grain.started) {
-                (true, Some(_)) => succeeded(is_running(grain, &owner) + &unchecked(grain)),
+                (true, Some(_)) => succeeded(start_text(grain, &owner) + &unchecked(grain)),
                 (false, _) if grain.has_dataset => {
                     let state = if grain.is_volume() { "" } else { ", stopped" };
                     succeeded(format!("grain {} is on node {owner}{state}", grain.name))
@@ -139,7 +139,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
     }
 }
 
-fn is_running(grain: &Grain, owner: &str) -> String {
+fn start_text(grain: &Grain, owner: &str) -> String {
     format!("grain {} is running on node {owner}", grain.name)
 }
 
@@ -164,7 +164,7 @@ fn start_end(view: PlannerInput<'_>, grain: &Grain, owner: String) -> End {
         (true, Some(_)) if matches!(grain.stage, Stage::Restarting { .. }) => {
             End::Waits(Some(BlockedReason::Stopping { owner }))
         }
-        (true, Some(_)) if !is_failing(view, grain) => succeeded(is_running(grain, &owner)),
+        (true, Some(_)) if !is_failing(view, grain) => succeeded(start_text(grain, &owner)),
         (true, _) => End::Waits(Some(starting(view, grain, owner))),
     }
 }
