@@ -209,7 +209,7 @@ print_steps_for_containers() {
   page=$PREFIX/share/doc/scrap/docs/containers.md
   case $pools in '') pool=tank ;; *' '*) pool=POOL ;; *) pool=$pools ;; esac
   echo
-  [ -n "$pools" ] || echo '  zpool create tank /dev/disk/by-id/DISK'
+  [ -n "$pools" ] || echo '  zpool create -o ashift=12 tank /dev/disk/by-id/DISK'
   printf '  scrapd init --dataset %s/scrap\n  service scrapd start\n\n' "$pool"
   has_program zpool || echo "Before that, install ZFS as $page describes."
   has_program lxc-start || echo "Before that, install LXC and the other packages that $page lists."

@@ -94,7 +94,7 @@ debian_creates_cluster() {
   step 'installation prints commands for containers on ZFS, and starts nothing'
   on ada "$INSTALL"
   equal "$(printed_commands)" \
-    $'zpool create tank /dev/disk/by-id/DISK\nscrapd init --dataset tank/scrap\nservice scrapd start'
+    $'zpool create -o ashift=12 tank /dev/disk/by-id/DISK\nscrapd init --dataset tank/scrap\nservice scrapd start'
   printed 'install ZFS'
   printed 'install LXC'
   printed 'scrapctl node add NAME'
