@@ -105,15 +105,19 @@ install_freebsd_package() {
 
 is_available() { apt-cache madison "$1" | grep -q 'Packages$'; }
 
-is_installed() { dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q ' installed$'; }
+# Also counts a package that provides the name. On Proxmox VE, installing lxc would remove lxc-pve.
+is_installed() {
+  dpkg-query -W -f '${db:Status-Status} ${Package} ${Provides}\n' | sed -n 's/^installed //p' | tr ', ' '[\n*]' |
+    grep -Fx "$1" >/dev/null
+}
 
 apt_install() {
   SCRAP_INSTALL_SCRIPT=1 DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600 \
     -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold "$@"
 }
 
-# A broken source of other software is no reason to stop.
-apt_update() { apt-get update -qq || echo 'warning: apt cannot update all its sources' >&2; }
+# A broken source of other software is no reason to stop. Proxmox VE has one unless it has a subscription.
+apt_update() { apt-get update -qq || echo 'warning: apt cannot update all its sources, and uses the others' >&2; }
 
 # write_apt_source KEY_FILE SOURCE_FILE
 write_apt_source() {
@@ -166,8 +170,14 @@ enable_contrib() {
 
 zfs_failed() { fail "SCRAP is installed, but OpenZFS is not: $1" "$2. Without ZFS: $(command_line --no-zfs)"; }
 
+reject_unsupported_build() {
+  [ "${release%-pve}" = "$release" ] || zfs_failed "the running kernel $release has no module zfs" \
+    "Proxmox VE ships the module with its kernels. Reboot, and repeat outside of a container: $(command_line)"
+}
+
 install_zfs() {
   packages=zfsutils-linux release=$(uname -r)
+  if ! modinfo zfs >/dev/null 2>&1; then reject_unsupported_build; fi
   is_available zfsutils-linux || enable_contrib
   is_available zfsutils-linux || zfs_failed 'no source of apt has the package zfsutils-linux' \
     'install it as https://openzfs.github.io/openzfs-docs describes for your distribution'
@@ -204,8 +214,8 @@ has_zfs() { is_installed zfs-fuse || zfs version || { modprobe zfs && zfs versio
 
 install_node() {
   if [ "$(id -u)" != 0 ]; then
-    sudo='sudo '
-    fail 'the installation needs root' "$(command_line "$option"), or for only scrapctl: --client"
+    if has_program sudo; then sudo='sudo ' login=''; else sudo='' login='log in as root, and run: '; fi
+    fail 'the installation needs root' "$login$(command_line "$option"), or for only scrapctl: --client"
   fi
   PATH=$PATH:/usr/sbin:/sbin
   if [ "$kernel" = FreeBSD ]; then

@@ -175,7 +175,7 @@ downloads_install_archive() {
   publish old
   step 'an ordinary user gets a hint, or only scrapctl'
   rejected ada 1 "useradd -m ana; su - ana -c '$(installer current)'"
-  printed '| sudo sh -s'
+  printed 'log in as root'
   on ada "su - ana -c '$(installer current --client) && .local/bin/scrapctl --version' && $NO_SOURCE"
 
   step 'without apt, the script rejects a changed archive, also with matching checksums'

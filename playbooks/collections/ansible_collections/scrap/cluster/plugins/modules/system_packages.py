@@ -8,6 +8,7 @@ module: system_packages
 short_description: Install the missing packages of Debian or FreeBSD
 description:
   - Installs packages without their recommendations. Never upgrades an installed one of them, and never removes one.
+  - On Debian, a package is not missing if an installed one provides it.
   - Updates the lists of packages only if a package is missing. Unlike M(ansible.builtin.package), it therefore works
     in check mode on a machine without lists, and needs neither C(python3-apt) nor another collection.
 author:
@@ -54,13 +55,15 @@ APT_INSTALL = [
 
 
 def is_installed(module: AnsibleModule, name: str) -> bool:
-    """Return whether a package is completely installed."""
+    """Return whether a completely installed package has or provides this name."""
     if platform.system() == "FreeBSD":
         # Without -N, pkg would install itself, also in check mode.
         commands = (["pkg", "-N"], ["pkg", "info", "--exists", name])
         return all(module.run_command(command)[0] == 0 for command in commands)
-    query = ["dpkg-query", "--show", "--showformat", "${db:Status-Status}\n", name]
-    return "installed" in module.run_command(query)[1].split()
+    # On Proxmox VE, lxc-pve provides lxc, and conflicts with it.
+    query = ["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package} ${Provides}\n"]
+    lines = module.run_command(query)[1].replace(",", " ").splitlines()
+    return any(line.startswith("installed ") and name in line.split() for line in lines)
 
 
 def install(module: AnsibleModule, names: list[str]) -> None:

@@ -2,6 +2,7 @@
 - name: Update the lists of packages # noqa: command-instead-of-module
   ansible.builtin.command: apt-get --quiet update
   changed_when: false
+  failed_when: false # A broken source matters only if the installation fails.
   when: not ansible_check_mode
 
 - name: List the sources of Debian's packages # noqa: command-instead-of-module
