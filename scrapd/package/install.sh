@@ -103,7 +103,8 @@ install_freebsd_package() {
     fail "pkg cannot install $name.pkg" "solve the problem above, then repeat: $(command_line "$option")"
 }
 
-is_available() { apt-cache madison "$1" | grep -q 'Packages$'; }
+# is_available PACKAGE [TEXT]: TEXT selects a version or a suite.
+is_available() { apt-cache madison "$1" | grep -F "${2:-}" | grep -q 'Packages$'; }
 
 # Also counts a package that provides the name. On Proxmox VE, installing lxc would remove lxc-pve.
 is_installed() {
@@ -173,6 +174,42 @@ zfs_failed() { fail "SCRAP is installed, but OpenZFS is not: $1" "$2. Without ZF
 reject_unsupported_build() {
   [ "${release%-pve}" = "$release" ] || zfs_failed "the running kernel $release has no module zfs" \
     "Proxmox VE ships the module with its kernels. Reboot, and repeat outside of a container: $(command_line)"
+  # zfs-dkms skips the build on a 32-bit kernel, and a 32-bit compiler cannot build for a 64-bit kernel.
+  [ "$arch" != armhf ] || zfs_failed "it needs a 64-bit kernel and 64-bit packages, and these are for $arch" \
+    'install a 64-bit system, or invite this machine with "scrapctl node add NAME --role witness"'
+}
+
+# Sets `headers`, and `image_version` to the version of the running kernel's package.
+select_headers() {
+  image=$(dpkg-query -S "/boot/vmlinuz-$release" 2>/dev/null | cut -d : -f 1)
+  image_version=$(dpkg-query -W -f '${Version}' "${image:-none}" 2>/dev/null) || true
+  headers=linux-headers-${image#linux-image-}
+  if is_available "linux-headers-$release"; then
+    headers=linux-headers-$release
+  elif [ -e "/lib/modules/$release/build" ]; then
+    headers=''
+  elif [ -n "$image" ] && is_available "$headers" " $image_version "; then
+    # Armbian uses one name for all kernels of a series, so only the version selects the running one.
+    headers=$headers=$image_version
+    return
+  else
+    zfs_failed "apt has no headers for the running kernel $release" \
+      "run \"apt upgrade\", reboot, and repeat: $(command_line)"
+  fi
+  # A package such as linux-headers-cloud-amd64 provides the headers of later kernels.
+  series=linux-headers-$(echo "$release" | sed 's/^[^-]*-\([0-9.]*-\)*//')
+  if [ "$image" != "linux-image-${series#linux-headers-}" ] && is_available "$series"; then
+    headers="$series $headers"
+  fi
+}
+
+# A kernel from the backports is usually too new for the OpenZFS of the release.
+select_backports() {
+  case $image_version in *~bpo*) ;; *) return 0 ;; esac
+  suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)-backports
+  is_available zfs-dkms " $suite/" || zfs_failed "the kernel $release needs zfs-dkms from $suite" \
+    "enable $suite with the components main and contrib in the sources of apt, then repeat: $(command_line)"
+  packages="-t $suite $packages"
 }
 
 install_zfs() {
@@ -183,16 +220,9 @@ install_zfs() {
     'install it as https://openzfs.github.io/openzfs-docs describes for your distribution'
   # Some distributions ship the module with their kernel.
   if ! modinfo zfs >/dev/null 2>&1; then
-    packages="zfs-dkms $packages"
-    if is_available "linux-headers-$release"; then
-      packages="linux-headers-$release $packages"
-    elif [ ! -e "/lib/modules/$release/build" ]; then
-      zfs_failed "apt has no headers for the running kernel $release" \
-        "run \"apt upgrade\", reboot, and repeat: $(command_line)"
-    fi
-    # A package such as linux-headers-cloud-amd64 provides the headers of later kernels.
-    headers=linux-headers-$(echo "$release" | sed 's/^[^-]*-\([0-9.]*-\)*//')
-    if is_available "$headers"; then packages="$headers $packages"; fi
+    select_headers
+    packages="$headers zfs-dkms $packages"
+    select_backports
     echo 'Building the kernel module of OpenZFS. This takes several minutes, and longer on a small machine.'
     echo 'Its licence, the CDDL, is incompatible with the GPL of Linux: use the module, but do not distribute it.'
   fi

@@ -19,6 +19,9 @@ options:
     type: list
     elements: str
     required: true
+  default_release:
+    description: The suite that apt prefers, such as V(bookworm-backports).
+    type: str
 attributes:
   check_mode:
     description: Reports the missing packages, but not whether they are available.
@@ -79,6 +82,8 @@ def install(module: AnsibleModule, names: list[str]) -> None:
         # A source that does not answer matters only if the installation fails.
         update_errors = module.run_command([*APT, "update"])[2]
         command = [*APT_INSTALL, *names]
+        if module.params["default_release"]:
+            command += ["--target-release", module.params["default_release"]]
     status, output, errors = module.run_command(command)
     if status != 0:
         reason = (update_errors + errors).strip()
@@ -88,7 +93,10 @@ def install(module: AnsibleModule, names: list[str]) -> None:
 def main() -> None:
     """Run the module."""
     module = AnsibleModule(
-        argument_spec={"names": {"type": "list", "elements": "str", "required": True}},
+        argument_spec={
+            "names": {"type": "list", "elements": "str", "required": True},
+            "default_release": {"type": "str"},
+        },
         supports_check_mode=True,
     )
     missing = [name for name in module.params["names"] if not is_installed(module, name)]

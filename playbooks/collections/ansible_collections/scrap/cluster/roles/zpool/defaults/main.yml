@@ -9,7 +9,4 @@ zpool_dataset_properties:
   atime: "off"
   compression: "on"
   mountpoint: none
-# The second package keeps the headers up to date, such as linux-headers-amd64 for the kernel 6.1.0-37-amd64.
-zpool_headers:
-  - linux-headers-{{ ansible_facts.kernel | default('') }}
-  - linux-headers-{{ ansible_facts.kernel | default('') | regex_replace('^[0-9.]+(-[0-9]+|[+][^-]+)-', '') }}
+zpool_headers: []

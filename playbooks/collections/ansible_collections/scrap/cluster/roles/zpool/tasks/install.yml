@@ -1,4 +1,20 @@
 ---
+- name: Read the architecture, and the name and version of the kernel's package
+  ansible.builtin.shell: |
+    dpkg --print-architecture
+    image=$(dpkg-query --search /boot/vmlinuz-{{ ansible_facts.kernel | quote }}) || exit 0
+    dpkg-query --show --showformat '${Package}=${Version}' "${image%%:*}"
+  register: zpool_system
+  check_mode: false
+  changed_when: false
+
+- name: Refuse to build the module on a 32-bit system
+  ansible.builtin.fail:
+    msg: >-
+      cannot install ZFS on {{ inventory_hostname }}: it needs a 64-bit kernel and 64-bit packages. hint: install a
+      64-bit system, or use the machine as a witness
+  when: zpool_system.stdout_lines[0] == 'armhf' and 'zfs-dkms' in zpool_packages
+
 - name: Update the lists of packages # noqa: command-instead-of-module
   ansible.builtin.command: apt-get --quiet update
   changed_when: false
@@ -14,7 +30,7 @@
       - $(COMPONENT) $(SOURCESENTRY)
       - "Origin: Debian"
       - "Created-By: Packages"
-      - "Codename: {{ ansible_facts.distribution_release }}"
+      - "Codename: {{ zpool_backports or ansible_facts.distribution_release }}"
   register: zpool_sources
   check_mode: false
   changed_when: false
@@ -31,6 +47,7 @@
 - name: Install ZFS, which compiles its module for some minutes
   scrap.cluster.system_packages:
     names: "{{ zpool_packages }}"
+    default_release: "{{ zpool_backports }}"
 
 - name: Load the module
   ansible.builtin.command: modprobe zfs
