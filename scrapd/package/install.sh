@@ -127,6 +127,11 @@ write_apt_source() {
     "Signed-By: $1" >"$2"
 }
 
+# By default, lxc-net enables forwarding for the whole machine. With --force-confold, dpkg keeps this file.
+disable_lxc_bridge() {
+  [ -e /etc/default/lxc-net ] || echo 'USE_LXC_BRIDGE="false"' >/etc/default/lxc-net
+}
+
 install_debian_package() {
   # apt first checks the repository with temporary files, so a wrong address does not replace a working source.
   mkdir -p "$work/lists/partial"
@@ -144,6 +149,7 @@ install_debian_package() {
   for package in $(LC_ALL=C apt-cache depends scrap | sed -n 's/^ *Recommends: //p'); do
     if [ "$option" != --minimal ] && ! is_installed "$package" && is_available "$package"; then set -- "$@" "$package"; fi
   done
+  case " $* " in *' lxc '*) disable_lxc_bridge ;; esac
   apt_install --no-install-recommends scrap "$@" ||
     fail 'apt cannot install the package scrap' "solve the problem above, then repeat: $(command_line "$option")"
   [ $# = 0 ] || apt-mark auto "$@" >/dev/null

@@ -9,6 +9,7 @@ ROLE_GROUPS='scrap scrap-operator scrap-admin'
 FIRST_ID=601000000
 ID_COUNT=400000000
 OLD_IDS='root:1000000:1000000000 root:1000000:600000000'
+LXC_NET_DROP_IN=/etc/systemd/system/lxc-net.service.d/scrap.conf
 PATH=$PATH:/usr/sbin:/sbin
 
 fail() {
@@ -76,6 +77,14 @@ add_subordinate_ids() {
   if has_program incus || has_program lxd; then
     warn 'containers of Incus and LXD can have the same user ids as grains' \
       "see \"User ids of the node\" in $PREFIX/share/doc/scrap/docs/containers.md"
+  fi
+}
+
+# Deletes the file with which preinst disables lxc-net, unless lxc is configured or unpacked.
+delete_unused_drop_in() {
+  if [ -e "$LXC_NET_DROP_IN" ] && [ ! -e /etc/default/lxc ] && [ ! -e /etc/default/lxc.dpkg-new ]; then
+    rm "$LXC_NET_DROP_IN"
+    rmdir --ignore-fail-on-non-empty "${LXC_NET_DROP_IN%/*}"
   fi
 }
 

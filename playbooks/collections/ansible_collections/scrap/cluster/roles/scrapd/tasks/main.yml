@@ -30,6 +30,25 @@
   ansible.builtin.import_tasks: select_package.yml
   when: scrapd_machine.program is none
 
+- name: Look for LXC
+  scrap.cluster.system_packages:
+    names: [lxc]
+  register: scrapd_lxc
+  check_mode: true
+  diff: false
+  changed_when: false
+  when: scrapd_runs_containers and 'lxc' in scrapd_container_packages
+
+# By default, lxc-net enables forwarding for the whole machine. The installation keeps this file.
+- name: Disable the bridge of a new LXC
+  ansible.builtin.copy:
+    content: |
+      USE_LXC_BRIDGE="false"
+    dest: /etc/default/lxc-net
+    mode: "0644"
+    force: false
+  when: scrapd_lxc.missing | default([]) | length > 0
+
 - name: Install the packages for containers
   scrap.cluster.system_packages:
     names: "{{ scrapd_container_packages }}"
