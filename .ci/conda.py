@@ -1,6 +1,7 @@
 """Installs packages of conda-forge into a directory: `conda.py DIRECTORY PACKAGE...`."""
 
 import asyncio
+import os
 import sys
 
 import rattler  # type: ignore[import-not-found]  # `.ci/tools` installs it, but not for mypy
@@ -15,3 +16,5 @@ async def install(directory: str, packages: list[str]) -> None:
 
 if __name__ == "__main__":
     asyncio.run(install(sys.argv[1], sys.argv[2:]))
+    # The threads of rattler can crash the interpreter while it shuts down.
+    os._exit(0)
