@@ -45,6 +45,8 @@ pub(crate) struct Folder {
     decrypted: RefCell<BTreeMap<String, Result<Vec<u8>, String>>>,
     /// The first file for each notice.
     notices: RefCell<BTreeMap<Notice, String>>,
+    /// The links through which a file outside of the project was read, and their targets.
+    followed_links: RefCell<BTreeMap<PathBuf, PathBuf>>,
 }
 
 /// Resolves the links of a path. Returns an error if it leaves `checkout`, which is a path without links.
@@ -69,6 +71,16 @@ impl Folder {
     pub(crate) fn resolve(&self, path: &str) -> io::Result<PathBuf> {
         let path = confine(&self.path.join(path), self.checkout.as_deref())?;
         path.metadata().map(|_| path)
+    }
+
+    /// Returns a link by which a path leaves the project, and its target. The compose file does not show this.
+    pub(crate) fn outer_link(&self, path: &str) -> Option<(PathBuf, PathBuf)> {
+        let root = self.path.canonicalize().ok().filter(|_| !self.is_checkout())?;
+        root.join(path).ancestors().filter(|it| it.is_symlink()).find_map(|link| {
+            let parent = link.parent()?.canonicalize().ok()?;
+            let target = link.canonicalize().ok().filter(|it| !it.starts_with(&root))?;
+            Some((parent.strip_prefix(&root).ok()?.join(link.file_name()?), target))
+        })
     }
 
     /// Returns the names in a directory, without the links that leave both it and the project. A copy keeps them as
@@ -105,11 +117,13 @@ impl Folder {
     }
 
     pub(super) fn notices(&self) -> Vec<Remark> {
-        self.notices
-            .borrow()
-            .iter()
-            .map(|((message, hint), file)| remark(file, message, hint))
-            .collect()
+        let (notices, links) = (self.notices.borrow(), self.followed_links.borrow());
+        let links = links.iter().map(|(link, target)| {
+            let message = format!("this link reads `{}`, outside of the project", target.display());
+            remark(&link.to_string_lossy(), &message, "remove it unless the services may have that")
+        });
+        let notices = notices.iter().map(|((message, hint), file)| remark(file, message, hint));
+        notices.chain(links).collect()
     }
 
     fn note(&self, notice: Notice, file: &str) {
@@ -132,6 +146,7 @@ impl Files for Folder {
         let is_missing = self.resolve(path).is_err_and(|it| it.kind() == ErrorKind::NotFound);
         let name = if is_missing { format!("{path}.sops") } else { path.to_owned() };
         let path = self.resolve(&name)?;
+        self.followed_links.borrow_mut().extend(self.outer_link(&name));
         let about = path.metadata()?;
         if about.is_dir() {
             return self.list(&path).map(Entry::Folder);

@@ -87,8 +87,20 @@ pub(in crate::cmd) async fn prepare(
 fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandFailure> {
     let mut paths = BTreeMap::new();
     for bound in &project.bound {
+        let is_needed = matches!(bound.in_secret, InSecret::Impossible(_));
+        if let Some((link, target)) = folder.outer_link(&bound.path) {
+            // Released versions put small files into the secret through such a link, so that must keep working.
+            if is_needed || bound.in_secret == InSecret::Outside {
+                let (link, target) = (link.display(), target.display());
+                return Err(CommandFailure::usage_with_hint(
+                    format!("cannot copy `{}`: the link `{link}` leaves the project", bound.path),
+                    format!(
+                        "if the services may have these data, write `{target}` instead of `./{link}` in the compose file"
+                    ),
+                ));
+            }
         // A checkout has no owners to keep, and must not reach the directories of its machine.
-        if !folder.is_checkout() || matches!(bound.in_secret, InSecret::Impossible(_)) {
+        } else if !folder.is_checkout() || is_needed {
             let path =
                 folder.resolve(&bound.path).map_err(|it| unreadable(bound.path.as_ref(), &it))?;
             paths.insert(bound.source.clone(), path);
