@@ -90,6 +90,59 @@ fn diff_rejects_a_project_among_the_data_of_another_one() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn diff_skips_an_unreadable_directory_only_if_a_service_binds_it() {
+    use rustix::thread::CapabilitySet;
+    use std::os::unix::fs::DirBuilderExt as _;
+
+    // Root could read it. This only affects the children of this thread.
+    for capability in [CapabilitySet::DAC_OVERRIDE, CapabilitySet::DAC_READ_SEARCH] {
+        rustix::thread::remove_capability_from_bounding_set(capability).ok();
+    }
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    write(root, "a/compose.yaml", PROJECT);
+    std::fs::DirBuilder::new().mode(0o0).create(root.join("a/db")).unwrap();
+    let (unbound, sent) = diff(root);
+    assert!(unbound.stderr.contains("cannot search `./a/db`") && sent.is_null(), "{unbound:?}");
+    write(root, "a/compose.yaml", "services: {web: {image: a, volumes: [./db:/db]}}");
+    let (bound, _) = diff(root);
+    assert!(bound.stderr.contains("only at their first use"), "{bound:?}");
+    std::fs::remove_dir(root.join("a/db")).unwrap();
+}
+
+#[test]
+fn link_out_of_a_project_is_named_and_copies_no_data() {
+    let root = tempfile::tempdir().unwrap();
+    let root = &root.path().canonicalize().unwrap();
+    let bind = |path: &str| {
+        write(
+            root,
+            "a/compose.yaml",
+            format!("services: {{web: {{image: a, volumes: ['{path}:/a']}}}}"),
+        );
+        diff(root).0
+    };
+    write(root, "a/own/file", "a");
+    write(root, "common.env", "A=b");
+    write(root, "private/mail/large", vec![1; 100_000]);
+    for (link, target) in [("a/.env", "common.env"), ("a/data", "private"), ("a/inner", "a/own")] {
+        std::os::unix::fs::symlink(root.join(target), root.join(link)).unwrap();
+    }
+    let output = bind("./inner");
+    assert!(output.status == 0 && output.stderr.contains(".env: this link reads"), "{output:?}");
+    assert!(!output.stderr.contains("inner: this link"), "{output:?}");
+    for path in ["./data", "./data/mail", "../a/data"] {
+        let output = bind(path);
+        assert!(
+            output.status == 2 && output.stderr.contains("`data` leaves the project"),
+            "{output:?}"
+        );
+    }
+    assert_eq!(bind(&root.join("private").to_string_lossy()).status, 0);
+}
+
+#[test]
 fn large_read_only_directory_gets_a_new_place_after_each_edit() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();

@@ -18,6 +18,7 @@ use crate::render::text::clean;
 
 /// Number of skipped files that a note names.
 const SKIPPED_SHOWN: usize = 10;
+const NAME_EACH: &str = "name each project and each manifest with -f, without -R";
 
 /// The input of `apply`.
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl Sources {
         recursive: bool,
         checkout: Option<&Path>,
     ) -> Result<Self, CommandFailure> {
-        let Search { texts, skipped, .. } = Search::run(paths, recursive, checkout)?;
+        let Search { texts, skipped, mut closed, .. } = Search::run(paths, recursive, checkout)?;
         if !skipped.is_empty() {
             let shown: Vec<_> = skipped.iter().take(SKIPPED_SHOWN).map(|it| clean(it)).collect();
             let more = if skipped.len() > SKIPPED_SHOWN { ", and more" } else { "" };
@@ -69,21 +70,38 @@ impl Sources {
                 ));
             } else if checkout.is_none() {
                 reject_files_in_data(&project, &found)?;
+                closed.retain(|(folder, _)| !has_data(&project, folder));
             }
             sources.projects.push(project);
         }
-        Ok(sources)
+        let Some((folder, error)) = closed.first() else { return Ok(sources) };
+        Err(CommandFailure::usage_with_hint(
+            format!("cannot search `{}` for projects: {error}", folder.display()),
+            NAME_EACH,
+        ))
     }
+}
+
+/// Returns the place that a directory below a project would have in its grain.
+fn place_of(local: &LocalProject, folder: &Path) -> Option<PathBuf> {
+    let folder = std::path::absolute(folder).ok()?;
+    let below = folder.strip_prefix(&local.folder.path).ok()?;
+    below.file_name().map(|_| Path::new("_project").join(below))
+}
+
+/// Returns whether a project binds a directory, or a path above or below it. An invalid project fails later anyway.
+fn has_data(local: &LocalProject, folder: &Path) -> bool {
+    let Some(place) = place_of(local, folder) else { return false };
+    let Ok(project) = local.read(None) else { return true };
+    let mut mounts =
+        project.app.services.values().flat_map(|it| &it.mounts).filter(|it| !it.source.is_empty());
+    mounts.any(|it| place.starts_with(&it.source) || Path::new(&it.source).starts_with(&place))
 }
 
 /// Fails if a file was found in a directory that a service writes. Any user of this service can have put it there.
 fn reject_files_in_data(local: &LocalProject, found: &[PathBuf]) -> Result<(), CommandFailure> {
-    let place = |file: &PathBuf| {
-        let file = std::path::absolute(file).ok()?;
-        let below = file.parent()?.strip_prefix(&local.folder.path).ok()?;
-        below.file_name().map(|_| Path::new("_project").join(below))
-    };
-    let mut inner = found.iter().filter_map(|file| Some((file, place(file)?))).peekable();
+    let mut inner =
+        found.iter().filter_map(|file| Some((file, place_of(local, file.parent()?)?))).peekable();
     let Some(project) = inner.peek().and_then(|_| local.read(None).ok()) else { return Ok(()) };
     let written =
         || project.app.services.values().flat_map(|it| &it.mounts).filter(|it| !it.read_only);
@@ -97,7 +115,7 @@ fn reject_files_in_data(local: &LocalProject, found: &[PathBuf]) -> Result<(), C
             file.display(),
             project.name
         ),
-        "name each project and each manifest with -f, without -R",
+        NAME_EACH,
     ))
 }
 
@@ -172,6 +190,8 @@ struct Search<'a> {
     texts: Vec<(String, String)>,
     /// The YAML and JSON files of other programs, and the projects in subdirectories that are not read.
     skipped: Vec<String>,
+    /// The unreadable directories in projects. Only its own user can read that of a database.
+    closed: Vec<(PathBuf, std::io::Error)>,
 }
 
 impl<'a> Search<'a> {
@@ -180,7 +200,13 @@ impl<'a> Search<'a> {
         recursive: bool,
         checkout: Option<&'a Path>,
     ) -> Result<Self, CommandFailure> {
-        let mut search = Self { recursive, checkout, texts: Vec::new(), skipped: Vec::new() };
+        let mut search = Self {
+            recursive,
+            checkout,
+            texts: Vec::new(),
+            skipped: Vec::new(),
+            closed: Vec::new(),
+        };
         for path in paths {
             let (local, before) = (search.resolve(path)?, search.texts.len());
             if local.as_os_str() == "-" {
@@ -225,11 +251,12 @@ impl<'a> Search<'a> {
         for entry in entries {
             let (local, path) = (entry.path(), path.join(entry.file_name()));
             if local.is_dir() {
-                // Only its own user can read the directory of a database.
-                let is_closed = in_project && local.read_dir().is_err();
                 // Do not follow links to directories: they could form a loop.
-                if self.recursive && !local.is_symlink() && !is_closed {
-                    self.add_folder(&path, in_project)?;
+                if self.recursive && !local.is_symlink() {
+                    match local.read_dir() {
+                        Err(error) if in_project => self.closed.push((path, error)),
+                        _ => self.add_folder(&path, in_project)?,
+                    }
                 } else if let Some(name) =
                     self.resolve(&path).ok().and_then(|it| compose_file_in(&it))
                 {
