@@ -161,6 +161,9 @@ async fn prune(git: &Repository<'_>) -> anyhow::Result<()> {
     git.change("git revert -n HEAD", "scrapctl undelete wiki").await?;
     git.lab.ctl(&["undelete", "wiki"]).await?;
     git.change("", "is applied").await?;
+    git.change("mv pages/* .", "is applied").await?;
+    git.change("mv compose.yaml Compose.yaml", "not pruned while `Compose.yaml` exists").await?;
+    git.change("rm Compose.yaml", "grain/wiki: moved to the trash").await?;
     let volume = "echo '{apiVersion: scrap/v1, kind: Volume, metadata: {name: media}, \
         spec: {size: 1GiB, policy: test}}' >media.yaml";
     git.change(volume, "is applied").await?;

@@ -6,6 +6,7 @@
 //! **Never:** prune after an error, or start a stopped grain.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use scrap_schema::api::{GitReport, GrainView, MetadataView, OperationView};
 use scrap_schema::id::Name;
@@ -116,9 +117,8 @@ impl Run<'_> {
         let prunes = args.prune && self.report.failed.is_empty() && self.report.undone.is_empty();
         for GrainView { metadata, .. } in removed {
             let (name, etag) = (&metadata.name, format!("\"{}\"", metadata.modify_index));
-            // The project can have become a link or a submodule, or its file can be misspelled.
-            let exists = |it: &&String| checkout.root.join(it).symlink_metadata().is_ok();
-            if let Some(left) = self.report.directories.get(name.as_str()).filter(exists) {
+            let directory = self.report.directories.get(name.as_str());
+            if let Some(left) = directory.and_then(|it| remains(&checkout.root, it)) {
                 self.report.notes.push(format!(
                     "no file defines grain {name}, but it is not pruned while `{left}` exists"
                 ));
@@ -271,6 +271,17 @@ async fn read(
         });
     }
     Ok((definitions, folders))
+}
+
+/// Returns what is left of a project. It can have become a link or a submodule, or its file can be misspelled.
+fn remains(root: &Path, directory: &str) -> Option<String> {
+    if root.join(directory) != root {
+        return root.join(directory).symlink_metadata().ok().map(|_| directory.to_owned());
+    }
+    let files = root.read_dir().ok()?.flatten().filter(|it| !it.path().is_dir());
+    files
+        .map(|it| it.file_name().display().to_string())
+        .find(|it| it.to_lowercase().contains("compos"))
 }
 
 /// Returns the grains that have left the repository. With `prune`, rejects a commit that looks like a mistake.
