@@ -97,6 +97,10 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<(), CommandFailure> {
     let view: NotifierView = ctx.client.send_for_json(&put.json(&manifest)).await?;
     ctx.client.send(&secret).await?;
     ctx.print.note(&format!("notifier {name} is set"));
+    if service == NotifierService::Ping {
+        ctx.print.note("note: set the monitor to report 5 minutes without a ping: in Healthchecks a period of 1 minute \
+            and a grace time of 4, in Uptime Kuma a heartbeat interval of 300 seconds");
+    }
     test(ctx, &[view]).await
 }
 
