@@ -15,6 +15,7 @@ use scrap_decide::cluster::Grain;
 use scrap_decide::plan_node::may_mount_volumes;
 use scrap_host::app::OWN_DEVICES;
 use scrap_host::os::clock;
+use scrap_host::os::devices::SOUND;
 use scrap_host::runtime::{Device, Mount, Runtime as _, SharedOwners};
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::command::{Command, Proposal};
@@ -153,12 +154,14 @@ fn device_files(wanted: &GrainDevice, found: Option<&NodeDevice>) -> Vec<Device>
         source: source.map(PathBuf::from),
     };
     let (target, first) = (wanted.target(), found.and_then(|it| it.files.first()));
+    let folder = |path: &str| {
+        let all = found.into_iter().flat_map(|it| it.files.iter().skip(1));
+        let all = all.map(|it| file(&it.replacen(path, &target, 1), Some(it)));
+        all.chain([file(&target, None)]).collect()
+    };
     let mut files = match &wanted.source {
-        DeviceSource::Path(path) if path == GPUS => {
-            let all = found.into_iter().flat_map(|it| it.files.iter().skip(1));
-            let all = all.map(|it| file(&it.replacen(GPUS, &target, 1), Some(it)));
-            return all.chain([file(&target, None)]).collect();
-        }
+        DeviceSource::Path(path) if path == GPUS => return folder(GPUS),
+        DeviceSource::Named(_) if first.is_some_and(|it| it == SOUND) => return folder(SOUND),
         DeviceSource::Path(path) => return vec![file(&target, found.and(Some(path)))],
         DeviceSource::Usb(_) | DeviceSource::Named(_) => vec![file(&target, first)],
     };

@@ -11,6 +11,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{major, minor};
 use scrap_schema::id::Name;
 use scrap_schema::node::{DeviceKind, NodeDevice};
 use scrap_schema::spec::{GPUS, UsbId, is_plain_path};
@@ -21,6 +22,11 @@ const HARMLESS_CLASSES: [&str; 10] =
 /// The beginnings of the names of further such devices: those without a class of their own, and those of FreeBSD.
 const HARMLESS_NAMES: [&str; 9] =
     ["pts/", "kvm", "net/tun", "fuse", "nvidia", "cua", "dsp", "video", "dri/"];
+
+/// ALSA needs several files of this folder, so the configuration can name it as a whole.
+pub const SOUND: &str = "/dev/snd";
+/// The numbers of a Coral accelerator, before and after a program has loaded its firmware.
+const CORAL: [(u16, u16); 2] = [(0x1a6e, 0x089a), (0x18d1, 0x9302)];
 
 /// A machine, by the folders in which its kernel describes the devices.
 #[derive(Debug, Clone)]
@@ -56,12 +62,22 @@ fn device(kind: DeviceKind, files: Vec<String>) -> NodeDevice {
     NodeDevice { kind, files, usb: None, name: None, description: String::new(), refused: None }
 }
 
+/// Lists a USB device that changes its numbers under each of them, so that its grain keeps it.
+fn with_all_numbers(device: NodeDevice) -> Vec<NodeDevice> {
+    let Some(id) = device.usb.as_ref().filter(|it| CORAL.contains(&(it.vendor, it.product))) else {
+        return vec![device];
+    };
+    let id = |(vendor, product)| Some(UsbId { vendor, product, ..id.clone() });
+    CORAL.map(|numbers| NodeDevice { usb: id(numbers), ..device.clone() }).into()
+}
+
 impl DeviceTree {
     /// Returns the devices, with those that the configuration names.
     #[must_use]
     pub fn scan(&self, named: &BTreeMap<Name, PathBuf>) -> Vec<NodeDevice> {
         let usb = names(&self.sys.join("bus/usb/devices")).into_iter();
-        let mut all: Vec<NodeDevice> = usb.filter_map(|port| self.usb(&port)).collect();
+        let mut all: Vec<NodeDevice> =
+            usb.filter_map(|port| self.usb(&port)).flat_map(with_all_numbers).collect();
         for name in names(&self.dev).into_iter().filter(|name| self.is_port(name)) {
             let path = format!("/dev/{name}");
             if all.iter().all(|it| !it.files.contains(&path)) {
@@ -95,8 +111,18 @@ impl DeviceTree {
 
     /// Adds the devices that the configuration names, as far as they exist.
     pub fn add_named(&self, all: &mut Vec<NodeDevice>, named: &BTreeMap<Name, PathBuf>) {
+        let sound = self.dev.join("snd");
         for (name, path) in named {
-            if let Some(found) = self.find_or_add(all, path) {
+            if *path == sound && sound.is_dir() {
+                let files = names(&sound).into_iter().filter(|it| !sound.join(it).is_dir());
+                let files = files.filter(|it| self.refusal(&format!("snd/{it}")).is_none());
+                let files =
+                    [SOUND.to_owned()].into_iter().chain(files.map(|it| format!("{SOUND}/{it}")));
+                all.push(NodeDevice {
+                    name: Some(name.clone()),
+                    ..device(DeviceKind::Other, files.collect())
+                });
+            } else if let Some(found) = self.find_or_add(all, path) {
                 found.name = Some(name.clone());
             }
         }
@@ -111,7 +137,8 @@ impl DeviceTree {
         let real = fs::canonicalize(path).ok()?;
         let name = real.strip_prefix(&self.dev).ok()?.to_str()?;
         let path = format!("/dev/{name}");
-        let is_it = |it: &NodeDevice| it.kind != DeviceKind::Gpu && it.files.contains(&path);
+        let is_folder = |it: &NodeDevice| it.files.iter().any(|file| file == GPUS || file == SOUND);
+        let is_it = |it: &NodeDevice| !is_folder(it) && it.files.contains(&path);
         if !all.iter().any(is_it) {
             let is_port = ["pts/", "tty", "cua"].iter().any(|it| name.starts_with(it));
             let kind = if is_port { DeviceKind::Serial } else { DeviceKind::Other };
@@ -147,14 +174,17 @@ impl DeviceTree {
         {
             return Some("it is a console of the node".to_owned());
         }
+        // The names in `/sys/class` can differ from those in `/dev`, as for GPIO and DVB.
+        let number = format!("{}:{}", major(about.rdev()), minor(about.rdev()));
+        let class = fs::read_link(self.sys.join(format!("dev/char/{number}/subsystem")));
         let last = name.rsplit('/').next().unwrap_or(name);
-        // The class `dvb` names its devices differently from `/dev`.
-        let has_class = |class: &&str| {
+        let has_name = |class: &&str| {
             self.sys.join("class").join(class).join(last).exists()
                 || name.starts_with(&format!("{class}/"))
         };
         let is_harmless = HARMLESS_NAMES.iter().any(|it| name.starts_with(it))
-            || HARMLESS_CLASSES.iter().any(has_class);
+            || class.is_ok_and(|class| HARMLESS_CLASSES.iter().any(|it| class.ends_with(it)))
+            || HARMLESS_CLASSES.iter().any(has_name);
         (!is_harmless).then(|| "it could give control of the node".to_owned())
     }
 
@@ -221,6 +251,16 @@ pub fn is_available(directory: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn coral_is_listed_equally_before_and_after_it_has_its_firmware() {
+        let listed = |id: &str| {
+            let found = NodeDevice { usb: id.parse().ok(), ..device(DeviceKind::Usb, Vec::new()) };
+            with_all_numbers(found).iter().map(NodeDevice::source).collect::<Vec<_>>()
+        };
+        let both = ["usb:1a6e:089a", "usb:18d1:9302"];
+        both.iter().for_each(|id| assert_eq!(listed(id), both));
+    }
 
     #[test]
     fn usb_devices_are_listed_and_disks_and_consoles_are_refused() {
