@@ -26,6 +26,11 @@ profile lxc-container-scrap flags=(attach_disconnected,mediate_deleted) {
   deny network vsock,
 }
 ";
+/// The line of [`TEXT`] for the rules of LXC, and their file.
+const BASE: (&str, &str) = (
+    "#include <abstractions/lxc/container-base>",
+    "/etc/apparmor.d/abstractions/lxc/container-base",
+);
 /// Profile that LXC loads. It denies the mounts of such services.
 const STRICT_PROFILE: &str = "lxc-container-default-cgns";
 /// List of the profiles that the kernel has loaded.
@@ -66,6 +71,13 @@ fn loaded_profile(list: &str) -> Option<&'static str> {
     [PROFILE, STRICT_PROFILE].into_iter().find(is_loaded)
 }
 
+/// Returns the profile, in which `/sys/net` is writable. No such directory exists. But runc writes the sysctls of a
+/// nested container through a detached `/proc`, whose paths AppArmor sees without this prefix.
+fn profile_text() -> String {
+    let base = fs::read_to_string(BASE.1).unwrap_or_else(|_| BASE.0.to_owned());
+    TEXT.replace(BASE.0, &base.replace("deny /sys/[^fdc]", "deny /sys/[^fdcn]"))
+}
+
 /// Compiles the profile and passes it to the kernel. Running containers then have its rules, too.
 async fn run_parser() -> io::Result<()> {
     let arguments = ["--replace", "--skip-cache", "--quiet"].map(str::to_owned);
@@ -76,7 +88,7 @@ async fn run_parser() -> io::Result<()> {
     let work = async {
         if let Some(mut stdin) = stdin {
             // Ignore errors: a parser that ends before it has read everything writes the reason to stderr.
-            let _ = stdin.write_all(TEXT.as_bytes()).await;
+            let _ = stdin.write_all(profile_text().as_bytes()).await;
         }
         child.wait_with_output().await
     };
