@@ -33,7 +33,7 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
             format!("import its pool or create its parent on that machine, or correct `zfs.dataset`: {edit}")
         }
         TargetErrorKind::NewerPool => {
-            "read the disk on a node with a newer OpenZFS, or erase it with `zpool create -m none -o compatibility=openzfs-2.1-linux NAME DEVICE` and list its new GUID".to_owned()
+            "read the disk on a node with a newer OpenZFS, or erase it with `zpool create -m none -o ashift=12 -o compatibility=openzfs-2.1-linux NAME DEVICE` and list its new GUID".to_owned()
         }
         TargetErrorKind::Absent => format!(
             "mount the disk that contains {}. If the disk is new, or its backups are gone for good, create the repository: `scrapctl target init {name}`",

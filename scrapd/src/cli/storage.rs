@@ -27,7 +27,7 @@ pub(super) fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<
         return Err(usage(
             "this node needs ZFS, but this machine has no pool".to_owned(),
             format!(
-                "create one on an empty disk, then repeat this command: `zpool create tank {DISKS}/DISK`"
+                "create one on an empty disk, then repeat this command: `zpool create -o ashift=12 tank {DISKS}/DISK`"
             ),
         ));
     };
@@ -94,12 +94,18 @@ async fn empty_disk(path: &std::path::Path) -> anyhow::Result<Disk> {
         usage(format!("cannot use `{}`: {error}", path.display()), "`lsblk -p` lists the disks")
     })?;
     let Some(obstacle) = disk.obstacle() else { return Ok(disk) };
+    let path = disk.path.display();
+    let way = match disk.is_random {
+        true => format!(
+            "If you are sure that it has no encrypted files, `dd if=/dev/zero of={path} bs=1M count=1`"
+        ),
+        false => {
+            format!("If you need nothing of what `lsblk -f {path}` shows, `wipefs --all {path}`")
+        }
+    };
     Err(usage(
         format!("disk {} {obstacle}, so it was not changed", disk.description()),
-        format!(
-            "choose an empty disk. If you need nothing of what `lsblk -f {0}` shows, `wipefs --all {0}` empties this one",
-            disk.path.display()
-        ),
+        format!("choose an empty disk. {way} empties this one"),
     ))
 }
 

@@ -2,9 +2,10 @@
 //!
 //! **Invariant:** only [`create_pool`] writes to a disk.
 //!
-//! **Never:** force the creation of a pool. A disk with partitions or any known signature is not empty.
+//! **Never:** force the creation of a pool. A disk with partitions, a known signature or random bytes is not empty.
 
-use std::io;
+use std::collections::BTreeSet;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use scrap_schema::unit::Bytes;
@@ -31,6 +32,9 @@ pub struct Disk {
     mountpoint: Option<String>,
     #[serde(default)]
     children: Vec<serde::de::IgnoredAny>,
+    /// Whether it begins with random bytes. VeraCrypt and plain dm-crypt write no signature.
+    #[serde(skip)]
+    pub is_random: bool,
 }
 
 impl Disk {
@@ -50,6 +54,7 @@ impl Disk {
             (Some(_), _) => "is in use".to_owned(),
             (None, Some(kind)) => format!("contains {kind}"),
             _ if self.pttype.is_some() || !self.children.is_empty() => "has partitions".to_owned(),
+            _ if self.is_random => "contains random or encrypted data".to_owned(),
             _ if self.ro => "is read-only".to_owned(),
             _ if self.size < SIZE_MIN => "is too small".to_owned(),
             _ => return None,
@@ -101,8 +106,19 @@ async fn read(paths: &[&str]) -> io::Result<Vec<Disk>> {
             Ok(found) => found.split_whitespace().next().map(str::to_owned),
             Err(_) => Some("something that cannot be read".to_owned()),
         };
+        let mut start = vec![0; 64 << 10];
+        let read = std::fs::File::open(&disk.path).and_then(|mut it| it.read_exact(&mut start));
+        disk.is_random = disk.fstype.is_none() && read.is_ok() && looks_random(&start);
     }
     Ok(disks)
+}
+
+/// A random sector has about 221 different values. What `wipefs` leaves of a header has far fewer. A file system on
+/// dm-crypt leaves some sectors unwritten.
+fn looks_random(bytes: &[u8]) -> bool {
+    let mut written =
+        bytes.chunks(512).map(|it| BTreeSet::from_iter(it).len()).filter(|it| *it > 1).peekable();
+    written.peek().is_some() && written.all(|values| values > 180)
 }
 
 fn parse(text: &str) -> io::Result<Vec<Disk>> {
@@ -132,6 +148,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn encrypted_disk_differs_from_a_new_and_a_wiped_one() {
+        let mut disk = vec![0; 8192];
+        assert!(!looks_random(&disk));
+        disk[1024..].iter_mut().zip((0..=255).cycle()).for_each(|(byte, value)| *byte = value);
+        assert!(looks_random(&disk));
+        disk[8..14].copy_from_slice(b"sha256");
+        assert!(!looks_random(&disk));
+    }
 
     #[test]
     fn only_a_disk_without_any_content_is_empty() {
