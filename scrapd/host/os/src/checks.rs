@@ -67,6 +67,7 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
                 "add `apparmor=1 security=apparmor` to the command line of the kernel, and reboot";
             Warning.check("apparmor", "it is off, so containers are less isolated", hint)
         }));
+        checks.push(routing(Path::new("/proc/sys/net")));
     }
     checks.push(clock().await);
     if needs.runs_grains {
@@ -123,7 +124,7 @@ fn module(root: &Path, running: &str) -> Option<CheckView> {
         Warning.check(
             "zfs",
             format!("kernel {newest} is installed and has no ZFS module: after a reboot, this node has no storage"),
-            format!("apt install linux-headers-{newest} && dkms autoinstall -k {newest}"),
+            format!("install its headers, on Debian with `apt install linux-headers-{newest}`. Then: dkms autoinstall -k {newest}"),
         )
     })
 }
@@ -159,6 +160,25 @@ fn cgroups(controllers: &BTreeSet<String>) -> CheckView {
         format!("the kernel has no cgroup controller `{missing}`"),
         format!("add `cgroup_enable={missing}` to the command line of the kernel, and reboot. On a Raspberry Pi, it is in /boot/firmware/cmdline.txt"),
     )
+}
+
+/// Finds out whether another program has made the machine a router. SCRAP leaves both of these switches off.
+fn routing(sysctls: &Path) -> CheckView {
+    let is_on =
+        |path: &str| std::fs::read_to_string(sysctls.join(path)).is_ok_and(|it| it.trim() == "1");
+    if !is_on("ipv4/conf/all/forwarding") && !is_on("ipv6/conf/default/forwarding") {
+        return CheckView::ok(
+            "routing",
+            "no other program has turned on forwarding for the whole machine",
+        );
+    }
+    let risk = "this machine can route between its networks, and lose its IPv6 default route";
+    if sysctls.join("ipv4/conf/lxcbr0").exists() {
+        let hint = "SCRAP does not use it. Unless other containers do: `systemctl mask lxc-net`, and reboot";
+        return Warning.check("routing", format!("lxc-net has turned on forwarding: {risk}"), hint);
+    }
+    let hint = "Docker and VPNs need this. Otherwise remove `ip_forward` and `forwarding` from /etc/sysctl.conf and /etc/sysctl.d, and reboot";
+    Note.check("routing", format!("another program has turned on forwarding: {risk}"), hint)
 }
 
 async fn clock() -> CheckView {
@@ -213,6 +233,21 @@ mod tests {
     use scrap_schema::api::CheckResult;
 
     use super::*;
+
+    #[test]
+    fn forwarding_is_a_warning_if_it_comes_from_lxc_net() {
+        let root = tempfile::tempdir().unwrap();
+        for (interface, expected) in [
+            ("ipv4/conf/eth0", CheckResult::Ok),
+            ("ipv6/conf/all", CheckResult::Ok),
+            ("ipv4/conf/all", Note),
+            ("ipv4/conf/lxcbr0", Warning),
+        ] {
+            std::fs::create_dir_all(root.path().join(interface)).unwrap();
+            std::fs::write(root.path().join(interface).join("forwarding"), "1\n").unwrap();
+            assert_eq!(routing(root.path()).result, expected, "{interface}");
+        }
+    }
 
     #[test]
     fn pool_is_judged_by_its_health_and_its_free_space() {
