@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Name;
 use crate::spec::{HostName, Scheme};
 use crate::time::Timestamp;
+use crate::unit::Span;
 
 /// The result of a request for a name, which the node of the proxy has sent through it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -43,8 +44,21 @@ pub struct RouteCheck {
 pub struct RouteCertificate {
     /// The end of its validity.
     pub expires: Timestamp,
+    /// The whole length of its validity. Nodes before version 0.1.7 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub validity: Option<Span>,
     /// The name of the authority that has signed it.
     pub issuer: String,
+}
+
+impl RouteCertificate {
+    /// Returns how long before its end it is reported: a ninth of its validity, at most ten days. The proxy renews its
+    /// own certificates earlier.
+    #[must_use]
+    pub fn warning_period(&self) -> Span {
+        let longest = Span::from_secs(10 * 24 * 3600);
+        self.validity.map_or(longest, |it| Span::from_ms(it.ms() / 9).min(longest))
+    }
 }
 
 /// A name of a grain.

@@ -1,5 +1,7 @@
 //! Names and HTTPS with Traefik, pebble as the ACME server, and dnsmasq.
 
+use std::time::{Duration, SystemTime};
+
 use anyhow::Context as _;
 use scrap_schema::api::ClusterView;
 use scrap_schema::route::RouteView;
@@ -8,7 +10,8 @@ use scrap_tests::platform::web_site::{WebServer, policy};
 use scrap_tests::platform::{LabSpec, NAMES, template};
 
 const SMALL: &str = "--disk 64MiB --memory 64MiB --policy test";
-const BY_DNS: &str = "--dns-provider exec --dns-secret EXEC_PATH=dns-hook";
+const BY_DNS: &str =
+    "--dns-provider exec --dns-secret EXEC_PATH=dns-hook --dns-secret AWS_REGION=dns-hook";
 const NO_DNS_CHECKS: &str =
     "--certificatesResolvers.dns.acme.dnsChallenge.propagation.disableChecks";
 /// An application with a name for each kind of route.
@@ -139,6 +142,9 @@ async fn serve_clients(it: &ProxyLab, printed: &str) -> anyhow::Result<()> {
             "Host: mail.other.test",
         ),
         (it.curl(ADDRESS, "http://mail.other.test/"), "404"),
+        // A browser has reused the connection of another name.
+        (it.curl(ADDRESS, "-i -H 'Host: tcp.home.test' https://login.home.test/"), "HTTP/2 421"),
+        ("scrapctl exec proxy --service traefik -- env".to_owned(), "AWS_REGION=/bin/dns-hook\n"),
         (upload, "20971520"),
         // The header of the PROXY protocol begins with an empty line, which ends the request for this server.
         (by_sni, "Content-Length: 0"),
@@ -224,11 +230,15 @@ async fn find_names(it: &ProxyLab) -> anyhow::Result<()> {
 async fn certificate_arrives_when_the_acme_server_returns() -> anyhow::Result<()> {
     let it = start().await?;
     let folder = it.lab.dir.display();
-    let own = format!(
-        "cd {folder}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3 -keyout own.key \
-         -out own.pem -subj /CN=own -addext subjectAltName=DNS:own.home.test; cat own.pem own.key | scrapctl secret set own"
-    );
-    it.lab.sh("client", &own).await?;
+    let (key, day) = (rcgen::KeyPair::generate()?, Duration::from_secs(24 * 3600));
+    let mut own = rcgen::CertificateParams::new(["own.home.test".to_owned()])?;
+    (own.not_before, own.not_after) =
+        ((SystemTime::now() - 87 * day).into(), (SystemTime::now() + 3 * day).into());
+    std::fs::write(
+        it.lab.dir.join("own.pem"),
+        own.self_signed(&key)?.pem() + &key.serialize_pem(),
+    )?;
+    it.lab.sh("client", &format!("scrapctl secret set own <{folder}/own.pem")).await?;
     // The server refuses connections, as one that is off does.
     let refuse = "nft 'add table ip off; add chain ip off in { type filter hook input priority 0; }; \
                   add rule ip off in tcp dport 14000 reject with tcp reset'";
@@ -246,6 +256,7 @@ async fn certificate_arrives_when_the_acme_server_returns() -> anyhow::Result<()
     it.serial("web.home.test").await?;
     assert_eq!(it.script(&["orders"]).await?, "1");
 
+    change_acme_server(&it).await?;
     reach_tls_backend(&it).await?;
     let omitted = it.create("").await.unwrap_err();
     assert!(format!("{omitted:#}").contains("omit: acme.retryAfter, certificates"), "{omitted:#}");
@@ -253,6 +264,23 @@ async fn certificate_arrives_when_the_acme_server_returns() -> anyhow::Result<()
     it.lab.wait_for_output(&["status"], "the proxy is stopped").await?;
     use_outside_proxy(&it).await?;
     it.lab.end().await
+}
+
+/// Another server, here the same one at another port, brings new certificates. Those of the first one are kept.
+async fn change_acme_server(it: &ProxyLab) -> anyhow::Result<()> {
+    let first = it.serial("web.home.test").await?;
+    it.lab
+        .sh("internet", "setsid -f socat TCP-LISTEN:14001,fork TCP:8.8.8.8:14000 >/dev/null 2>&1")
+        .await?;
+    for (port, is_first) in [(14001, false), (14000, true)] {
+        it.ctl(&format!(
+            "proxy create --domain home.test --acme-retry-after 6s --certificate own \
+             --acme-server https://8.8.8.8:{port}/dir --acme-server-root acme-root"
+        ))
+        .await?;
+        assert_eq!(it.serial("web.home.test").await? == first, is_first);
+    }
+    Ok(())
 }
 
 /// A second Traefik serves `/ping` with a certificate of its own.

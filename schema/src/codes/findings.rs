@@ -84,7 +84,7 @@ code_list! {
             DowntimeBudgetLow: "A grain has used 80 % of its downtime budget in this month." => "scrapctl availability {}",
             DowntimeBudgetExceeded: "A grain was down for longer than its budget in this month." => "scrapctl availability {}",
             CertificateMissing: "Names have no certificate." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
-            CertificateExpiring: "Certificates end within ten days, or have ended." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
+            CertificateExpiring: "Certificates end soon, or have ended." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
             ProxyStopped: "Grains have names, but the proxy is stopped." => "scrapctl start {}",
             RouteFailing: "A grain runs, but does not answer through the proxy." => "compare `port` and `scheme` of its name with the service: scrapctl info {}",
             DataInOneZone: "All data of grains are in one zone, although another zone has a node for data." => "scrapctl info {}",

@@ -135,7 +135,7 @@ pub struct Acme {
     /// A secret with the root certificate that `server` uses for HTTPS, as PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_root: Option<Name>,
-    /// Time after which a failed order is repeated. It grows to four times this. The default is 15m.
+    /// Time after which a failed order is repeated. It grows, up to a day. The default is 15m.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<Span>,
     /// Proves the names in `domains` by DNS-01. All other names use HTTP-01.

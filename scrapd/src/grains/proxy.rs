@@ -5,6 +5,7 @@
 
 mod checks;
 mod probe;
+mod stores;
 pub(crate) mod traefik;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,8 @@ use scrap_host::app::{self, Plan};
 use scrap_host::net::{GATEWAY4, LocalNetwork};
 use scrap_host::os::clock;
 use scrap_host::runtime::secrets;
+use scrap_host::storage::datasets::Datasets as _;
+use scrap_host::storage::file_tree::FileTree;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::{Cidr, HostName, PROXY_SERVICE};
 use tokio::task::JoinSet;
@@ -42,7 +45,11 @@ pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io:
         return Ok(());
     };
     let inside = format!("{}/{FOLDER}", app::INSIDE);
-    plan.guarded = traefik::configure(service, &spec, &inside);
+    // It has no files before its first start.
+    let tree = FileTree::open(&local.host.datasets.path(grain), true).ok();
+    plan.guarded =
+        traefik::configure(service, &spec, &inside, |file| stores::read(tree.as_ref()?, file));
+    plan.secret_variables = traefik::secret_variables(&spec);
     plan.shared = vec![inside];
     if !std::mem::take(&mut plan.secrets).is_empty() {
         plan.shared.push(secrets::INSIDE.to_owned());

@@ -13,8 +13,6 @@ use super::text::{about_grain, names, subjects};
 use crate::cluster::Grain;
 use crate::routes::{Route, login, proxy, routes, routes_of};
 
-/// A certificate is reported from this time before its end on. The proxy renews its own ones earlier.
-const EXPIRES_SOON: Span = Span::from_secs(10 * 24 * 3600);
 /// Time for an order or the start of a service, in which a failure is not reported.
 const GRACE: Span = Span::from_secs(60);
 
@@ -82,8 +80,10 @@ fn problems(
         }
     });
     let missing = check.filter(|it| lasts(it.no_certificate_since, grace));
-    let expires = check.and_then(|it| Some(it.certificate.as_ref()?.expires));
-    let expiring = expires.map(|it| it.since(input.now.wall)).filter(|left| *left < EXPIRES_SOON);
+    let certificate = check.and_then(|it| it.certificate.as_ref());
+    let expiring = certificate.and_then(|it| {
+        Some(it.expires.since(input.now.wall)).filter(|left| *left <= it.warning_period())
+    });
     let expiring = expiring.map(|left| match left == Span::ZERO {
         true => "the certificate has ended".to_owned(),
         false => format!("the certificate ends in {}", left.rounded()),

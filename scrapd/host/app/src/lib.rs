@@ -25,6 +25,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+use scrap_schema::id::Name;
 use scrap_schema::spec::VolumeMount;
 use scrap_schema::spec::app::{App, Service, is_volume_path};
 use scrap_schema::strict::Validate as _;
@@ -89,6 +90,9 @@ pub struct Plan {
     /// Secrets of the grain that services get as files of their user.
     #[serde(default)]
     pub secrets: Vec<String>,
+    /// Variables of all services, each with the secret of the grain that has its value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_variables: BTreeMap<String, Name>,
     /// The services whose data of PostgreSQL have another major version, each in a form that can read these data.
     #[serde(default)]
     pub conversions: BTreeMap<String, Service>,

@@ -28,4 +28,8 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
         end.or(it.no_certificate_since.map(|_| 0))
     });
     metrics.add("scrap_route_certificate_expiry_timestamp_seconds", Gauge, help, end);
+    let help = "Time before the end of the certificate of a name from which it is reported";
+    let period =
+        samples(|it| (it.certificate.as_ref()?.warning_period().ms() / 1000).try_into().ok());
+    metrics.add("scrap_route_certificate_warning_seconds", Gauge, help, period);
 }

@@ -24,8 +24,10 @@ const PROBLEM_PAUSE: Span = Span::from_secs(20);
 const WORKING_PAUSE: Span = Span::from_secs(300);
 /// Longest time for which a route has its resolver at an attempt.
 const ATTEMPT: Span = Span::from_secs(60);
-/// Number of attempts after which the pause between them doubles. It does so twice.
-const ATTEMPTS_PER_STEP: u64 = 4;
+/// Numbers of attempts, each with the factor by which the pause grows after them. By default it ends at a day: Let's
+/// Encrypt forgives one failure a day, and blocks a name after 1,152.
+const STEPS: [(u64, u64); 3] = [(4, 2), (4, 2), (48, 24)];
+const PAUSE_MAX: Span = Span::from_secs(24 * 3600);
 /// Most checks that run at once.
 const RUNNING_MAX: usize = 8;
 
@@ -77,9 +79,9 @@ struct Watched {
 /// Returns whether an attempt is open at this time after the first one, and the time until the next one begins.
 fn attempt_at(elapsed: Span, retry_after: Span) -> (bool, Span) {
     let (mut rest, mut pause) = (elapsed.ms(), retry_after.ms().max(1));
-    for _ in 0..2 {
-        let Some(later) = rest.checked_sub(pause * ATTEMPTS_PER_STEP) else { break };
-        (rest, pause) = (later, pause * 2);
+    for (attempts, factor) in STEPS {
+        let Some(later) = rest.checked_sub(pause * attempts) else { break };
+        (rest, pause) = (later, (pause * factor).min(PAUSE_MAX.ms()));
     }
     let open_for = ATTEMPT.ms().min(retry_after.ms() / 2);
     (rest % pause < open_for, Span::from_ms(pause - rest % pause))

@@ -95,8 +95,11 @@ fn describe(der: &CertificateDer<'_>, name: &ServerName<'_>) -> Option<RouteCert
     let issuer = parsed.issuer();
     let issuer = issuer.iter_organization().chain(issuer.iter_common_name()).next();
     let issuer = issuer.and_then(|it| it.as_str().ok()).unwrap_or_default().chars();
+    let [begins, expires] = [parsed.validity().not_before, parsed.validity().not_after]
+        .map(|it| Timestamp(it.timestamp().saturating_mul(1000)));
     Some(RouteCertificate {
-        expires: Timestamp(parsed.validity().not_after.timestamp().saturating_mul(1000)),
+        expires,
+        validity: Some(expires.since(begins)),
         issuer: issuer.filter(|it| !it.is_control()).take(ISSUER_MAX).collect(),
     })
 }

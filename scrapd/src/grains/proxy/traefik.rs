@@ -3,8 +3,8 @@
 //! **Invariant:** the routes contain only validated names, paths, numbers and addresses, because Traefik runs the file
 //! as a template. A route that lacks its address or its login service gets no server, so it fails alone and closed.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::routes::{self, Route};
@@ -14,11 +14,21 @@ use scrap_schema::spec::app::Service;
 use scrap_schema::spec::{Acme, Cidr, HostName, ProxySpec, Scheme};
 use serde_json::{Map, Value, json};
 
+use super::stores::CertificateStore;
+
 /// The entry points for HTTP and HTTPS, with the names that the examples of Traefik use.
 const WEB: &str = "web";
 const SECURE: &str = "websecure";
 /// The resolvers. Each has a file of its own, because they would overwrite a shared one.
 const RESOLVERS: [&str; 2] = ["http", "dns"];
+/// For certificates that last at most so many hours, the `certificatesDuration` with which Traefik renews them before
+/// the last ninth of their validity. By default, it looks only once a day.
+const DURATIONS: [(i64, u32); 4] = [(2, 1), (48, 24), (14 * 24, 7 * 24), (35 * 24, 30 * 24)];
+/// The variables that the library of AWS reads itself, which does not know the suffix `_FILE`.
+const WITHOUT_FILE: [&str; 4] =
+    ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION"];
+/// Traefik rejects an empty list of clients, and no client has this address.
+const NO_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const CHALLENGE: &str = "PathPrefix(`/.well-known/acme-challenge/`)";
 /// The headers in which login services name the user. Only a login service may set them.
 const IDENTITY: [&str; 19] = [
@@ -70,12 +80,22 @@ pub(crate) enum Certificates<'a> {
 }
 
 /// Adds the static configuration to the service. `folder` has the routes. Returns the files with the certificates, as
-/// paths below the volumes.
-pub(super) fn configure(service: &mut Service, spec: &ProxySpec, folder: &str) -> Vec<String> {
+/// paths below the volumes. `read` takes such a path.
+pub(super) fn configure(
+    service: &mut Service,
+    spec: &ProxySpec,
+    folder: &str,
+    read: impl Fn(&str) -> Option<Value>,
+) -> Vec<String> {
+    let data = service.mounts.iter().find(|it| it.target == "/data").map(|it| it.source.clone());
+    let path = |file: &str| Some(format!("{}/{file}", data.as_ref()?));
+    let server = spec.acme.as_ref().and_then(|it| it.server.as_deref());
+    let stores =
+        RESOLVERS.map(|it| CertificateStore::choose(it, server, |file| read(&path(file)?)));
     let mut options: Vec<String> = OPTIONS.map(str::to_owned).into();
     options.push(format!("--providers.file.directory={folder}"));
     if let Some(acme) = &spec.acme {
-        options.extend(resolver_options(acme));
+        options.extend(resolver_options(acme, &stores));
         for (variable, secret) in acme.dns.iter().flat_map(|dns| &dns.secrets) {
             service.env.insert(format!("{variable}_FILE"), format!("{SECRETS}/{secret}"));
         }
@@ -83,11 +103,16 @@ pub(super) fn configure(service: &mut Service, spec: &ProxySpec, folder: &str) -
     // The options of the user come last, so they replace these.
     options.extend(service.command.take().unwrap_or_default());
     service.command = Some(options);
-    let data = service.mounts.iter().filter(|mount| mount.target == "/data");
-    data.flat_map(|mount| RESOLVERS.map(|name| format!("{}/{name}.json", mount.source))).collect()
+    stores.iter().filter_map(|it| path(&it.file)).collect()
 }
 
-fn resolver_options(acme: &Acme) -> Vec<String> {
+/// Returns the variables that need the content of their secret, instead of its path.
+pub(super) fn secret_variables(spec: &ProxySpec) -> BTreeMap<String, Name> {
+    let all = spec.acme.iter().flat_map(|it| &it.dns).flat_map(|dns| dns.secrets.clone());
+    all.filter(|(variable, _)| WITHOUT_FILE.contains(&variable.as_str())).collect()
+}
+
+fn resolver_options(acme: &Acme, stores: &[CertificateStore]) -> Vec<String> {
     let mut shared = vec!["keyType=EC256".to_owned()];
     shared.extend(acme.email.iter().map(|email| format!("email={email}")));
     shared.extend(acme.server.iter().map(|url| format!("caServer={url}")));
@@ -100,10 +125,12 @@ fn resolver_options(acme: &Acme) -> Vec<String> {
     });
     let challenges = [Some(vec![format!("httpChallenge.entryPoint={WEB}")]), by_dns];
     let mut options = Vec::new();
-    for (name, own) in RESOLVERS.into_iter().zip(challenges) {
-        let Some(own) = own else { continue };
+    for ((name, own), store) in RESOLVERS.into_iter().zip(challenges).zip(stores) {
+        let Some(mut own) = own else { continue };
+        let duration = DURATIONS.iter().find(|it| store.hours.is_some_and(|hours| hours <= it.0));
+        own.extend(duration.map(|it| format!("certificatesDuration={}", it.1)));
         let all =
-            own.into_iter().chain(shared.clone()).chain([format!("storage=/data/{name}.json")]);
+            own.into_iter().chain(shared.clone()).chain([format!("storage=/data/{}", store.file)]);
         options.extend(all.map(|it| format!("--certificatesResolvers.{name}.acme.{it}")));
     }
     options
@@ -162,8 +189,7 @@ impl Builder<'_> {
     }
 
     fn add_shared(&mut self, clients: &[Cidr]) {
-        // Traefik rejects an empty list, and no client has this address.
-        let no_client = [Cidr::from(std::net::IpAddr::from([0, 0, 0, 0]))];
+        let no_client = [Cidr::from(NO_CLIENT)];
         let local = json!({"ipAllowList": {"sourceRange": if clients.is_empty() { &no_client } else { clients }}});
         self.add(["tcp", "middlewares"], "scrap-local", local.clone());
         // Traefik sets the address of the client only in these spellings.
@@ -293,5 +319,19 @@ impl Builder<'_> {
             router["middlewares"] = json!(["scrap-local"]);
         }
         self.add(["tcp", "routers"], &name, router);
+        // In another proxy, such a router would take the connections of a TCP router for all names.
+        if self.proxy.is_some() {
+            self.add_misdirected(host);
+        }
+    }
+
+    /// A browser reuses an HTTP/2 connection for all names of its certificate. After a 421, it connects again.
+    fn add_misdirected(&mut self, host: &HostName) {
+        let refusal = json!({"ipAllowList": {"sourceRange": [NO_CLIENT], "rejectStatusCode": 421}});
+        self.add(["http", "middlewares"], "scrap-misdirected", refusal);
+        // With `Host`, Traefik would also give this router the new connection.
+        let rule = format!("HostRegexp(`^{}$`)", host.as_str().replace('.', "[.]"));
+        let router = json!({"rule": rule, "entryPoints": [SECURE], "middlewares": ["scrap-misdirected"], "service": "noop@internal", "tls": {}});
+        self.add(["http", "routers"], &name_of("misdirected", host), router);
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::image::{Account, Image};
 use super::init::Init;
 use super::network::{hostname, namespace_file, namespace_owner};
-use super::{Result, folder_of, write};
+use super::{Context as _, Result, SECRETS, folder_of, write};
 use crate::{PROGRAM, Plan};
 
 mod mounts;
@@ -157,6 +157,10 @@ impl<'a> Bundle<'a> {
         env.extend(pairs.map(|(name, value)| (name, value.to_owned())));
         for (name, value) in &service.env {
             env.insert(name, self.expand(value)?);
+        }
+        for (name, secret) in &self.plan.secret_variables {
+            let value = std::fs::read_to_string(Path::new(SECRETS).join(secret.as_str()));
+            env.insert(name, value.cannot(format_args!("read secret {secret}"))?.trim().to_owned());
         }
         let pairs = more.iter().filter_map(|it| it.split_once('='));
         env.extend(pairs.map(|(name, value)| (name, value.to_owned())));

@@ -1,7 +1,7 @@
 //! Tests of the times of checks and orders.
 
 use scrap_schema::route::RouteCertificate;
-use scrap_schema::spec::Acme;
+use scrap_schema::spec::{Acme, RETRY_AFTER};
 
 use super::*;
 
@@ -27,7 +27,11 @@ fn run(
     for now in seconds {
         checks.follow(targets(1), at(now));
         for request in checks.take_due(at(now)) {
-            let found = RouteCertificate { expires: Timestamp(i64::MAX), issuer: String::new() };
+            let found = RouteCertificate {
+                expires: Timestamp(i64::MAX),
+                validity: None,
+                issuer: String::new(),
+            };
             let certificate = Some(has_certificate.then_some(found));
             checks.record(&request, Answer { certificate, result: Ok(Some(200)) }, at(now));
             requests += 1;
@@ -50,6 +54,12 @@ fn failed_order_is_repeated_within_the_limits_of_lets_encrypt() {
     assert_eq!(checks.paused_orders(now).len(), 1);
     checks.follow(targets(2), now);
     assert!(checks.paused_orders(now).is_empty(), "a restart of the proxy does not order at once");
+}
+
+#[test]
+fn name_that_never_resolves_ends_at_one_order_a_day() {
+    let is_open = |minute: &u64| attempt_at(Span::from_secs(minute * 60), RETRY_AFTER).0;
+    assert_eq!((3 * 1440..103 * 1440).filter(is_open).count(), 100);
 }
 
 #[test]

@@ -147,7 +147,10 @@ groups:
           summary: The proxy has no certificate for {{ $labels.host }}. Run `scrapctl logs proxy`.
 
       - alert: ScrapCertificateExpiring
-        expr: (max by (host, grain) (scrap_route_certificate_expiry_timestamp_seconds) > 0) - time() < 10 * 86400
+        expr: >-
+          (max by (host, grain) (scrap_route_certificate_expiry_timestamp_seconds) > 0) - time() < 10 * 86400
+          unless on (host, grain)
+          scrap_route_certificate_expiry_timestamp_seconds - time() > scrap_route_certificate_warning_seconds
         for: 15m
         labels: {severity: warning}
         annotations:
