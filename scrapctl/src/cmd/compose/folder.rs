@@ -30,7 +30,7 @@ const ENCRYPTED: Notice = (
 );
 const HIDES_ENCRYPTED: Notice = (
     "this file hides the one with the suffix `.sops`",
-    "move its content into that one with `sops`, and remove it",
+    "move its content into that one, and remove it. For variables: `sops --input-type dotenv --output-type dotenv FILE.sops`",
 );
 
 /// The directory of a project on this machine.
