@@ -3,7 +3,7 @@
 # and `uninstall` contain a copy of this file. They set PREFIX. No function deletes data of grains.
 
 CONFIG=/etc/scrap/scrapd.toml
-PROGRAMS='scrapd scrap-keeper scrap-guard scrapctl scrap-demo scrap-guestbook'
+PROGRAMS='scrapd scrap-keeper scrap-guard scrap-zfs scrapctl scrap-demo scrap-guestbook'
 ROLE_GROUPS='scrap scrap-operator scrap-admin'
 # The ids of containers. useradd needs the lower ones. scrapd adds OLD_IDS if its cluster is older than version 0.1.6.
 FIRST_ID=601000000

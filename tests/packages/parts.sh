@@ -57,8 +57,10 @@ test_contents() {
     tar -xzf "$PACKAGES/scrap-$VERSION-linux-$arch.tar.gz" -C "$tree" --strip-components 1
     output=$(diff -r "$tree/bin" "$tree/usr/bin") || failed 'the archive has other programs'
     for program in "$tree"/bin/*; do
-      ! readelf --program-headers "$program" | grep -q INTERP || failed "$program needs libraries"
+      [[ $program == */scrap-zfs ]] || ! readelf --program-headers "$program" | grep -q INTERP || failed "$program needs libraries"
     done
+    output=$(readelf --dynamic "$tree/bin/scrap-zfs" 2>&1) || true
+    printed libzfs_core.so.3
     for program in scrapd scrapctl scrap-demo; do
       output=$("$emulator" "$tree/bin/$program" --help 2>&1) || failed "$program does not start"
     done

@@ -45,8 +45,6 @@ const HOST_CRATES: &[&str] = &[
     "libc",
     "liblzma",
     "nix",
-    // Only with the feature `libzfs`.
-    "nvpair-sys",
     "percent-encoding",
     "rustix",
     "serde",
@@ -55,7 +53,6 @@ const HOST_CRATES: &[&str] = &[
     "thiserror",
     "tokio",
     "tracing",
-    "zfs-core-sys",
     "zstd",
 ];
 
@@ -119,8 +116,22 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
+        package: "scrap-zfs",
+        workspace: &[],
+        external: &[
+            "flate2",
+            "nvpair-sys",
+            "rustix",
+            "serde",
+            "serde_json",
+            "thiserror",
+            "zfs-core-sys",
+        ],
+        forbidden: &[],
+    },
+    DependencyRule {
         package: "scrap-host-storage",
-        workspace: &["scrap-schema", "scrap-archive", "scrap-host-os"],
+        workspace: &["scrap-schema", "scrap-archive", "scrap-host-os", "scrap-zfs"],
         external: HOST_CRATES,
         forbidden: &[],
     },

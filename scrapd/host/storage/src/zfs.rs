@@ -1,6 +1,6 @@
 //! Datasets in a ZFS pool, through the programs `zfs` and `zpool`. Needs OpenZFS 0.8 or later for all features.
-//! `probe::Capabilities` lists what happens with other versions. Every feature that may be missing has a fallback. With
-//! the cargo feature `libzfs`, and if `/dev/zfs` is available, `libzfs_core` does some of the work.
+//! `probe::Capabilities` lists what happens with other versions. Every feature that may be missing has a fallback. If the
+//! node has libzfs_core, it does some of the work: see `library`.
 //!
 //! Layout below the root dataset: `grains/<id>`, `orphans/<id>.<epoch>`, `templates/<id>`. New datasets are created in
 //! `incoming` and appear by a rename. `views` contains temporary clones for people, and `trash` datasets that are being
@@ -63,9 +63,6 @@ mod fuzz_entry;
 mod health;
 mod kept;
 mod library;
-#[cfg(feature = "libzfs")]
-#[expect(unsafe_code, reason = "calls a C library, each call with a SAFETY comment")]
-pub mod lzc;
 mod names;
 mod open;
 mod origin_cache;

@@ -2,11 +2,10 @@
 //! within the time limit of a command, the stream is killed and the error names it. Time that this process or the
 //! network spends on a piece does not count.
 
-use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::process::Child;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -25,17 +24,14 @@ const MAX_TRANSACTION_GROUPS: u32 = 3;
 /// Time within which a killed program ends, unless the kernel blocks it.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Result of a stream that the library runs.
-pub(super) type StreamFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
-
 /// A running stream. Dropping it kills it.
 pub(super) struct ZfsStream {
     /// `None` once the stream has ended.
     engine: Option<Engine>,
     /// The command, for errors.
     program: String,
-    input: Option<Box<dyn AsyncWrite + Send + Unpin>>,
-    output: Option<Box<dyn AsyncRead + Send + Unpin>>,
+    input: Option<ChildStdin>,
+    output: Option<ChildStdout>,
     limit: Duration,
     /// Time limit for its end, once all data was transferred.
     limit_at_end: Duration,
@@ -43,26 +39,17 @@ pub(super) struct ZfsStream {
     registration: Option<watch::Receiver<ReceiveControl>>,
 }
 
-enum Engine {
-    Program {
-        child: Box<Child>,
-        message: tokio::task::JoinHandle<String>,
-        root: String,
-    },
-    #[cfg_attr(
-        not(feature = "libzfs"),
-        expect(dead_code, reason = "only created with the feature `libzfs`")
-    )]
-    Library(StreamFuture),
+/// The program that runs a stream.
+struct Engine {
+    child: Box<Child>,
+    message: tokio::task::JoinHandle<String>,
+    root: String,
 }
 
 impl Engine {
     /// Waits for the end of the stream and returns its result.
     async fn wait(&mut self, program: &str) -> Result<()> {
-        let (child, message, root) = match self {
-            Self::Program { child, message, root } => (child, message, root),
-            Self::Library(outcome) => return outcome.await,
-        };
+        let Self { child, message, root } = self;
         let status = child
             .wait()
             .await
@@ -77,15 +64,10 @@ impl Engine {
 
     /// Kills the stream and waits for its end, however long that takes.
     async fn kill(&mut self, program: &str) {
-        let gone = match self {
-            Self::Program { child, .. } => child.kill().await.map_err(|error| error.to_string()),
-            // Its pipe is closed, so it must end.
-            Self::Library(outcome) => outcome.await.map_err(|cause| cause.to_string()),
-        };
-        if let Err(error) = gone {
+        if let Err(error) = self.child.kill().await {
             tracing::debug!(
                 command = program,
-                error,
+                %error,
                 "a stream that was stopped returned an error"
             );
         }
@@ -93,12 +75,6 @@ impl Engine {
 }
 
 impl ZfsStream {
-    fn new(engine: Engine, program: String, limit: Duration) -> Self {
-        let (input, output, registration) = (None, None, None);
-        let engine = Some(engine);
-        Self { engine, program, input, output, limit, limit_at_end: limit, registration }
-    }
-
     /// Returns the stream of a program that was started with a pipe on one side.
     pub(super) fn from_child(
         mut child: Child,
@@ -117,44 +93,10 @@ impl ZfsStream {
             }
             String::from_utf8_lossy(&message).into_owned()
         });
-        let engine = Engine::Program { child: Box::new(child), message, root: root.to_owned() };
-        let mut stream = Self::new(engine, program, limit);
-        if let Some(input) = input {
-            stream.set_input(Box::new(input));
-        }
-        stream.output = output.map(|pipe| Box::new(pipe) as _);
-        stream
-    }
-
-    /// Returns a stream that the library writes.
-    #[cfg(feature = "libzfs")]
-    pub(super) fn from_reader(
-        output: Box<dyn AsyncRead + Send + Unpin>,
-        outcome: StreamFuture,
-        limit: Duration,
-    ) -> Self {
-        let program = "libzfs_core send".to_owned();
-        let mut stream = Self::new(Engine::Library(outcome), program, limit);
-        stream.output = Some(output);
-        stream
-    }
-
-    /// Returns a stream that the library reads.
-    #[cfg(feature = "libzfs")]
-    pub(super) fn from_writer(
-        input: Box<dyn AsyncWrite + Send + Unpin>,
-        outcome: StreamFuture,
-        limit: Duration,
-    ) -> Self {
-        let program = "libzfs_core receive".to_owned();
-        let mut stream = Self::new(Engine::Library(outcome), program, limit);
-        stream.set_input(input);
-        stream
-    }
-
-    fn set_input(&mut self, input: Box<dyn AsyncWrite + Send + Unpin>) {
-        self.input = Some(input);
-        self.limit_at_end = self.limit.saturating_mul(MAX_TRANSACTION_GROUPS);
+        let engine = Some(Engine { child: Box::new(child), message, root: root.to_owned() });
+        let limit_at_end =
+            limit.saturating_mul(if input.is_some() { MAX_TRANSACTION_GROUPS } else { 1 });
+        Self { engine, program, input, output, limit, limit_at_end, registration: None }
     }
 
     /// Keeps a receive registered until this stream has ended.

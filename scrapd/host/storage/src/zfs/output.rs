@@ -3,10 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use scrap_zfs::ZfsFailure;
+
 use crate::datasets::Cause;
 
 /// Converts an error message to a cause. `pool` is the name to report if the pool is missing.
 pub(super) fn parse_error(program: &str, message: &str, pool: &str) -> Cause {
+    if let Ok(failure) = serde_json::from_str(message) {
+        return cause_of(failure);
+    }
     let lower = message.to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
     let text = first_lines(message);
@@ -59,6 +64,22 @@ pub(super) fn parse_error(program: &str, message: &str, pool: &str) -> Cause {
         return Cause::BadStream(text);
     }
     Cause::Program { program: program.to_owned(), message: text }
+}
+
+fn cause_of(failure: ZfsFailure) -> Cause {
+    match failure {
+        ZfsFailure::Missing => Cause::Missing,
+        ZfsFailure::Exists => Cause::Exists,
+        ZfsFailure::Held(text) => Cause::Held(text),
+        ZfsFailure::Busy(text) => Cause::Busy(text),
+        ZfsFailure::Suspended(text) => Cause::Suspended(text),
+        ZfsFailure::ReadOnly(text) => Cause::ReadOnly(text),
+        ZfsFailure::Denied(text) => Cause::Permission(text),
+        ZfsFailure::NoSpace => Cause::NoSpace,
+        ZfsFailure::Diverged => Cause::Diverged { newest: None, from: None },
+        ZfsFailure::BadStream(text) => Cause::BadStream(text),
+        ZfsFailure::Other(message) => Cause::Program { program: "scrap-zfs".to_owned(), message },
+    }
 }
 
 /// Joins the lines before the usage text.

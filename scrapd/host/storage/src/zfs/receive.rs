@@ -4,12 +4,12 @@
 
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
+use scrap_zfs::ReceiveDestination;
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
 use super::dataset::ZfsDataset;
 use super::flow::ZfsStream;
-use super::library::ReceiveDestination;
 use super::names::{self, CREATED, EPOCH, LIMIT, ORIGIN};
 use super::rejection::ReceivedStream;
 use super::role::{STANDBY_PROPERTIES, pairs, role_properties};
@@ -68,7 +68,7 @@ impl ZfsBackend {
         // A receive into `incoming` adds a dataset from here on.
         let _topology_change = matches!(target, ReceiveTarget::Incoming { .. })
             .then(|| self.tools.begin_topology_change());
-        let mut stream = self.open_stream(id, &target, &header).await?;
+        let mut stream = self.open_stream(id, &target, &header)?;
         stream.set_registration(orders.clone());
         let (stream, held) = match copy_to_pool(&mut reader, &mut stream, &mut orders).await {
             Ok(held) => (stream, held),
@@ -103,13 +103,13 @@ impl ZfsBackend {
     }
 
     /// Begins to receive a stream into its target.
-    async fn open_stream(
+    fn open_stream(
         &self,
         id: DatasetId,
         target: &ReceiveTarget,
         header: &ZfsStreamHeader,
     ) -> Result<ZfsStream> {
-        match self.library.receive(&self.receive_destination(id, target, header)).await {
+        match self.library.receive(self.receive_destination(id, target, header)) {
             Some(stream) => stream,
             None => self.tools.start_input_stream(&self.receive_arguments(id, target, header)),
         }

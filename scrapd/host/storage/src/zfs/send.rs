@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::snapshot::Guid;
+use scrap_zfs::{StreamRange, ZfsRequest};
 use tokio::io::AsyncWrite;
 
 use super::dataset::ZfsDataset;
 use super::flow::ZfsStream;
-use super::library::StreamRange;
 use super::stream::features::{self, Compatibility};
 use super::stream::{self, EnvelopeWriter, PIECE, ZfsStreamHeader};
 use super::{DatasetLockGuard, Result, ZfsBackend, ZfsDatasets, output};
@@ -162,8 +162,10 @@ impl ZfsBackend {
 
     /// Returns the length that the pool announces, if it can.
     async fn announced_length(&self, plan: &ZfsSendPlan) -> Result<Option<u64>> {
-        if let Some(estimated) = self.library.estimate(&plan.ends).await {
-            return estimated.map(Some);
+        if plan.ends.token.is_none()
+            && let Some(bytes) = self.library.run(ZfsRequest::Estimate(plan.ends.clone())).await
+        {
+            return Ok(output::parse_number(bytes?.trim()));
         }
         if !self.capabilities.estimate {
             return Ok(None);
@@ -188,7 +190,7 @@ impl ZfsBackend {
         receiver: Option<&BTreeSet<String>>,
         out: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<u64> {
-        let mut stream = match self.library.send(&plan.ends).await {
+        let mut stream = match self.library.send(plan.ends.clone()) {
             Some(stream) => stream?,
             None => self.tools.start_output_stream(&plan.arguments)?,
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;
+use scrap_zfs::ZfsRequest;
 
 use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::names::{self, CREATED};
@@ -303,16 +304,13 @@ impl ZfsBackend {
 
     /// Destroys snapshots of one dataset. Ignores missing ones.
     pub(super) async fn destroy_snapshots(&self, dataset: &str, full: &[String]) -> Result<()> {
-        if let Some(destroyed) = self.library.destroy(full).await {
-            return destroyed;
-        }
         let short = |full: &String| full.rsplit('@').next().unwrap_or_default().to_owned();
         let at_once = if self.capabilities.batches { 64 } else { 1 };
         for some in full.chunks(at_once) {
             let names: Vec<String> = some.iter().map(short).collect();
             let target = format!("{dataset}@{}", names.join(","));
-            match self.tools.zfs(&["destroy", &target]).await {
-                Ok(_) | Err(Cause::Missing) => (),
+            match self.request(ZfsRequest::Destroy(some.to_vec()), &["destroy", &target]).await {
+                Ok(()) | Err(Cause::Missing) => (),
                 Err(cause) => return Err(cause),
             }
         }

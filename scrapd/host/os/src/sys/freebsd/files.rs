@@ -16,8 +16,6 @@ use crate::sys::portable::{resolve, tree};
 pub const IS_SYMLINK: Errno = Errno::MLINK;
 /// The error of an open if the file is a socket.
 pub const IS_SOCKET: Errno = Errno::OPNOTSUPP;
-/// The error that OpenZFS returns for a wrong checksum.
-pub const WRONG_CHECKSUM: Errno = Errno::from_raw_os_error(libc::EINTEGRITY);
 /// The value of the ZFS property `acltype` that enables the ACLs of this system.
 pub const ZFS_ACL_TYPE: &str = "nfsv4";
 
@@ -131,6 +129,3 @@ pub fn is_in_memory(folder: &Path) -> Result<bool> {
     let name = rustix::fs::statfs(folder)?.f_fstypename.map(|it| it.to_ne_bytes()[0]);
     Ok(name.starts_with(b"tmpfs\0"))
 }
-
-/// Does nothing, because the kernel enlarges pipes itself.
-pub fn enlarge_pipe(_: impl AsFd, _: usize) {}

@@ -12,8 +12,6 @@ use crate::sys::Mounts;
 pub const IS_SYMLINK: Errno = Errno::LOOP;
 /// The error of an open if the file is a socket.
 pub const IS_SOCKET: Errno = Errno::NXIO;
-/// The error that OpenZFS returns for a wrong checksum.
-pub const WRONG_CHECKSUM: Errno = Errno::BADE;
 /// The value of the ZFS property `acltype` that enables the ACLs of this system.
 pub const ZFS_ACL_TYPE: &str = "posixacl";
 
@@ -111,9 +109,4 @@ pub fn is_in_memory(folder: &Path) -> Result<bool> {
     const RAMFS: u32 = 0x8584_58f6;
     // The field is signed, and its width depends on the machine. All types of file systems have 32 bits.
     Ok([TMPFS, RAMFS].contains(&(rustix::fs::statfs(folder)?.f_type as u32)))
-}
-
-/// Enlarges the buffer of a pipe, if the system allows this size.
-pub fn enlarge_pipe(pipe: impl AsFd, bytes: usize) {
-    let _granted = rustix::pipe::fcntl_setpipe_size(pipe, bytes);
 }

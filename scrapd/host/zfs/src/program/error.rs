@@ -1,27 +1,28 @@
 //! Errors of the library. It returns numbers: those of the system, and from 1024 on those of OpenZFS itself.
 
 use rustix::io::Errno;
+use scrap_zfs::ZfsFailure;
 use thiserror::Error;
 
 /// A failed call: the operation, its target and the reason.
 #[derive(Debug, Error, PartialEq, Eq)]
 #[error("cannot {work} {on}: {code}")]
-pub struct LzcError {
+pub(super) struct LzcError {
     /// The operation, for example "snapshot" or "receive".
-    pub work: &'static str,
+    pub(super) work: &'static str,
     /// The rejected dataset, snapshot or bookmark; the first one if there are several.
-    pub on: String,
+    pub(super) on: String,
     /// The reason.
     #[source]
-    pub code: LzcErrorCode,
+    pub(super) code: LzcErrorCode,
 }
 
 /// Result of a call.
-pub type Result<T> = std::result::Result<T, LzcError>;
+pub(super) type Result<T> = std::result::Result<T, LzcError>;
 
 /// Reason of an error. Callers match on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-pub enum LzcErrorCode {
+pub(super) enum LzcErrorCode {
     /// A dataset or snapshot, its parent, or a hold does not exist.
     #[error("it does not exist")]
     Missing,
@@ -34,6 +35,9 @@ pub enum LzcErrorCode {
     /// This user lacks the permission.
     #[error("permission denied")]
     Denied,
+    /// The pool is imported read-only.
+    #[error("the pool is read-only")]
+    ReadOnly,
     /// The pool is full.
     #[error("there is no space left in the pool")]
     NoSpace,
@@ -82,8 +86,8 @@ pub enum LzcErrorCode {
     /// A name contains a zero byte, or a text is not UTF-8.
     #[error("the text contains a zero byte")]
     NoText,
-    /// The device does not respond because a disk fails.
-    #[error("the pool has I/O errors or is suspended")]
+    /// A disk fails, or a block cannot be read.
+    #[error("I/O error")]
     PoolFails,
     /// The call is not possible now: the pool is suspended, or another operation is running.
     #[error("it is not possible at present: the pool is suspended or busy")]
@@ -91,8 +95,8 @@ pub enum LzcErrorCode {
     /// The text is not the token of an interrupted receive.
     #[error("its resume token is invalid")]
     NoToken,
-    /// A thread ended without a result.
-    #[error("its thread ended without a result")]
+    /// The library has returned neither a list nor an error.
+    #[error("the library has returned no list")]
     Lost,
     /// Another error number of OpenZFS.
     #[error("OpenZFS returned {name} ({number})")]
@@ -107,8 +111,8 @@ pub enum LzcErrorCode {
     System(i32),
 }
 
-/// Error number that OpenZFS uses for a wrong checksum on this system.
-const CHECKSUM: Errno = scrap_host_os::sys::files::WRONG_CHECKSUM;
+/// The error of a wrong checksum: `EINTEGRITY` on FreeBSD, `EBADE` on Linux.
+const CHECKSUM: Errno = Errno::from_raw_os_error(if cfg!(target_os = "freebsd") { 97 } else { 52 });
 
 /// The first error number of OpenZFS. Smaller ones are those of the system.
 const FIRST: i32 = 1024;
@@ -146,7 +150,7 @@ const NAMES: [&str; 28] = [
 
 impl LzcErrorCode {
     /// Converts an error number that is not zero.
-    pub fn of(number: i32) -> Self {
+    pub(super) fn of(number: i32) -> Self {
         if number >= FIRST { Self::of_openzfs(number) } else { Self::of_system(number) }
     }
 
@@ -171,6 +175,7 @@ impl LzcErrorCode {
             Errno::EXIST => Self::Exists,
             Errno::BUSY => Self::Busy,
             Errno::PERM | Errno::ACCESS => Self::Denied,
+            Errno::ROFS => Self::ReadOnly,
             Errno::NOSPC => Self::NoSpace,
             Errno::DQUOT => Self::OverQuota,
             Errno::TXTBSY => Self::Modified,
@@ -189,16 +194,50 @@ impl LzcErrorCode {
 }
 
 impl LzcError {
-    pub(in crate::zfs) fn new(
-        work: &'static str,
-        on: impl Into<String>,
-        code: LzcErrorCode,
-    ) -> Self {
+    pub(super) fn new(work: &'static str, on: impl Into<String>, code: LzcErrorCode) -> Self {
         Self { work, on: on.into(), code }
     }
 
-    /// Returns the error for a failed system call outside the library.
-    pub(super) fn system(work: &'static str, on: &str, error: &std::io::Error) -> Self {
-        Self::new(work, on, error.raw_os_error().map_or(LzcErrorCode::Lost, LzcErrorCode::System))
+    /// Asks the kernel without a lock, because commands can hang on a suspended pool.
+    fn is_pool_suspended(&self) -> bool {
+        let pool = self.on.split(['/', '@', '#']).next().unwrap_or_default();
+        let state = std::fs::read_to_string(format!("/proc/spl/kstat/zfs/{pool}/state"));
+        state.is_ok_and(|it| it.trim() == "SUSPENDED")
+    }
+}
+
+impl From<LzcError> for ZfsFailure {
+    fn from(error: LzcError) -> Self {
+        use LzcErrorCode as Code;
+        let message = error.to_string();
+        match error.code {
+            Code::Missing => Self::Missing,
+            Code::Exists => Self::Exists,
+            Code::Again | Code::PoolFails if error.is_pool_suspended() => Self::Suspended(message),
+            Code::Busy | Code::Again => Self::Busy(message),
+            Code::ReadOnly => Self::ReadOnly(message),
+            Code::Denied => Self::Denied(message),
+            Code::NoSpace | Code::OverQuota => Self::NoSpace,
+            Code::Modified | Code::NoBase => Self::Diverged,
+            // The library also reports a stream that ends in its first record as an I/O error.
+            Code::Invalid | Code::PoolFails if error.work == "receive" => Self::BadStream(message),
+            Code::Truncated
+            | Code::Damaged
+            | Code::UnknownFeature
+            | Code::LargeBlocks
+            | Code::NoToken
+            | Code::ResumeExists => Self::BadStream(message),
+            Code::PoolFails
+            | Code::OtherLine
+            | Code::Stopped
+            | Code::BadProperty
+            | Code::Unsupported
+            | Code::Invalid
+            | Code::TooLong
+            | Code::NoText
+            | Code::Lost
+            | Code::OpenZfs { .. }
+            | Code::System(_) => Self::Other(message),
+        }
     }
 }

@@ -9,7 +9,7 @@ use super::error::LzcErrorCode;
 
 /// A value in a list. Has only the types that are needed here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NvlistValue {
+pub(super) enum NvlistValue {
     /// No value: only the name counts.
     Flag,
     /// A number. OpenZFS also uses numbers for properties with a fixed set of words.
@@ -29,19 +29,11 @@ impl NvlistValue {
     pub(super) fn number(&self) -> Option<u64> {
         if let Self::Number(number) = self { Some(*number) } else { None }
     }
-
-    /// Returns the text, if it is one.
-    pub(super) fn text(&self) -> Option<String> {
-        if let Self::Text(text) = self { Some(text.clone()) } else { None }
-    }
 }
 
 /// A list of the library.
 #[derive(Debug)]
 pub(super) struct List(NonNull<nvpair::nvlist_t>);
-
-// SAFETY: a list is plain memory that is not tied to a thread, and only its one owner accesses it.
-unsafe impl Send for List {}
 
 impl List {
     /// Creates an empty list with unique names.
@@ -64,7 +56,7 @@ impl List {
     /// Decodes a list from its packed bytes.
     pub(super) fn unpack(packed: &mut [u8]) -> Result<Self, LzcErrorCode> {
         let mut raw = null_mut();
-        let length = u64::try_from(packed.len()).map_err(|_| LzcErrorCode::Invalid)?;
+        let length = packed.len().try_into().map_err(|_| LzcErrorCode::Invalid)?;
         let bytes = packed.as_mut_ptr().cast::<c_char>();
         // SAFETY: the library reads at most `length` bytes, checks their format, and copies what it keeps.
         let number = unsafe { nvpair::nvlist_unpack(bytes, length, &raw mut raw, 0) };

@@ -4,38 +4,33 @@
 use std::io::Read;
 
 use flate2::read::ZlibDecoder;
+use zfs_core_sys::lzc_send_flags as send;
 
 use super::error::{LzcError, LzcErrorCode, Result};
 use super::list::{List, NvlistValue};
-use super::{LzcSendFlags, Outgoing};
 
 /// Maximum length of a token and of the list in it. Both have a few hundred bytes.
 const BYTES_MAX: usize = 16 << 10;
 
-/// Contents of a token.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResumeToken {
-    /// Guid of the snapshot that was being received.
-    pub to: u64,
-    /// Name of the snapshot where it was sent.
-    pub name: String,
-    /// Guid of the snapshot at which the stream began; `None` for a full stream.
-    pub from: Option<u64>,
-    /// Object and offset of the first missing block.
-    pub at: (u64, u64),
-    /// Format of the blocks, which the rest of the stream must have, too.
-    pub flags: LzcSendFlags,
+/// The first block of a stream, and the format of its blocks.
+#[derive(Debug)]
+pub(super) struct StreamStart {
+    pub(super) object: u64,
+    pub(super) offset: u64,
+    pub(super) flags: send::Type,
 }
 
-impl ResumeToken {
+impl StreamStart {
+    /// A whole stream in the format of `zfs send -L -c`.
+    pub(super) const BEGINNING: Self = Self {
+        object: 0,
+        offset: 0,
+        flags: send::LZC_SEND_FLAG_LARGE_BLOCK | send::LZC_SEND_FLAG_COMPRESS,
+    };
+
     /// Parses a token.
     pub(super) fn parse(text: &str) -> Result<Self> {
         Self::read(text).ok_or_else(|| LzcError::new("resume", "a stream", LzcErrorCode::NoToken))
-    }
-
-    /// Returns the rest of the stream, by the names that its ends have where it is sent.
-    pub fn remaining_stream(&self, snapshot: String, from: Option<String>) -> Outgoing {
-        Outgoing { snapshot, from, flags: self.flags, at: Some(self.at) }
     }
 
     fn read(text: &str) -> Option<Self> {
@@ -59,19 +54,14 @@ impl ResumeToken {
         let entries = List::unpack(&mut packed).ok()?.entries();
         let find = |name: &str| entries.iter().find(|(is, _)| is == name).map(|(_, value)| value);
         let number = |name| find(name).and_then(NvlistValue::number);
-        let flag = |name| find(name).is_some();
-        Some(Self {
-            to: number("toguid")?,
-            name: find("toname").and_then(NvlistValue::text)?,
-            from: number("fromguid").filter(|guid| *guid != 0),
-            at: (number("object")?, number("offset")?),
-            flags: LzcSendFlags {
-                large: flag("largeblockok"),
-                compressed: flag("compressok"),
-                embedded: flag("embedok"),
-                raw: flag("rawok"),
-            },
-        })
+        let flags = [
+            ("largeblockok", send::LZC_SEND_FLAG_LARGE_BLOCK),
+            ("compressok", send::LZC_SEND_FLAG_COMPRESS),
+            ("embedok", send::LZC_SEND_FLAG_EMBED_DATA),
+            ("rawok", send::LZC_SEND_FLAG_RAW),
+        ];
+        let flags = flags.into_iter().filter_map(|(name, flag)| find(name).map(|_| flag)).sum();
+        Some(Self { object: number("object")?, offset: number("offset")?, flags })
     }
 }
 
