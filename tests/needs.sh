@@ -36,10 +36,10 @@ need mounts - 'root with the right to mount' has_mounts
 need priority - 'the right to raise their priority' has_priority
 need xattrs - 'extended attributes in the temporary directory' has_xattrs
 need bsdtar - 'bsdtar' test -x /usr/bin/bsdtar
-optional docker-compose - 'docker-compose 2 or later in PATH, or micromamba, which installs it' has_compose
-optional notify-servers - 'ntfy and mailpit in PATH, or micromamba, which installs them' hash ntfy mailpit
-optional sops - 'sops and age in PATH, or micromamba, which installs them' hash sops age-keygen
-optional traefik - 'micromamba, which installs Traefik' test -x target/proxy/bin/traefik
+optional docker-compose - 'docker-compose 2 or later (see .ci/tools tests)' has_compose
+optional notify-servers - 'ntfy and mailpit (see .ci/tools tests)' hash ntfy mailpit
+optional sops - 'sops and age (see .ci/tools tests)' hash sops age-keygen
+optional traefik - 'Traefik (see .ci/tools platform)' test -x target/proxy/bin/traefik
 
 need zfs host 'ZFS pools' has_lab
 need lxc host 'LXC' has_lab

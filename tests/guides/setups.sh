@@ -77,7 +77,7 @@ registry() {
   local options image layout=$work/.image
   local copy=(skopeo --insecure-policy copy --quiet --src-tls-verify=false --dest-tls-verify=false)
   # As in tests/needs.sh, this need is optional.
-  [ -x target/proxy/bin/traefik ] || { echo 'SKIPPED: it needs micromamba, which installs Traefik' && exit 77; }
+  [ -x target/proxy/bin/traefik ] || { echo 'SKIPPED: it needs Traefik (see .ci/tools platform)' && exit 77; }
   options=$(tests/lab/ingress --name guides up)
   replace 'proxy create' "proxy create $options"
   on client "${copy[@]}" docker://127.0.0.1:5000/library/echo "oci:$layout:echo"
