@@ -5,6 +5,8 @@ VM_HOME=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 CACHE=${SCRAP_VM_CACHE:-/var/cache/scrap-vm}
 # The release of Debian in the machines.
 SUITE=${SCRAP_VM_SUITE:-trixie}
+# The architecture of the image: amd64 or arm64.
+ARCH=amd64
 
 # Prints a message to stderr.
 log() { printf 'vm: %s\n' "$*" >&2; }
@@ -15,10 +17,10 @@ die() {
   exit 125
 }
 
-# Prints a hash of the release and of the contents of these files. Build results are cached under it.
-key() { cat -- - "$@" <<<"$SUITE" | sha256sum | cut -c1-16; }
+# Prints a hash of the release, the architecture and the contents of these files. Build results are cached under it.
+key() { cat -- - "$@" <<<"$SUITE $ARCH" | sha256sum | cut -c1-16; }
 
-builder_dir() { echo "$CACHE/builder-$(key "$VM_HOME"/stages/{debian.sh,builder})"; }
+builder_dir() { echo "$CACHE/builder-$(key "$VM_HOME"/stages/{debian.sh,"builder-$ARCH"})"; }
 packages_dir() { echo "$CACHE/packages-$(key "$VM_HOME"/stages/{debian.sh,packages})"; }
 image_dir() { echo "$CACHE/image-$(key "$VM_HOME"/stages/* "$VM_HOME"/guest/*)"; }
 

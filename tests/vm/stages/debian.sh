@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Creates Debian systems for the stages, from the same mirrors as those of the host. `build` sets SUITE.
+# Creates Debian systems for the stages, from the same mirrors as those of the host. `build` sets SUITE and ARCH.
 
 # mirror SUFFIX: prints the first mirror of the host whose URL ends with SUFFIX. The default is Debian's own mirror.
 mirror() {
@@ -24,8 +24,8 @@ deb $security $2-security main contrib
 LIST
 }
 
-# create_system VARIANT PACKAGES TARGET WORK: installs packages into the directory TARGET. Omits documentation and
-# translations, which take a third of the space.
+# create_system VARIANT PACKAGES TARGET WORK [OPTION...]: installs packages into the directory TARGET with mmdebstrap.
+# Omits documentation and translations, which take a third of the space.
 create_system() {
   local option
   local -a slim=()
@@ -37,7 +37,7 @@ Pin: release n=bookworm-backports
 Pin-Priority: 600
 PIN
   for option in man locale doc info; do slim+=(--dpkgopt="path-exclude=/usr/share/$option/*"); done
-  mmdebstrap --quiet --mode=root --variant="$1" --include="$2" "${slim[@]}" \
+  mmdebstrap --quiet --mode=root --variant="$1" --include="$2" "${slim[@]}" "${@:5}" \
     --setup-hook="mkdir -p \"\$1/etc/apt/preferences.d\" && cp '$4/preferences' \"\$1/etc/apt/preferences.d/scrap-vm\"" \
     --aptopt='APT::Install-Recommends "false"' --aptopt='Acquire::Retries "3"' \
     "$SUITE" "$3" "$4/sources.list"
