@@ -12,8 +12,10 @@ DEMO_DIR ?= .demo
 DEMO_PROGRAMS = --workspace --bin scrapd --bin scrap-keeper --bin scrap-guard --bin scrapctl \
 	--bin scrap-demo --bin scrap-guestbook \
 	--config profile.dev.incremental=false --config profile.dev.package.scrap-decide.opt-level=0
-# With OpenZFS, the daemon uses its library instead of its programs. Static programs cannot.
-LIBZFS = $$(pkg-config --exists libzfs_core 2>/dev/null && echo --features scrapd/libzfs)
+# Builds scrap-zfs if this machine has the library of OpenZFS.
+BUILD_ZFS = ! pkg-config --exists libzfs_core 2>/dev/null || $(CARGO) build --locked -p scrap-zfs --features libzfs
+# Selects the Node.js that `.ci/tools ui` installs.
+USE_NODE = export PATH="$$PWD/target/node/bin:$$PATH"
 # Programs that are installed.
 RELEASE_PROGRAMS = --release -p scrapd -p scrapctl -p scrap-demo --bins
 # Debian architectures of `make packages`, `make test-packages` and `make test-cross`.
@@ -56,10 +58,12 @@ help: ## Print these targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | awk -F '\t' '{ printf "  make %-15s %s\n", $$1, $$2 }'
 
 build: tools ## Build every program
-	@$(CARGO) build $(CARGO_FLAGS) --workspace --bins $(LIBZFS)
+	@$(CARGO) build $(CARGO_FLAGS) --workspace --bins
+	@$(BUILD_ZFS) $(CARGO_FLAGS)
 
 release: tools ## Build optimised programs for this machine
-	@$(CARGO) build --locked $(RELEASE_PROGRAMS) $(LIBZFS)
+	@$(CARGO) build --locked $(RELEASE_PROGRAMS)
+	@$(BUILD_ZFS) --release
 
 install: ## Install the programs of `make release`, the service and the manual: `make install PREFIX=/usr/local`
 	@# Under sudo, the toolchain of the user is not available.
@@ -74,7 +78,7 @@ uninstall: ## Stop the node and remove the files of `make install`; keeps all da
 packages: tools ## On Debian: build a .deb and an archive with static programs into target/packages: `ARCHES=arm64`
 	@./.ci/tools packages
 	@for arch in $(ARCHES); do \
-		scrapd/package/cross $$arch build $(RELEASE_PROGRAMS) && \
+		scrapd/package/cross $$arch build $(RELEASE_PROGRAMS) && scrapd/package/cross $$arch --zfs && \
 		rm -f target/packages/scrap_*_$$arch.deb target/packages/scrap-*-linux-$$arch.tar.gz && \
 		scrapd/package/pack $$arch "$$(scrapd/package/cross $$arch --programs)" target/packages || exit 1; \
 	done
@@ -109,7 +113,7 @@ demo-stop: ## Stop the demo and remove its files
 
 ui: ## Build the bundle of the dashboard in scrapd/ui/dist, after a change of its sources
 	@./.ci/tools ui
-	@cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts && npm run build
+	@$(USE_NODE) && cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts && npm run build
 
 lab: build ## As root: start three nodes with real ZFS, LXC and networks on this machine
 	@./.ci/tools platform
@@ -133,6 +137,15 @@ test-all: tools ## Run all tests, before a release: several hours on two cores
 	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
 		PROPTEST_RNG_SEED=$$seed $(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients \
 		login upgrade host ui cluster docs guides histories sim freebsd-package freebsd-check freebsd-vm recipes packages roles
+
+test-real: ## As root: install the package in virtual machines with OpenZFS, and use and upgrade it as a household does
+	@$(SUBMAKE) packages ARCHES=amd64
+	@tests/vm/first-steps household
+	@tests/vm/upgrade
+
+test-arm: ## As root: run the packages in a cluster of virtual x86 and ARM machines
+	@$(SUBMAKE) packages ARCHES='amd64 arm64'
+	@tests/vm/arm
 
 test-packages: packages ## As root: install, upgrade, remove and purge the packages in a minimal Debian
 	@ARCHES="$(ARCHES)" tests/packages/run
@@ -210,10 +223,10 @@ mutants: tools ## Plant known bugs one after another, and show which ones the si
 
 bench: tools ## Measure clusters with optimised programs beside etcd, or run one benchmark: `make bench BENCH=writes`
 	@case " $(BENCH) " in "  "|*" dashboard "*) \
-		./.ci/tools ui-tests && cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts ;; esac
+		./.ci/tools ui-tests && $(USE_NODE) && cd scrapd/ui && npm ci --no-audit --no-fund --ignore-scripts ;; esac
 	@./.ci/tools etcd
 	@$(CARGO) build --release --workspace --bins
-	@$(CARGO) bench --workspace --bench cluster -- $(BENCH)
+	@$(USE_NODE) && $(CARGO) bench --workspace --bench cluster -- $(BENCH)
 
 bench-platform: tools ## As root: compare clusters in labs with plain ZFS tools, or run one benchmark: `BENCH=migrate`
 	@./.ci/tools platform
@@ -247,4 +260,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools

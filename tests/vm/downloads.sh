@@ -1,25 +1,18 @@
 # shellcheck shell=bash
-# Replaces the internet for `first-steps`: one HTTPS server in the network of the machines has a release and an image.
-# The test defines `run`, `in_background`, ROOT and STAGE.
+# Replaces the internet for `hosts.sh`: one HTTPS server in the network of the machines has a release and images.
 
 SERVER=10.77.0.254
 # The host that nodes ask for the images of the default registry.
 REGISTRY=$(sed -n 's|.*DEFAULT_REGISTRY => "https://\([^"]*\)".*|\1|p' "$ROOT/scrapd/host/image/src/registry.rs")
 
-# make_release PROGRAMS: signs it with a new key.
-make_release() {
-  # `pack` runs the programs on the host, which does not have the OpenZFS library.
-  LD_LIBRARY_PATH=$CACHE/libzfs DPKG_DEB_COMPRESSOR_TYPE=none \
-    "$ROOT/scrapd/package/pack" amd64 "$1" "$STAGE/packages" >/dev/null
-  (
-    # The path of the socket of gpg-agent must be short.
-    GNUPGHOME=$(mktemp -d) && export GNUPGHOME
-    trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
-    gpg --quiet --batch --passphrase '' --quick-generate-key test@example.org ed25519 sign never
-    "$ROOT/scrapd/package/release" test@example.org "$STAGE/packages" "$STAGE/www/scrap" >/dev/null
-  )
-  rm -r "$STAGE/packages"
-}
+# make_release PACKAGES: signs the packages in a directory with a new key.
+make_release() (
+  # The path of the socket of gpg-agent must be short.
+  GNUPGHOME=$(mktemp -d) && export GNUPGHOME
+  trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
+  gpg --quiet --batch --passphrase '' --quick-generate-key test@example.org ed25519 sign never
+  "$ROOT/scrapd/package/release" test@example.org "$1" "$STAGE/www/scrap" >/dev/null
+)
 
 digest() { echo "sha256:$(sha256sum <"$1" | cut -d ' ' -f 1)"; }
 
@@ -53,12 +46,29 @@ JSON
   rm -r "$work"
 }
 
+# publish LAYOUT [ARCH]: serves the images of an OCI layout. Images with one name and different architectures are merged.
+publish() {
+  local name entry repository index
+  jq -c --arg arch "${2:-amd64}" '.manifests[] | .platform = {os: "linux", architecture: $arch}' "$1/index.json" |
+    while read -r entry; do
+      name=$(jq -r '.annotations."org.opencontainers.image.ref.name" | ltrimstr("library/")' <<<"$entry")
+      repository=$STAGE/www/v2/library/${name%:*}
+      index=$repository/manifests/${name#*:}
+      mkdir -p "$repository/manifests"
+      ln -sfn manifests "$repository/blobs"
+      for name in "$1"/blobs/sha256/*; do ln -sf "$name" "$repository/blobs/sha256:${name##*/}"; done
+      echo "$entry" >>"$index.entries"
+      jq -s '{schemaVersion: 2, mediaType: "application/vnd.oci.image.index.v1+json", manifests: .}' "$index.entries" >"$index"
+      cp "$index" "$repository/manifests/$(digest "$index")"
+    done
+}
+
 start_server() {
-  local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 2)
+  local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 90)
   "${new[@]}" -subj /CN=first-steps -keyout "$STAGE/ca.key" -out "$STAGE/ca.crt" 2>/dev/null
   "${new[@]}" -subj /CN=server -keyout "$STAGE/server.key" -out "$STAGE/server.crt" \
     -CA "$STAGE/ca.crt" -CAkey "$STAGE/ca.key" -addext basicConstraints=CA:FALSE \
-    -addext "subjectAltName=IP:$SERVER,DNS:$REGISTRY" 2>/dev/null
+    -addext "subjectAltName=IP:$SERVER,DNS:$REGISTRY,DNS:*.home.test" 2>/dev/null
   in_background env -C "$STAGE" python3 "$VM_HOME/server.py" "$SERVER" 2>"$STAGE/server.log"
 }
 

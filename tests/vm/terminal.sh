@@ -1,10 +1,9 @@
 # shellcheck shell=bash
-# Types into an interactive bash of root in a machine, through ssh with a pseudo terminal. The test defines `run`,
-# `failed`, `in_background` and the directory STAGE. One terminal is open for each machine.
+# Types into an interactive bash of root in a machine, through ssh with a pseudo terminal. It needs `hosts.sh`.
+# One terminal is open for each machine.
 
 # The prompt contains the status of the last command.
 PROMPT='\[([0-9]+)\] root@node[0-9]:~# $'
-TERMINAL_LIMIT=${SCRAP_VM_STEP_LIMIT:-600}
 declare -A keyboards=() offsets=()
 # The output since the last input, and the machine to which the input goes.
 screen='' terminal=''
@@ -40,9 +39,9 @@ read_screen() {
 
 # wait_for_screen PATTERN: waits until the output matches. Fails at once if the command ends without this.
 wait_for_screen() {
-  local end=$((SECONDS + TERMINAL_LIMIT)) problem=''
+  local end=$((SECONDS + STEP_LIMIT)) problem=''
   while read_screen && ! [[ $screen =~ $1 ]]; do
-    [ "$SECONDS" -lt "$end" ] || problem="timed out after $TERMINAL_LIMIT s"
+    [ "$SECONDS" -lt "$end" ] || problem="timed out after $STEP_LIMIT s"
     ! [[ $screen =~ $PROMPT ]] || problem='the command has ended'
     [ -z "$problem" ] || break
     sleep 0.3
