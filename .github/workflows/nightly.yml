@@ -1,4 +1,4 @@
-# Runs `make test-all` every night.
+# Runs `make test-all` and the tests in virtual machines every night.
 name: Nightly
 
 on:
@@ -10,6 +10,9 @@ permissions:
   contents: read
 
 jobs:
+  machines:
+    uses: ./.github/workflows/machines.yml
+
   test-all:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

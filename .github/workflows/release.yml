@@ -55,6 +55,10 @@ jobs:
           path: target/packages/scrap*
           if-no-files-found: error
 
+  machines:
+    needs: version
+    uses: ./.github/workflows/machines.yml
+
   macos:
     needs: version
     runs-on: macos-15
@@ -96,7 +100,7 @@ jobs:
 
   # Only this job gets the key. It runs no compiler and no program of the release.
   sign:
-    needs: [packages, macos-archives]
+    needs: [packages, machines, macos-archives]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment: release
