@@ -119,14 +119,24 @@ fn module(root: &Path, running: &str) -> Option<CheckView> {
     let files = std::fs::read_dir(root.join("boot")).ok()?.flatten();
     let kernels =
         files.filter_map(|it| Some(it.file_name().to_str()?.strip_prefix("vmlinuz-")?.to_owned()));
+    // Raspberry Pi OS installs the kernels of all models.
+    let kernels = kernels.filter(|release| flavour(release) == flavour(running));
     let newest = kernels.max_by_key(|release| numbers(release))?;
-    (has_module(running) && numbers(&newest) > numbers(running) && !has_module(&newest)).then(|| {
+    // An upgrade of Armbian removes the modules of the running kernel.
+    let needs_module = has_module(running) || root.join("sys/module/zfs/initstate").exists();
+    (needs_module && numbers(&newest) > numbers(running) && !has_module(&newest)).then(|| {
         Warning.check(
             "zfs",
             format!("kernel {newest} is installed and has no ZFS module: after a reboot, this node has no storage"),
-            format!("install its headers, on Debian with `apt install linux-headers-{newest}`. Then: dkms autoinstall -k {newest}"),
+            format!("install its headers, on Debian with `apt install linux-headers-{}`. Then: dkms autoinstall -k {newest}", flavour(&newest)),
         )
     })
+}
+
+/// Returns the part of a release after its version, such as `cloud-amd64` or `rpi-v8`.
+fn flavour(release: &str) -> &str {
+    let mut rests = release.match_indices('-').filter_map(|(at, _)| release.get(at + 1..));
+    rests.find(|rest| rest.starts_with(char::is_alphabetic)).unwrap_or_default()
 }
 
 fn programs(needs: &HostNeeds, is_installed: impl Fn(&str) -> bool) -> Vec<CheckView> {
@@ -281,6 +291,18 @@ mod tests {
         assert!(found.hint.unwrap().ends_with("-k 6.12.10+deb13-amd64"));
         install("6.12.10+deb13-amd64", built);
         assert_eq!(module(root.path(), "6.12.9+deb13-amd64"), None);
+
+        install("6.12.20+rpt-rpi-v8", built);
+        install("6.12.20+rpt-rpi-2712", "");
+        assert_eq!(module(root.path(), "6.12.20+rpt-rpi-v8"), None);
+        install("6.12.21+rpt-rpi-v8", "");
+        install("6.12.21+rpt-rpi-2712", built);
+        assert!(module(root.path(), "6.12.20+rpt-rpi-v8").is_some());
+
+        install("6.12.2-current-meson64", "");
+        std::fs::create_dir_all(root.path().join("sys/module/zfs/initstate")).unwrap();
+        let found = module(root.path(), "6.12.1-current-meson64").unwrap();
+        assert!(found.hint.unwrap().contains("linux-headers-current-meson64`"));
     }
 
     #[test]
