@@ -62,11 +62,7 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
     if needs.has_lxc {
         let found = crate::cgroups::hierarchies().unwrap_or_default();
         checks.push(cgroups(&found.into_iter().flat_map(|it| it.controllers).collect()));
-        checks.extend((!Path::new("/sys/kernel/security/apparmor").exists()).then(|| {
-            let hint =
-                "add `apparmor=1 security=apparmor` to the command line of the kernel, and reboot";
-            Warning.check("apparmor", "it is off, so containers are less isolated", hint)
-        }));
+        checks.extend(apparmor(Path::new("/sys/kernel/security/apparmor")));
         checks.push(routing(Path::new("/proc/sys/net")));
     }
     checks.push(clock().await);
@@ -172,6 +168,23 @@ fn cgroups(controllers: &BTreeSet<String>) -> CheckView {
     )
 }
 
+fn apparmor(folder: &Path) -> Option<CheckView> {
+    let (state, hint) = if !folder.exists() {
+        (
+            "it is off",
+            "add `apparmor=1 security=apparmor` to the command line of the kernel, and reboot",
+        )
+    } else if std::fs::read_to_string(folder.join("profiles")).ok()?.contains("lxc-container-") {
+        return None;
+    } else {
+        (
+            "no profile is loaded",
+            "run `apt install apparmor && service scrapd restart`, then restart the grains",
+        )
+    };
+    Some(Warning.check("apparmor", format!("{state}, so containers are less isolated"), hint))
+}
+
 /// Finds out whether another program has made the machine a router. SCRAP leaves both of these switches off.
 fn routing(sysctls: &Path) -> CheckView {
     let is_on =
@@ -256,6 +269,17 @@ mod tests {
             std::fs::create_dir_all(root.path().join(interface)).unwrap();
             std::fs::write(root.path().join(interface).join("forwarding"), "1\n").unwrap();
             assert_eq!(routing(root.path()).result, expected, "{interface}");
+        }
+    }
+
+    #[test]
+    fn apparmor_needs_a_profile_for_containers() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(apparmor(&root.path().join("missing")).is_some());
+        for (profiles, warns) in [("man (enforce)", true), ("lxc-container-scrap (enforce)", false)]
+        {
+            std::fs::write(root.path().join("profiles"), profiles).unwrap();
+            assert_eq!(apparmor(root.path()).is_some(), warns, "{profiles}");
         }
     }
 
