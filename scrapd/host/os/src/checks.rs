@@ -55,7 +55,10 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
     let mut checks = Vec::new();
     if needs.has_data {
         checks.push(pool(needs.dataset.as_deref()).await);
-        checks.extend(needs.dataset.as_ref().and_then(|_| module(Path::new("/"), &kernel())));
+        if needs.dataset.is_some() {
+            checks.extend(module(Path::new("/"), &kernel()));
+            checks.extend(versions(&output("zfs", &["version"]).await.unwrap_or_default()));
+        }
         let path = std::env::var_os("PATH").unwrap_or_default();
         checks.extend(programs(needs, |name| find_program(OsStr::new(name), &path).is_some()));
     }
@@ -101,6 +104,22 @@ fn pool_state(pool: &str, line: &str) -> CheckView {
         ("DEGRADED", _) => Warning.check("zfs", message, repair),
         _ => Failed.check("zfs", message, repair),
     }
+}
+
+/// Compares the release series of the programs and of the module in the output of `zfs version`.
+fn versions(lines: &str) -> Option<CheckView> {
+    let series = |prefix: &str| {
+        let version = lines.lines().find_map(|line| line.strip_prefix(prefix))?;
+        Some(version.split('.').take(2).collect::<Vec<_>>().join("."))
+    };
+    let (programs, module) = (series("zfs-")?, series("zfs-kmod-")?);
+    (programs != module).then(|| {
+        Warning.check(
+            "zfs",
+            format!("its programs have version {programs}, but the loaded module has {module}: replication can fail"),
+            "reboot. If `zfs version` still shows a difference, install both from the same source",
+        )
+    })
 }
 
 /// Finds a newer kernel for which DKMS has not built ZFS. After the next reboot, the node would have no storage.
@@ -281,6 +300,13 @@ mod tests {
             std::fs::write(root.path().join("profiles"), profiles).unwrap();
             assert_eq!(apparmor(root.path()).is_some(), warns, "{profiles}");
         }
+    }
+
+    #[test]
+    fn programs_and_module_of_zfs_must_have_one_series() {
+        assert!(versions("zfs-2.3.1-1\nzfs-kmod-2.2.7-1\n").is_some());
+        assert_eq!(versions("zfs-2.3.2-pve1\nzfs-kmod-2.3.1-pve2\n"), None);
+        assert_eq!(versions(""), None);
     }
 
     #[test]
