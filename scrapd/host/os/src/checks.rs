@@ -183,7 +183,7 @@ fn cgroups(controllers: &BTreeSet<String>) -> CheckView {
     Failed.check(
         "cgroups",
         format!("the kernel has no cgroup controller `{missing}`"),
-        format!("add `cgroup_enable={missing}` to the command line of the kernel, and reboot. On a Raspberry Pi, it is in /boot/firmware/cmdline.txt"),
+        format!("add `cgroup_enable={missing}` to the command line of the kernel, and reboot. On a Raspberry Pi, append it to the existing line in /boot/firmware/cmdline.txt"),
     )
 }
 

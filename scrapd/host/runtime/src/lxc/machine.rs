@@ -71,7 +71,7 @@ impl HostFeatures {
         missing.retain(|name| self.controller(name) == Controller::Missing);
         let hint = match *missing.first()? {
             "memory" => {
-                "add `cgroup_enable=memory` to the kernel command line, on a Raspberry Pi in `cmdline.txt`, and reboot"
+                "add `cgroup_enable=memory` to the kernel command line, on a Raspberry Pi to the existing line in `cmdline.txt`, and reboot"
             }
             _ => "use another kernel",
         };
