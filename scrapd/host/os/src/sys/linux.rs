@@ -41,7 +41,7 @@ pub mod advice {
     /// Installs the programs that backups need.
     pub const INSTALL_RESTIC: &str = "apt install restic openssh-client";
     /// Makes ZFS available, as a sentence.
-    pub const ENABLE_ZFS: &str = "On Debian, with the component `contrib`: `apt install linux-headers-generic zfs-dkms zfsutils-linux`. For the kernels of Proxmox VE, Armbian, a Raspberry Pi or the backports, run install.sh again instead";
+    pub const ENABLE_ZFS: &str = "On Debian, with the component `contrib`: `apt install linux-headers-generic zfs-dkms zfsutils-linux`. For the kernels of Proxmox VE, Armbian, a Raspberry Pi or the backports, run install.sh again instead. If it is installed, `modprobe zfs` prints why it does not load: docs/install.md#openzfs";
 }
 
 pub(super) fn getrandom(buffer: &mut [u8]) -> rustix::io::Result<usize> {
