@@ -34,6 +34,7 @@ has_all_data() {
 }
 
 start_application() {
+  if_emulated standard "$RARE_COPIES"
   create_proxy
   ok 'the proxy runs'
   tar -c -C "$POSTGRES/.." postgres | run exec -i 1 'tar -x && chmod -R go+rX postgres'
@@ -79,9 +80,7 @@ back_up_and_update() {
 }
 
 make_lossless() {
-  # In emulated machines, a round takes longer than the default timeout.
-  [ "$(run accel)" = kvm ] ||
-    on 1 "scrapctl get policy lossless --bare | sed 's/mode: sync/&\\n    timeout: 1m/' | scrapctl apply -f -"
+  if_emulated lossless 's/mode: sync/&\n    timeout: 1m/'
   on 1 "echo '  policy: lossless' >>postgres/compose.override.yaml"
   apply_book 2
   eventually 'the policy lossless is active' run exec 1 'scrapctl info postgres | grep "sync  *active"'
