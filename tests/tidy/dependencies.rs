@@ -237,6 +237,12 @@ const RULES: &[DependencyRule] = &[
         forbidden: &[],
     },
     DependencyRule {
+        package: "scrap-tidy",
+        workspace: &["scrap-tests", "scrap-fuzz"],
+        external: &[],
+        forbidden: &[],
+    },
+    DependencyRule {
         package: "scrap-fuzz",
         workspace: &[
             "scrap-schema",
