@@ -30,17 +30,12 @@ DESTDIR ?=
 # Program and options of the lab, such as `make lab LAB_UP="--nodes 2 --size 20G"`.
 LAB ?= tests/lab/lab
 LAB_UP ?=
-# Parts of the platform tests: `host`, `cluster`, or `story`, which is the main test of `cluster`. The default is
-# `host cluster`.
-PLATFORM ?=
 # Number of random histories of a simulated cluster that `make histories` and `make sim` play.
 SEEDS ?= 2000
 # First seed of `make sim`, `make sim-night`, `make accept` and `make test-all`. With `new`, each run uses a new seed and
 # prints it. `make sim SEED=1000000` repeats a run. `make test` always uses the same seeds.
 SEED ?= new
-# Runs parts of the tests and prints a summary.
-RUN_TESTS = CARGO="$(CARGO)" MAKE="$(SUBMAKE)" tests/run
-LINT_PARTS = format shell clippy
+RUN_TESTS = CARGO="$(CARGO)" tests/run
 # Duration of `make sim-night`.
 HOURS ?= 8
 # Acceptance figure that `make accept` measures, such as `ID=A1`, and the number of measurements: `N=100000`.
@@ -124,19 +119,18 @@ lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
-	@$(RUN_TESTS) $(LINT_PARTS) workspace molecule ui host story \
-		playbooks docs histories recipes installer freebsd-package
+	@$(RUN_TESTS)
 
 lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
-	@CARGO="$(CARGO)" tests/lint $(LINT_PARTS)
+	@CARGO="$(CARGO)" tests/lint format shell clippy
 
 check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test-all`)
 	@scrapd/package/cross freebsd-amd64 check --workspace --all-targets
 
-test-all: tools ## Run all tests, before a release: several hours on two cores
+test-all: tools ## As root: run all tests, before a release: several hours on two cores
 	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
-		PROPTEST_RNG_SEED=$$seed $(RUN_TESTS) --one-by-one $(LINT_PARTS) rustdoc playbooks workspace-all molecule clients \
-		login upgrade host ui cluster docs guides histories sim freebsd-package freebsd-check freebsd-vm recipes packages roles
+		PROPTEST_RNG_SEED=$$seed NEXTEST_PROFILE=all $(SUBMAKE) -k test upgrade sim check-freebsd \
+		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles
 
 test-real: ## As root: install the package in virtual machines with OpenZFS, and use and upgrade it as a household does
 	@$(SUBMAKE) packages ARCHES=amd64
@@ -183,7 +177,7 @@ platform-freebsd: tools ## As root: test in a virtual machine with FreeBSD: `SCR
 	@CARGO="$(CARGO)" tests/vm/freebsd $(SUITES)
 
 platform: tools ## As root: run the tests that need real ZFS, LXC and networks, and clusters in labs
-	@parts="$(PLATFORM)"; $(RUN_TESTS) $${parts:-host cluster}
+	@NEXTEST_PROFILE=all $(RUN_TESTS) 'package(scrap-host*) | binary(platform)'
 
 soak: build ## Kill daemons a hundred times under load, and measure an idle cluster for a minute
 	@SCRAP_KILL_ROUNDS=100 SCRAP_IDLE_SECS=60 $(CARGO) test $(CARGO_FLAGS) -p scrap-tests --test cluster -- \

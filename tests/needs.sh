@@ -1,21 +1,20 @@
 # shellcheck shell=bash
 # Lists what a Rust test can need beyond an ordinary user and the tools of `.ci/tools tests`. Such a test has the
-# attribute `#[ignore = "needs NAME, NAME"]`, and fails if it is started without them. `tests/suite` runs it if this
+# attribute `#[ignore = "needs NAME, NAME"]`, and fails if it is started without them. `tests/run` runs it if this
 # machine has them all, and lists it as skipped otherwise.
 
-declare -A NEED_PART=() NEED_TEXT=() NEED_PROBE=() NEED_IS_OPTIONAL=()
+declare -A NEED_TEXT=() NEED_PROBE=() NEED_IS_OPTIONAL=()
 
-# need NAME PART TEXT PROBE...: PART is the part of `tests/suite` that provides NAME, or `-` if the machine does. PROBE
-# succeeds if it is available, and can print why it is not. In CI, it must be available.
+# need NAME TEXT PROBE...: PROBE succeeds if NAME is available, and can print why it is not. In CI, it must be.
 need() {
-  # shellcheck disable=SC2034 # for tests/suite
-  NEED_PART[$1]=$2 NEED_TEXT[$1]=$3 NEED_PROBE[$1]=$(printf '%q ' "${@:4}")
+  # shellcheck disable=SC2034 # for tests/run
+  NEED_TEXT[$1]=$2 NEED_PROBE[$1]=$(printf '%q ' "${@:3}")
 }
 
-# optional NAME PART TEXT PROBE...: like `need`, but a machine for CI may lack it.
+# optional NAME TEXT PROBE...: like `need`, but a machine for CI may lack it.
 optional() {
   need "$@"
-  # shellcheck disable=SC2034 # for tests/suite
+  # shellcheck disable=SC2034 # for tests/run
   NEED_IS_OPTIONAL[$1]=yes
 }
 
@@ -31,31 +30,30 @@ has_openzfs() { [ -e /dev/zfs ] && has_lab; }
 has_compose() { docker-compose config --help 2>/dev/null | grep -e --format >/dev/null; }
 is_set() { [ -n "${!1:-}" ]; }
 
-need root - 'root' test "$(id -u)" = 0
-need mounts - 'root with the right to mount' has_mounts
-need priority - 'the right to raise their priority' has_priority
-need xattrs - 'extended attributes in the temporary directory' has_xattrs
-need bsdtar - 'bsdtar' test -x /usr/bin/bsdtar
-optional docker-compose - 'docker-compose 2 or later (see .ci/tools tests)' has_compose
-optional notify-servers - 'ntfy and mailpit (see .ci/tools tests)' hash ntfy mailpit
-optional sops - 'sops and age (see .ci/tools tests)' hash sops age-keygen
-optional traefik - 'Traefik (see .ci/tools platform)' test -x target/proxy/bin/traefik
+need root 'root' test "$(id -u)" = 0
+need mounts 'root with the right to mount' has_mounts
+need priority 'the right to raise their priority' has_priority
+need xattrs 'extended attributes in the temporary directory' has_xattrs
+need bsdtar 'bsdtar' test -x /usr/bin/bsdtar
+optional docker-compose 'docker-compose 2 or later (see .ci/tools tests)' has_compose
+optional notify-servers 'ntfy and mailpit (see .ci/tools tests)' hash ntfy mailpit
+optional sops 'sops and age (see .ci/tools tests)' hash sops age-keygen
+optional traefik 'Traefik (see .ci/tools platform)' test -x target/proxy/bin/traefik
 
-need zfs host 'ZFS pools' has_lab
-need lxc host 'LXC' has_lab
-need lxcfs host 'lxcfs' has_lab
-need cgroups host 'cgroups of their own' has_lab
-need network host 'network namespaces' has_lab
-need lab cluster 'a lab' has_lab
+need zfs 'ZFS pools' has_lab
+need lxc 'LXC' has_lab
+need lxcfs 'lxcfs' has_lab
+need cgroups 'cgroups of their own' has_lab
+need network 'network namespaces' has_lab
+need lab 'a lab' has_lab
 # A machine has only one of these two.
-optional openzfs host 'the OpenZFS kernel module (see make platform-vm)' has_openzfs
-optional zfs-fuse - 'zfs-fuse instead of OpenZFS' test ! -e /dev/zfs
-optional vm - 'a virtual machine whose disks they may remove (see make platform-vm)' test -e /run/vm-settings
+optional openzfs 'the OpenZFS kernel module (see make platform-vm)' has_openzfs
+optional zfs-fuse 'zfs-fuse instead of OpenZFS' test ! -e /dev/zfs
+optional vm 'a virtual machine whose disks they may remove (see make platform-vm)' test -e /run/vm-settings
 
-need generated-clients clients 'the generated clients of tests/clients/run' is_set SCRAP_CLIENTS
-need identity-provider login 'the identity provider of tests/login/run' is_set SCRAP_LOGIN_PROVIDER
-need earlier-release upgrade 'the programs of an earlier release (see make upgrade)' is_set SCRAP_EARLIER_RELEASE
+need setup 'the setup scripts of nextest' true
+need earlier-release 'the programs of an earlier release (see make upgrade)' is_set SCRAP_EARLIER_RELEASE
 
 # These tests only exist on FreeBSD. tests/vm/freebsd runs the first kind, docs/networking.md describes the second.
-optional vnet - 'root and jails with VNET' has_mounts
-optional unused-pf - 'SCRAP_TEST_NET=1, and a disabled pf without rules' is_set SCRAP_TEST_NET
+optional vnet 'root and jails with VNET' has_mounts
+optional unused-pf 'SCRAP_TEST_NET=1, and a disabled pf without rules' is_set SCRAP_TEST_NET

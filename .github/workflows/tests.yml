@@ -37,4 +37,4 @@ jobs:
         if: failure()
         with:
           name: logs
-          path: target/tests/*.log
+          path: target/tests/log

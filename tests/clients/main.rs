@@ -1,9 +1,8 @@
-//! Runs the same sequence of requests with a Python and a TypeScript client. `tests/clients/run` generates both from the
-//! API description, and starts this test.
+//! Runs the same sequence of requests with a Python and a TypeScript client. `tests/clients/setup` generates both from
+//! the API description.
 
 use std::path::Path;
 
-use anyhow::Context as _;
 use scrap_schema::api::TokenMade;
 use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec};
@@ -30,9 +29,8 @@ fn sequence(language: &str) -> anyhow::Result<Command> {
 }
 
 #[tokio::test]
-#[ignore = "needs generated-clients"]
+#[ignore = "needs setup"]
 async fn generated_clients_create_change_move_and_remove_a_grain() -> anyhow::Result<()> {
-    let languages = std::env::var("SCRAP_CLIENTS").context("run tests/clients/run")?;
     let cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
     let authority = cluster.root().join("authority.pem");
     let certificates = cluster.api.send(&ApiRequest::get("/v1/authority")).await?;
@@ -40,7 +38,7 @@ async fn generated_clients_create_change_move_and_remove_a_grain() -> anyhow::Re
     let token: TokenMade =
         cluster.api.post("/v1/tokens", &json!({"name": "clients", "role": "operator"})).await?;
     let url = format!("https://127.0.0.1:{}", cluster.node("ada")?.api);
-    for language in languages.split_whitespace() {
+    for language in ["python", "typescript"] {
         let mut command = sequence(language)?;
         command.env("SCRAP_URL", &url).env("SCRAP_TOKEN", &token.bearer);
         command.env("SCRAP_AUTHORITY", &authority).env("NODE_EXTRA_CA_CERTS", &authority);

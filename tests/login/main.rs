@@ -1,4 +1,4 @@
-//! Tests logins with a real identity provider, which `tests/login/run` starts: from the login page to the rights of the
+//! Tests logins with a real identity provider, which `tests/login/setup` starts: from the login page to the rights of the
 //! user.
 
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ async fn cluster() -> anyhow::Result<LocalCluster> {
 
 /// Starts a cluster that reads its client secret from this file.
 async fn cluster_with(secret: &str) -> anyhow::Result<LocalCluster> {
-    let issuer = std::env::var("SCRAP_LOGIN_PROVIDER").context("run tests/login/run")?;
+    let issuer = std::env::var("SCRAP_LOGIN_PROVIDER").context("start the test with tests/run")?;
     let extra_config = format!(
         "[login]\nissuer = \"{issuer}\"\nclient = \"scrap\"\nsecret = \"{secret}\"\nowner = \"family\"\nadmin = \"keepers\"\n",
     );
@@ -82,7 +82,7 @@ async fn status(api: &ClusterApi, method: Method, path: &str) -> anyhow::Result<
 }
 
 #[tokio::test]
-#[ignore = "needs identity-provider"]
+#[ignore = "needs setup"]
 async fn groups_of_the_provider_determine_roles() -> anyhow::Result<()> {
     let cluster = cluster().await?;
     for (name, owner) in [("hers", "ana"), ("his", "bo")] {
@@ -121,7 +121,7 @@ async fn groups_of_the_provider_determine_roles() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs identity-provider"]
+#[ignore = "needs setup"]
 async fn login_code_is_valid_once_and_only_for_its_login() -> anyhow::Result<()> {
     let cluster = cluster().await?;
     let api = anonymous_client(&cluster).await?;
@@ -165,7 +165,7 @@ async fn run_scrapctl(home: &Path, arguments: &[&str]) -> anyhow::Result<(bool, 
 }
 
 #[tokio::test]
-#[ignore = "needs identity-provider"]
+#[ignore = "needs setup"]
 async fn scrapctl_logs_in_and_out() -> anyhow::Result<()> {
     let cluster = cluster().await?;
     let home: PathBuf = cluster.root().join("home");
@@ -201,7 +201,7 @@ async fn scrapctl_logs_in_and_out() -> anyhow::Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "needs identity-provider"]
+#[ignore = "needs setup"]
 async fn provider_errors_are_logged_but_not_returned() -> anyhow::Result<()> {
     let cluster = cluster_with("/etc/hostname").await?;
     let response =

@@ -73,8 +73,8 @@ pub(crate) fn new_settings(seed: u64) -> ZfsSettings {
     static COUNTER: AtomicU32 = AtomicU32::new(0);
     let number = COUNTER.fetch_add(1, Ordering::Relaxed);
     let name = format!("t-{}-{number}", std::process::id());
-    let first =
-        var("SCRAP_TEST_ZFS_ROOT").unwrap_or_else(|| panic!("no pool: run `tests/suite host`"));
+    let first = var("SCRAP_TEST_ZFS_ROOT")
+        .unwrap_or_else(|| panic!("no pool: start the test with tests/run"));
     let root = if seed == 1 { first } else { var("SCRAP_TEST_ZFS_ROOT2").unwrap_or(first) };
     let mount = PathBuf::from(var("SCRAP_TEST_ZFS_MOUNT").unwrap()).join(&name);
     ZfsSettings::new(format!("{root}/{name}"), mount)

@@ -25,7 +25,9 @@ pub(crate) struct LxcBench {
 
 fn scratch() -> PathBuf {
     let folder = std::env::var_os("SCRAP_TEST_LXC");
-    folder.unwrap_or_else(|| panic!("no folder for containers: run `tests/suite host`")).into()
+    folder
+        .unwrap_or_else(|| panic!("no folder for containers: start the test with tests/run"))
+        .into()
 }
 
 /// Returns the first uid that `/etc/subuid` assigns to root, and their number.
