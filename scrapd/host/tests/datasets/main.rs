@@ -25,7 +25,8 @@ mod pool {
 }
 
 mod pool_by_plain_tools {
-    crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::PlainZfsBench }
+    // zfs-fuse has only the plain features, so `pool` runs the same commands there.
+    crate::contract::suite! { #[ignore = "needs openzfs"] crate::zfs::PlainZfsBench }
     crate::contract::suite! { #[ignore = "needs zfs"] crate::zfs::PlainZfsBench:
         sizes_of_snapshots_are_unknown
     }
