@@ -25,15 +25,10 @@ new_machine() {
   local folder
   folder=$(system "iproute2,procps${2:+,$2}")
   machine_down "$1"
-  rm -rf --one-file-system "${DIR:?}/$1"
-  mkdir "$DIR/$1"
-  ln -s "$folder" "$DIR/$1/system"
-  boot "$1"
-}
-
-boot() {
+  rm -rf --one-file-system "$DIR/nodes/$1"
+  mkdir -p "$DIR/nodes/$1"
+  ln -s "$folder" "$DIR/nodes/$1/system"
   machine_up "$1"
-  wait_until 20 "$1 has its own root" test -s "$DIR/machines/$1.ready" || die "$1 did not boot: $(<"$DIR/machines/$1.log")"
 }
 
 # connect MACHINE [OTHER]: gives each machine the interface eth0 with the default route. Without OTHER, it leads nowhere.
@@ -58,7 +53,7 @@ try() {
   return "$status"
 }
 
-failed() { die "$step: $1"$'\n'"$output" "$DIR/transcript has all commands, $DIR/MACHINE/changes the files"; }
+failed() { die "$step: $1"$'\n'"$output" "$DIR/transcript has all commands, $DIR/nodes/MACHINE/upper the files"; }
 
 on() { try "$@" || failed "\`$2\` failed on $1 with status $status"; }
 
