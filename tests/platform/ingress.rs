@@ -7,7 +7,7 @@ use scrap_schema::api::ClusterView;
 use scrap_schema::route::RouteView;
 use scrap_tests::platform::proxy::{ADDRESS, ADDRESS6, PUBLIC, ProxyLab, TRAEFIK};
 use scrap_tests::platform::web_site::{WebServer, policy};
-use scrap_tests::platform::{LabSpec, NAMES, template};
+use scrap_tests::platform::{Lab, LabSpec, NAMES, template};
 
 const SMALL: &str = "--disk 64MiB --memory 64MiB --policy test";
 const BY_DNS: &str =
@@ -264,6 +264,32 @@ async fn certificate_arrives_when_the_acme_server_returns() -> anyhow::Result<()
     it.lab.wait_for_output(&["status"], "the proxy is stopped").await?;
     use_outside_proxy(&it).await?;
     it.lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab, traefik"]
+async fn recovered_proxy_has_its_names_and_certificates() -> anyhow::Result<()> {
+    let spec = || LabSpec::default().option("--nodes", "1");
+    let (it, folder) = (ProxyLab::start(spec()).await?, tempfile::tempdir()?);
+    let kept = folder.path().display();
+    it.create("").await?;
+    it.ctl("launch --image echo web --host web.home.test").await?;
+    it.serial("web.home.test").await?;
+    it.ctl(&format!("target create box {kept}/repository")).await?;
+    std::fs::write(folder.path().join("key"), it.ctl("backup key").await?)?;
+    std::fs::copy(it.root(), folder.path().join("root.pem"))?;
+    it.lab.end().await?;
+
+    // It has no registry and no ACME server.
+    let lab = Lab::start(spec()).await?;
+    lab.sh("ada", &format!("scrapd recover --from {kept}/repository --key-file {kept}/key"))
+        .await?;
+    lab.wait_for_output(&["routes"], "200, ").await?;
+    let request = format!(
+        "curl -fsS --cacert {kept}/root.pem --connect-to ::{ADDRESS}: https://web.home.test/"
+    );
+    assert!(lab.sh("client", &request).await?.contains("Host: web.home.test"));
+    lab.end().await
 }
 
 /// Another server, here the same one at another port, brings new certificates. Those of the first one are kept.
