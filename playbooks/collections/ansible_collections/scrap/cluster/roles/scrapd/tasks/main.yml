@@ -54,6 +54,10 @@
     names: "{{ scrapd_container_packages }}"
   when: scrapd_runs_containers
 
+- name: Install the packages for registries, notifications and backups
+  scrap.cluster.system_packages:
+    names: "{{ scrapd_client_packages }}"
+
 - name: Install SCRAP
   ansible.builtin.include_tasks: install.yml
   when: scrapd_machine.program is none

@@ -4,3 +4,4 @@ scrapd_data_dir: /var/db/scrap
 scrapd_run_dir: /var/run/scrap
 scrapd_system_formats: [archive]
 scrapd_container_packages: []
+scrapd_client_packages: [restic]
