@@ -13,7 +13,7 @@ is_online() { if [[ $(nodes) == *"$1:online"* ]]; then echo yes; else echo no; f
 # Prints the address of a grain.
 address_of() { scrapctl -o json ls | jq -r --arg name "$1" '.[] | select(.metadata.name == $name).status.address'; }
 
-daemon_of() { on "$1" 'cat /run/scrapd.pid'; }
+daemon_of() { on "$1" 'pgrep -ox scrapd'; }
 
 # Prints the number and the start time of the web server in the grain `hello`.
 # shellcheck disable=SC2016 # the grain expands it
@@ -23,6 +23,7 @@ test_cluster() {
   converges cluster cluster.yml
   expect 'the list of nodes' "$(nodes)" 'ada:online:data ben:online:data cleo:online:data'
   expect 'the program from the archive' "$(on ben 'command -v scrapd')" /usr/local/bin/scrapd
+  on cleo 'test -s /etc/ssl/certs/ca-certificates.crt && hash restic'
   expect 'the list of templates' "$(scrapctl -o name template ls)" debian
 }
 

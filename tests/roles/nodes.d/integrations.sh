@@ -63,9 +63,9 @@ test_monitoring() {
   eventually 'the list of targets that are up' "$all" targets_up
   eventually 'the health of the rules' ok prometheus rules '[.data.groups[].rules[].health] | unique | join(" ")'
   # The metrics of failovers exist only during and after one, those of backups only with a target, those of names
-  # only with a proxy grain, and those of volumes and devices only with one.
+  # only with a proxy grain, and those of volumes, devices and synchronous grains only with one.
   mapfile -t metrics < <(grep -oE '\b(scrap|node)_[a-z_]+' "$rules" |
-    grep -vE '^scrap_(failover|backup|restore_test|route|volume|grain_device)' | sort -u)
+    grep -vE '^scrap_(failover|backup|restore_test|route|volume|grain_device|sync)' | sort -u)
   for metric in "${metrics[@]}"; do
     eventually "whether the metric $metric exists" true prometheus "query?query=$metric" '.data.result != []'
   done

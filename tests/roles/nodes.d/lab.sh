@@ -105,8 +105,11 @@ start_mirror() {
 boot() {
   # shellcheck disable=SC2016 # the machine expands it
   on "$1" '
-    printf 2 >/run/runlevel
-    hostname >/etc/hostname
+    if [ -L /sbin/init ]; then
+      until systemctl is-system-running | grep -x -e running -e degraded; do sleep 0.2; done
+    else
+      printf 2 >/run/runlevel
+    fi
     echo "127.0.0.1 localhost $(hostname)" >/etc/hosts
     echo nameserver '"$WAN4.8"' >/etc/resolv.conf
     useradd --create-home --password "*" admin
