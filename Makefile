@@ -118,6 +118,9 @@ lab: build ## As root: start three nodes with real ZFS, LXC and networks on this
 lab-stop: ## Stop the lab and remove its files
 	@$(LAB) down
 
+check: tools ## After an edit: run the linters, and the unit tests of the changed packages
+	@CARGO="$(CARGO)" tests/check
+
 test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
 	@$(RUN_TESTS)
 
@@ -254,4 +257,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop check test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
