@@ -143,7 +143,7 @@ fn module(root: &Path, running: &str) -> Option<CheckView> {
         Warning.check(
             "zfs",
             format!("kernel {newest} is installed and has no ZFS module: after a reboot, this node has no storage"),
-            format!("install its headers, on Debian with `apt install linux-headers-{}`. Then: dkms autoinstall -k {newest}", flavour(&newest)),
+            format!("install its headers, on Debian with `apt install linux-headers-{newest}`, on Armbian with `apt install linux-headers-{}`. Then: dkms autoinstall -k {newest}", flavour(&newest)),
         )
     })
 }
