@@ -197,7 +197,7 @@ fn apparmor(folder: &Path) -> Option<CheckView> {
         return None;
     } else {
         (
-            "no profile is loaded",
+            "its profile for LXC is not loaded",
             "run `apt install apparmor && service scrapd restart`, then restart the grains",
         )
     };
