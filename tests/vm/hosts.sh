@@ -114,13 +114,13 @@ request() {
 # answers URL TEXT
 answers() { [ "$(request "$1")" = "$2" ]; }
 
-# if_emulated POLICY SED_SCRIPT: changes a policy. In emulated machines, a snapshot and its copies take about 20 s.
-if_emulated() { [ "$(run accel)" = kvm ] || on 1 "scrapctl get policy $1 --bare | sed '$2' | scrapctl apply -f -"; }
+# relax_policy POLICY SED_SCRIPT: changes a policy only in emulated machines, where a snapshot and its copies take about 20 s.
+relax_policy() { [ "$(run accel)" = kvm ] || on 1 "scrapctl get policy $1 --bare | sed '$2' | scrapctl apply -f -"; }
 RARE_COPIES='s/every: .*/every: 3m/; s/after: .*/after: 0s/; s/\(alertAfter\|maxDataLoss\): .*/\1: 1h/'
 
 # Starts the proxy at PROXY for the domain home.test, with a certificate of the test's authority.
 create_proxy() {
   cat "$STAGE"/server.{crt,key} | run exec -i 1 'scrapctl --quiet secret set certificate'
   on 1 "scrapctl --timeout 20m proxy create --domain home.test --no-acme --certificate certificate --ip $PROXY"
-  if_emulated proxy "$RARE_COPIES"
+  relax_policy proxy "$RARE_COPIES"
 }

@@ -34,7 +34,7 @@ has_all_data() {
 }
 
 start_application() {
-  if_emulated standard "$RARE_COPIES"
+  relax_policy standard "$RARE_COPIES"
   create_proxy
   ok 'the proxy runs'
   tar -c -C "$POSTGRES/.." postgres | run exec -i 1 'tar -x && chmod -R go+rX postgres'
@@ -80,7 +80,7 @@ back_up_and_update() {
 }
 
 make_lossless() {
-  if_emulated lossless 's/mode: sync/&\n    timeout: 1m/'
+  relax_policy lossless 's/mode: sync/&\n    timeout: 1m/'
   on 1 "echo '  policy: lossless' >>postgres/compose.override.yaml"
   apply_book 2
   eventually 'the policy lossless is active' run exec 1 'scrapctl info postgres | grep "sync  *active"'
