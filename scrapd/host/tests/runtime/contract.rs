@@ -201,8 +201,8 @@ pub(crate) async fn deadline_only_moves_forward<B: Bench>() {
 
 pub(crate) async fn expired_deadline_stops_grain_permanently<B: Bench>() {
     let mut bench = B::new().await;
-    let order = scrap_host::runtime::Start { deadline: Some(soon(400)), ..bench.order(1) };
-    bench.runtime().start(order).await.unwrap();
+    bench.runtime().start(bench.order(1)).await.unwrap();
+    bench.runtime().arm(WEB, soon(400)).await.unwrap();
     bench.reopen().await;
     let r = bench.runtime();
     wait_for_state(r, InstanceState::Stopped).await;
@@ -257,8 +257,9 @@ pub(crate) async fn disarming_clears_deadline<B: Bench>() {
     let bench = B::new().await;
     let r = bench.runtime();
     assert_cause!(r.disarm(WEB).await, RuntimeCause::NotRunning);
-    let armed = scrap_host::runtime::Start { deadline: Some(soon(600_000)), ..bench.order(1) };
-    r.start(armed).await.unwrap();
+    let deadline = Some(soon(600_000));
+    r.start(scrap_host::runtime::Start { deadline, ..bench.order(1) }).await.unwrap();
+    assert_eq!(instance(r).await.unwrap().deadline, deadline);
     for _ in 0..2 {
         r.disarm(WEB).await.unwrap();
         assert_eq!(instance(r).await.unwrap().deadline, None);

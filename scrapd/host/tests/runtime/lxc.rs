@@ -110,9 +110,11 @@ async fn stop_kills_init_that_ignores_request() {
 
 async fn deadline_is_enforced_without_daemon() {
     let mut bench = LxcBench::new().await;
-    let order = Start { deadline: Some(soon(3000)), ..bench.shell_order(TREE, 1) };
-    open(bench.root.path()).await.start(order).await.unwrap();
+    let daemon = open(bench.root.path()).await;
+    daemon.start(bench.shell_order(TREE, 1)).await.unwrap();
     bench.wait_for_line("main").await;
+    daemon.arm(WEB, soon(3000)).await.unwrap();
+    drop(daemon);
     wait_until(async || bench.record()["status"]["state"] == "stopped").await;
     bench.assert_gone();
     bench.reopen().await;
@@ -121,10 +123,10 @@ async fn deadline_is_enforced_without_daemon() {
 
 async fn deadline_is_enforced_when_launcher_hangs() {
     let bench = LxcBench::new().await;
-    let order = Start { deadline: Some(soon(3000)), ..bench.shell_order(TREE, 1) };
-    bench.runtime.start(order).await.unwrap();
+    bench.runtime.start(bench.shell_order(TREE, 1)).await.unwrap();
     bench.wait_for_line("main").await;
     signal(bench.launcher_pid(), Signal::STOP);
+    bench.runtime.arm(WEB, soon(3000)).await.unwrap();
     wait_until(async || bench.record()["status"]["state"] == "stopped").await;
     bench.assert_gone();
 }
