@@ -173,6 +173,7 @@ mod tests {
     #[ignore = "needs priority"]
     fn busy_thread_loses_priority_until_it_is_idle() {
         std::thread::spawn(|| {
+            scheduler::set_nice(None, 0).unwrap();
             raise().unwrap();
             let before = share();
             let thread = scheduler::current_thread();
