@@ -31,7 +31,7 @@ mod volumes;
 use std::collections::BTreeSet;
 
 use scrap_schema::id::{Epoch, GrainId, NodeId};
-use scrap_schema::time::Now;
+use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
 use self::context::GrainContext;
@@ -88,6 +88,23 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
     orphans::decide(me, cluster, host, &mut actions);
     templates::decide(me, cluster, host, &mut actions);
     startable_actions(host, now, actions)
+}
+
+/// Returns the deadline of a start of this epoch, if the node would begin it now. On a slow machine, the preparation of
+/// a start outlasts the deadline with which it was planned.
+#[must_use]
+pub fn start_deadline(
+    me: NodeId,
+    cluster: &Cluster,
+    host: &HostFacts,
+    now: Now,
+    (grain, epoch): (GrainId, Epoch),
+) -> Option<BootTime> {
+    let grain = cluster.grains.get(&grain).filter(|grain| grain.epoch == epoch)?;
+    let mut actions = Vec::new();
+    run::decide(GrainContext::new(me, cluster, host, now, grain), &mut actions);
+    let [HostAction::Start { deadline, .. }] = actions[..] else { return None };
+    deadline
 }
 
 /// Returns the actions that can begin now: the first one for each free lock.

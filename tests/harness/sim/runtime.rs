@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{HostAction, RunFacts, StopReason, may_mount_volumes};
+use scrap_decide::plan_node::{
+    HostAction, RunFacts, StopReason, may_mount_volumes, start_deadline,
+};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;
@@ -110,20 +112,15 @@ impl Sim {
         epoch: Epoch,
         deadline: Option<BootTime>,
     ) -> Effect {
-        self.check_deadline(at, deadline)?;
-        let now = self.machines[at].now(self.now);
-        // As the daemon does, because the spec can be newer than the plan.
         let machine = &self.machines[at];
+        let (now, host) = (machine.now(self.now), machine.host_facts(&self.sizes));
+        // As the daemon does, because the lease and the spec can be newer than the plan.
+        let current = start_deadline(machine.id, &machine.cluster, &host, now, (grain, epoch));
+        let deadline = deadline.map(|planned| current.unwrap_or(planned));
+        self.check_deadline(at, deadline)?;
         let shares = machine.cluster.grains.get(&grain).filter(|it| !it.spec.volumes.is_empty());
-        if shares.is_some_and(|it| {
-            !may_mount_volumes(
-                machine.id,
-                &machine.cluster,
-                &machine.host_facts(&self.sizes),
-                now,
-                it,
-            )
-        }) {
+        if shares.is_some_and(|it| !may_mount_volumes(machine.id, &machine.cluster, &host, now, it))
+        {
             return Err("a volume is not available".to_owned());
         }
         let machine = &mut self.machines[at];

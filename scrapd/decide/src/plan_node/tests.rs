@@ -11,7 +11,7 @@ use scrap_schema::unit::{Bytes, Span};
 
 use super::{
     ActionFailure, ActionLock, CopyFacts, DataFacts, DatasetRole, Dirty, HostAction, HostFacts,
-    RunFacts, hold_tag, plan_node,
+    RunFacts, hold_tag, plan_node, start_deadline,
 };
 use crate::cluster::Stage;
 use crate::fixture::{TestCluster, WEB, line, snapshot};
@@ -93,6 +93,21 @@ fn owner_starts_grain_when_it_has_head_and_lease() {
     let mut world = world;
     world.cluster.grains.get_mut(&WEB).unwrap().armed = false;
     assert_eq!(orders(&world, 1, &host), [""; 0]);
+}
+
+#[test]
+fn slow_start_gets_the_current_deadline_only_while_it_is_allowed() {
+    let world = TestCluster::web(&[]);
+    for (node, epoch, ago, is_allowed) in
+        [(1, 1, 1_000, true), (2, 1, 1_000, false), (1, 0, 1_000, false), (1, 1, 6_000, false)]
+    {
+        let mut host = host(&world, ago);
+        host.data.insert(WEB, head("1.1", 1));
+        host.busy.insert(ActionLock::Run(WEB));
+        let deadline =
+            start_deadline(NodeId(node), &world.cluster, &host, world.now, (WEB, Epoch(epoch)));
+        assert_eq!(deadline, host.extended.filter(|_| is_allowed), "{node} {epoch} {ago}");
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use scrap_decide::cluster::Grain;
 use scrap_decide::pace::may_have_keepers;
-use scrap_decide::plan_node::StopReason;
+use scrap_decide::plan_node::{StopReason, start_deadline};
 use scrap_host::os::clock;
 use scrap_host::runtime::secrets::INSIDE;
 use scrap_host::runtime::{Mount, Runtime, RuntimeError, Start, StopOutcome, System};
@@ -118,7 +118,7 @@ pub(super) async fn start(
         memory,
         cpu,
         pids,
-        deadline,
+        deadline: deadline.map(|planned| current_deadline(local, grain, epoch).unwrap_or(planned)),
         grace: desired.spec.stop_timeout(),
         system,
     };
@@ -129,6 +129,13 @@ pub(super) async fn start(
     // A program also starts if its limits cannot be set. The agent sets them again, and reports the error.
     let limits = limits.filter(|_| users.is_some());
     Ok(vec![Update::Started(grain, epoch, deadline.is_some()), Update::Limits(grain, limits)])
+}
+
+fn current_deadline(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Option<BootTime> {
+    let (me, now) = (local.me, clock::now());
+    local.consensus.read(|cluster| {
+        local.agent.with(|state| start_deadline(me, cluster, &state.facts, now, (grain, epoch)))
+    })
 }
 
 /// Writes the secrets of a grain to memory, and returns their folder. An application always has one, because an update
