@@ -80,12 +80,14 @@ impl ZfsBackend {
         order.sort();
         order.dedup();
         // Takes the locks in one order, and only those that are free soon, so that long work on one grain delays no
-        // other grain.
+        // other grain. A single grain waits, or its streams could keep it from ever getting a snapshot.
         let mut locks = BTreeMap::new();
         let soon = tokio::time::Instant::now() + GROUP_LOCK_TIMEOUT;
         for grain in order {
             let lock = self.lock(DatasetId::Grain(grain));
-            if let Ok(held) = tokio::time::timeout_at(soon, lock).await {
+            if snapshots.len() == 1 {
+                locks.insert(grain, lock.await);
+            } else if let Ok(held) = tokio::time::timeout_at(soon, lock).await {
                 locks.insert(grain, held);
             }
         }

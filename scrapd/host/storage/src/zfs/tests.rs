@@ -263,7 +263,7 @@ async fn stream_of_nothing() -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs zfs"]
-async fn snapshot_all_skips_busy_grains() {
+async fn snapshot_all_skips_a_busy_grain_unless_it_is_alone() {
     let settings = test_settings("busy");
     let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
     let other = GrainId(2);
@@ -272,13 +272,17 @@ async fn snapshot_all_skips_busy_grains() {
     }
     let busy = pool.inner.lock(ID).await;
     let wanted = [WEB, other].map(|grain| (grain, name(1, Purpose::Replication)));
-    let taken = pool.snapshot_all(&wanted, Timestamp(1)).await;
+    let (alone, taken) = tokio::join!(biased; pool.snapshot_all(&wanted[..1], Timestamp(1)), async {
+        let taken = pool.snapshot_all(&wanted, Timestamp(1)).await;
+        drop(busy);
+        taken
+    });
+    assert!(alone[0].1.is_ok(), "{alone:?}");
     let of: Vec<GrainId> = taken.iter().map(|(grain, _)| *grain).collect();
     assert_eq!(of, [WEB, other], "in the order of the request");
     let refused = taken[0].1.as_ref().unwrap_err();
     assert!(matches!(refused.cause, Cause::Busy(_)), "{refused:?}");
     assert_eq!(taken[1].1.as_ref().unwrap().snapshot.name, name(1, Purpose::Replication));
-    drop(busy);
     let taken = pool.snapshot_all(&wanted, Timestamp(2)).await;
     assert!(taken.iter().all(|(_, taken)| taken.is_ok()), "{taken:?}");
     destroy_all(pool, &settings).await;
