@@ -1,20 +1,20 @@
 //! Tests the container backend: every init is asked to halt, and a stop verifies that nothing is left, even if a
-//! process hangs or was killed. Also tests terminals, users and freezing.
+//! process hangs or was killed. Also tests users and freezing.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, Signal, kill_process};
 use scrap_host::runtime::file_copy::{CopyTarget, FileCopy};
-use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome, Window};
+use scrap_host::runtime::{Exec, InstanceState, Runtime, RuntimeCause, Start, StopOutcome};
 use scrap_schema::unit::Span;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bench::{Bench, WEB, instance, kill, soon, wait_for_state, wait_until};
 use crate::container::{LxcBench, claim_ids, contained, exec, last_ids, open};
 
+mod terminals;
+
 const GRACE: Span = Span::from_secs(20);
-const WINDOW: Window = Window { rows: 24, columns: 80 };
 
 /// A process tree: an init that ignores requests to halt, a child, and a process in a session of its own whose parent
 /// has ended.
@@ -40,8 +40,6 @@ mod contained_tests {
         start_reports_missing_init_without_retry
         start_needs_prepared_root_fs
         data_of_another_grain_starts_with_the_ids_of_the_new_one
-        exec_with_tty_provides_terminal
-        console_provides_terminal
         users_are_those_of_the_grain
         files_are_copied_with_the_ids_of_the_grain
         grain_can_have_one_million_ids
@@ -232,103 +230,6 @@ async fn data_of_another_grain_starts_with_the_ids_of_the_new_one() {
     assert_eq!(user.trim(), "0");
     assert!(!bench.running_pids().is_empty());
     bench.runtime.stop(WEB, GRACE).await.unwrap();
-}
-
-/// Reads from a terminal until it has printed this text.
-async fn read_until(terminal: &mut (impl AsyncReadExt + Unpin), text: &str) -> String {
-    let mut printed = Vec::new();
-    let reading = async {
-        while !String::from_utf8_lossy(&printed).contains(text) {
-            let mut buffer = [0; 1024];
-            let length = terminal.read(&mut buffer).await.unwrap();
-            assert!(
-                length > 0,
-                "the terminal was closed after {:?}",
-                String::from_utf8_lossy(&printed)
-            );
-            printed.extend_from_slice(&buffer[..length]);
-        }
-    };
-    let read = tokio::time::timeout(std::time::Duration::from_secs(30), reading).await;
-    let printed = String::from_utf8_lossy(&printed).into_owned();
-    assert!(read.is_ok(), "expected {text:?}, but the terminal printed {printed:?}");
-    printed
-}
-
-/// Reads from a terminal until it has printed nothing for a second.
-async fn printed_in_a_second(terminal: &mut (impl AsyncReadExt + Unpin)) -> String {
-    let mut printed = Vec::new();
-    let mut buffer = [0; 1024];
-    let second = std::time::Duration::from_secs(1);
-    while let Ok(read) = tokio::time::timeout(second, terminal.read(&mut buffer)).await {
-        let length = read.unwrap();
-        assert!(
-            length > 0,
-            "the terminal was closed after {:?}",
-            String::from_utf8_lossy(&printed)
-        );
-        printed.extend_from_slice(&buffer[..length]);
-    }
-    String::from_utf8_lossy(&printed).into_owned()
-}
-
-async fn exec_with_tty_provides_terminal() {
-    let bench = LxcBench::new().await;
-    bench.runtime.start(bench.order(1)).await.unwrap();
-    let order =
-        Exec { tty: Some(WINDOW), ..exec(&["sh", "-c", "stty size; read x; stty size; exit 5"]) };
-    let mut started = bench.runtime.exec(order).await.unwrap();
-    let mut terminal = started.terminal.take().unwrap();
-    read_until(&mut terminal, "24 80").await;
-    terminal.resize(Window { rows: 50, columns: 132 }).unwrap();
-    // The program that holds the terminal passes a new size on only after it has received the signal.
-    let mut again = Exec { tty: Some(WINDOW), ..exec(&["sh"]) };
-    again.env.insert("TERM".to_owned(), "dumb".to_owned());
-    terminal.write_all(b"\n").await.unwrap();
-    let rest = read_until(&mut terminal, "\r\n").await;
-    let status = started.child.wait().await.unwrap();
-    assert_eq!(status.code(), Some(5), "{rest}");
-    let mut shell = bench.runtime.exec(again).await.unwrap();
-    let mut terminal = shell.terminal.take().unwrap();
-    terminal.resize(Window { rows: 50, columns: 132 }).unwrap();
-    terminal
-        .write_all(
-            b"while [ \"$(stty size)\" != '50 132' ]; do sleep 0.01; done; echo si''zed $TERM\n",
-        )
-        .await
-        .unwrap();
-    read_until(&mut terminal, "sized dumb").await;
-    terminal.write_all(b"exit 6\n").await.unwrap();
-    assert_eq!(shell.child.wait().await.unwrap().code(), Some(6));
-    let mut open = bench.runtime.exec(Exec { tty: Some(WINDOW), ..exec(&["cat"]) }).await.unwrap();
-    bench.runtime.stop(WEB, GRACE).await.unwrap();
-    let ended = tokio::time::timeout(std::time::Duration::from_secs(20), open.child.wait()).await;
-    assert!(!ended.unwrap().unwrap().success(), "the program must be killed with the grain");
-    bench.assert_gone();
-}
-
-async fn console_provides_terminal() {
-    let bench = LxcBench::new().await;
-    let inittab = "::respawn:-/bin/sh\n";
-    fs::write(bench.rootfs().join("etc/inittab"), inittab).unwrap();
-    bench.runtime.start(bench.boot_order(1)).await.unwrap();
-    let mut console = bench.runtime.console(WEB, WINDOW).await.unwrap();
-    let mut terminal = console.terminal.take().unwrap();
-    read_until(&mut terminal, "exit the console").await;
-    // Input is discarded until the shell inside reads it, so repeat the input until there is output.
-    let mut output = String::new();
-    let limit = std::time::Instant::now() + std::time::Duration::from_secs(30);
-    while !output.contains("console 42") {
-        assert!(std::time::Instant::now() < limit, "the shell does not respond: {output:?}");
-        terminal.write_all(b"\necho con''sole $((40 + 2))\n").await.unwrap();
-        output.push_str(&printed_in_a_second(&mut terminal).await);
-    }
-    bench.runtime.stop(WEB, GRACE).await.unwrap();
-    let ended =
-        tokio::time::timeout(std::time::Duration::from_secs(20), console.child.wait()).await;
-    ended.unwrap().unwrap();
-    let log = bench.runtime.logs(WEB, 0, None, 10_000).await.unwrap().text;
-    assert!(String::from_utf8_lossy(&log).contains("console 42\n"));
 }
 
 async fn users_are_those_of_the_grain() {
