@@ -122,9 +122,7 @@ pub enum Cause {
     #[error("{0}")]
     Held(String),
     /// The dataset is in use and was not released in time.
-    #[error(
-        "it is busy: {0}; if processes have files in it open, end them (`fuser -m` lists them)"
-    )]
+    #[error("it is busy: {0}")]
     Busy(String),
     /// The daemon's user lacks a permission.
     #[error(

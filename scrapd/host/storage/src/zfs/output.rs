@@ -45,7 +45,8 @@ pub(super) fn parse_error(program: &str, message: &str, pool: &str) -> Cause {
         return Cause::Diverged { newest: None, from: None };
     }
     if has(&["is busy", "target is busy", "resource busy", "device busy"]) {
-        return Cause::Busy(text);
+        let hint = "if processes have files in it open, end them (`fuser -m` lists them)";
+        return Cause::Busy(format!("{text}; {hint}"));
     }
     if has(&["does not exist", "could not find any snapshots"]) {
         return Cause::Missing;
