@@ -92,9 +92,13 @@ fn add_details(text: &mut String, failure: &CommandFailure, verbose: bool, clock
                 ));
             }
         }
-        CommandFailure::Unreachable { tried, .. } => {
+        CommandFailure::Unreachable { tried, sent } => {
             for attempt in tried {
-                let outcome = clock.localize(&attempt.outcome);
+                let mut outcome = clock.localize(&attempt.outcome);
+                if *sent {
+                    // A node reports only on the attempt that it has rejected.
+                    outcome = outcome.replace("nothing was changed", "a retry was rejected");
+                }
                 text.push_str(&format!("  {}: {outcome}\n", attempt.server));
             }
         }

@@ -120,6 +120,21 @@ fn unreachable_servers_are_reported() {
 }
 
 #[test]
+fn rejected_retry_does_not_deny_the_first_attempt() {
+    let tried = vec![attempt("ada:7272", "nothing was changed: there is no majority", None)];
+    check(
+        CommandFailure::Unreachable { tried, sent: true },
+        false,
+        6,
+        expect![[r#"
+            error: no node answers
+              ada:7272: a retry was rejected: there is no majority
+              hint: the request may have been executed; check before you repeat it: scrapctl op ls
+        "#]],
+    );
+}
+
+#[test]
 fn missing_leader_is_reported() {
     let problem =
         Problem::new(Code::NoLeader, 503, "no leader for 12 s, 2 of 3 voters do not answer");
