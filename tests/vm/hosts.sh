@@ -114,6 +114,14 @@ request() {
 # answers URL TEXT
 answers() { [ "$(request "$1")" = "$2" ]; }
 
+# Gives emulated machines the timers of Raft that `form` uses, which need the preset calm. They stall for longer than
+# the default election timeout, and each election adds to their load. `scrapd init` starts the daemon itself.
+relax_elections() {
+  local unit=/etc/systemd/system/scrapd.service.d file=/etc/scrap/scrapd.toml
+  run all "mkdir -p $unit && printf '\n[raft]\nheartbeat = \"1s\"\nelection = \"8s\"\n' >/etc/raft.toml &&
+    printf '[Service]\nExecStartPre=sh -c \"grep -q ^election $file || cat /etc/raft.toml >>$file\"\n' >$unit/raft.conf"
+}
+
 # relax_policy POLICY SED_SCRIPT: changes a policy only in emulated machines, where a snapshot and its copies take about 20 s.
 relax_policy() { [ "$(run accel)" = kvm ] || on 1 "scrapctl get policy $1 --bare | sed '$2' | scrapctl apply -f -"; }
 RARE_COPIES='s/every: .*/every: 3m/; s/after: .*/after: 0s/; s/\(alertAfter\|maxDataLoss\): .*/\1: 1h/'

@@ -9,8 +9,13 @@ prepare_household() {
   make_release "$ROOT/target/packages"
   publish "$("$ROOT/tests/platform/images/build" "$POSTGRES")"
   publish "$("$ROOT/tests/lab/ingress" images)"
-  # Three emulated machines share the processors, and stall for seconds.
-  [ "$(run accel)" = kvm ] || lines[1]=${lines[1]/scrapd init/scrapd init --timing-preset calm}
+}
+
+# Three emulated machines share the processors, and stall for seconds.
+relax_timing() {
+  [ "$(run accel)" != kvm ] || return 0
+  lines[1]=${lines[1]/scrapd init/scrapd init --timing-preset calm}
+  relax_elections
 }
 
 # apply_book VERSION
