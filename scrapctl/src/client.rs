@@ -28,7 +28,7 @@ use crate::failure::{CommandFailure, NodeAttempt};
 /// Time limit for one request including all retries, unless `--timeout` is shorter.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// Time that a cluster without a majority gets to find one. Voters that have failed come back after minutes, not
-/// seconds.
+/// seconds. This applies only to the first request of a command, so that a slow election does not abort work in progress.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum size of a response that is read into memory.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -299,7 +299,8 @@ impl ApiClient {
                 }
             }
             let answered = self.answered.load(Ordering::Relaxed);
-            let lasting = retry::has_no_majority(&tried) && began.elapsed() > MAJORITY_WITHIN;
+            let lasting =
+                !answered && retry::has_no_majority(&tried) && began.elapsed() > MAJORITY_WITHIN;
             if lasting || !retry::should_retry(&tried, answered || sent) {
                 return Err(CommandFailure::Unreachable { tried, sent });
             }

@@ -191,6 +191,19 @@ fn programs_without_a_leader_get_an_error() {
 }
 
 #[test]
+fn command_in_progress_outlasts_a_slow_election() {
+    // The pauses between these attempts add up to more than 5 s.
+    let node = FakeNode::start(|seen, number| match number {
+        0..24 if seen.line.contains("/b/") => {
+            problem(Code::NoQuorum, 503, "2 of 3 voters do not answer")
+        }
+        _ => accepted(&operation()),
+    });
+    let ran = run(&[&node.address], &["stop", "a", "b", "--no-wait"]);
+    assert_eq!((ran.status, node.seen().len()), (0, 26), "{ran:?}");
+}
+
+#[test]
 fn client_reports_response_of_another_server() {
     let strange = FakeNode::start(|_, _| Reaction::With(404, Vec::new(), "<html>".to_owned()));
     let ran = run(&[&strange.address], &["ls"]);
