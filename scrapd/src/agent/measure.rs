@@ -27,6 +27,8 @@ const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two readings of the free space. Shorter than that of the other measurements, because a program can fill
 /// a disk within seconds.
 const SPACE_PAUSE: Duration = Duration::from_secs(5);
+/// On a slow node, the pause is this multiple of the duration of a reading.
+const SPACE_REST_FACTOR: u32 = 20;
 
 /// Lists what runs, because a grain and its keeper can end without an action of the agent.
 pub(super) async fn list_runs(local: Arc<LocalNode>) {
@@ -131,10 +133,14 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
 
 /// Reads the free space of the storage until `shutdown` is cancelled.
 pub(super) async fn watch_space(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    let mut rest = Duration::ZERO;
     loop {
         let reading = async {
-            clock::sleep_aligned(SPACE_PAUSE).await;
-            local.host.datasets.space().await
+            tokio::join!(clock::sleep_aligned(SPACE_PAUSE), tokio::time::sleep(rest));
+            let began = tokio::time::Instant::now();
+            let space = local.host.datasets.space().await;
+            rest = (began.elapsed() * SPACE_REST_FACTOR).min(STORAGE_TIMEOUT);
+            space
         };
         let space = tokio::select! {
             space = reading => space,

@@ -36,9 +36,10 @@ use crate::logging::{BoxError, chain};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between a notification of the kernel and the check. Programs usually make several changes at once.
 const SETTLE: Duration = Duration::from_millis(100);
-/// Notifications cause the next check only after this multiple of the duration of the last one. So a machine whose
-/// network changes all the time is not busy with checks.
+/// The next check follows only after this multiple of the duration of the last one. So a machine that is slow, or whose
+/// network changes all the time, is not busy with checks.
 const REST_FACTOR: u32 = 5;
+const REST_MAX: Duration = Duration::from_secs(30);
 /// Pauses before the repeated announcements of a grain's address. Some devices ignore the first one.
 const ANNOUNCE_AGAIN_AFTER: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
@@ -79,8 +80,8 @@ pub(crate) async fn maintain_network(local: Arc<LocalNode>, shutdown: Cancellati
             let grains: Vec<GrainId> = attachments.into_keys().collect();
             let drops = local.host.net.egress_drops(&grains).await;
             local.agent.with(|state| state.apply_update(Update::Network(problems, drops)));
-            (check_at, is_notified) = (began + CHECK_INTERVAL, false);
-            rested_at = Instant::now() + began.elapsed() * REST_FACTOR;
+            rested_at = Instant::now() + (began.elapsed() * REST_FACTOR).min(REST_MAX);
+            (check_at, is_notified) = (rested_at.max(began + CHECK_INTERVAL), false);
         }
         tokio::select! {
             () = clock::sleep_aligned(CHECK_INTERVAL / 10) => (),
