@@ -31,7 +31,7 @@ pub fn availability(
     let mut view =
         AvailabilityView { grain: grain.name.clone(), month, total: None, outages, stops };
     let bounds = (month.begin(), month.end());
-    let history = cluster.outages.get(&grain.id);
+    let history = cluster.outages.get(&grain.id).filter(|_| !grain.is_volume());
     let Some(history) = history.filter(|it| it.since < bounds.1 && bounds.0 <= now) else {
         return view;
     };

@@ -24,7 +24,9 @@ pub(super) async fn list(
     let month = month(&head)?;
     api.respond(|input| {
         let grains = input.cluster.names.values().filter_map(|id| input.cluster.grains.get(id));
-        let is_shown = |grain: &&Grain| principal.may_see(&grain.labels) && !grain.backups.is_test;
+        let is_shown = |grain: &&Grain| {
+            principal.may_see(&grain.labels) && !grain.backups.is_test && !grain.is_volume()
+        };
         let view = |grain| availability(input.cluster, grain, month, input.now.wall);
         Ok(grains.filter(is_shown).map(view).collect::<Vec<_>>())
     })

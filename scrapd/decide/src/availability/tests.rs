@@ -5,7 +5,7 @@ use scrap_schema::availability::{Availability, OutageCause, OutageReport};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{BootId, Epoch, NodeId};
 use scrap_schema::operation::{Loss, Work};
-use scrap_schema::spec::Policy;
+use scrap_schema::spec::{Policy, Template};
 use scrap_schema::time::BootTime;
 
 use super::*;
@@ -329,4 +329,12 @@ fn records_begin_when_the_last_member_is_upgraded() {
     state.now.wall = at(70);
     state.apply_ok(registration(old.id, BootId(2), old.addresses, old.facts));
     assert_eq!(state.cluster.outages[&WEB].since, at(70));
+}
+
+#[test]
+fn volume_has_no_downtime() {
+    let mut state = World::new().state;
+    assert!(downtime(&state.cluster, state.grain_state(WEB), at(9)).is_some());
+    state.cluster.grains.get_mut(&WEB).unwrap().spec.template = Template::Volume;
+    assert_eq!(downtime(&state.cluster, state.grain_state(WEB), at(9)), None);
 }
