@@ -207,8 +207,10 @@ impl Sim {
         {
             return Some(format!("its policy gives the owner {} to return", policy.after));
         }
+        // `judge_acknowledged` checks that a grain with a synchronous copy loses nothing.
         let awaited_since = owner
             .cold_start_since
+            .filter(|_| grain.sync.copy.is_none())
             .filter(|_| owner.off.is_none() && began && !self.wall_clock_changed)?;
         let waited = proposal.at.since(awaited_since);
         (waited.ms() * 100 < AWAITED.ms() * 98).then(|| {

@@ -6,6 +6,7 @@ use scrap_schema::spec::FailoverMode;
 use scrap_schema::unit::Span;
 
 use super::copies::{LastWrite, last_possible_write};
+use super::sync::has_complete_copy;
 use crate::cluster::{EpochRejection, Grain, Node};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::mutant::{self, Mutant};
@@ -55,7 +56,9 @@ pub(super) fn failover_preconditions(
     if requested_failover(view, grain).is_some() {
         return Ok(written);
     }
-    if let Some(left) = remaining_cold_start_grace(view, node) {
+    if let Some(left) = remaining_cold_start_grace(view, node)
+        && !has_complete_copy(view, grain)
+    {
         return Err(BlockedReason::OwnerAwaited { owner: name, left });
     }
     match remaining_failover_delay(view, grain, node) {

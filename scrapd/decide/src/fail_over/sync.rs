@@ -8,6 +8,7 @@ use super::copies::has_begun;
 use crate::cluster::Grain;
 use crate::leader_plan::PlannerInput;
 use crate::mutant::{self, Mutant};
+use crate::place::can_run;
 use crate::rules::sync_copy_after_stop;
 
 /// What becomes of the acknowledged writes.
@@ -60,4 +61,11 @@ pub(super) fn acknowledged(view: PlannerInput<'_>, grain: &Grain, head: &Snapsho
         true => Acknowledged::Kept,
         false => Acknowledged::AtRisk,
     }
+}
+
+/// Returns whether the synchronous copy can run the grain with every acknowledged write.
+pub(super) fn has_complete_copy(view: PlannerInput<'_>, grain: &Grain) -> bool {
+    let node = grain.sync.copy.filter(|node| can_run(view.cluster, grain, *node));
+    let head = node.and_then(|node| view.observed.data(node, grain.id)?.head.as_ref());
+    head.is_some_and(|head| acknowledged(view, grain, head) == Acknowledged::Kept)
 }
