@@ -26,7 +26,9 @@ pub(super) fn begin(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     };
     let Some(newest) = data.snapshots.last() else { return };
     let wanted = gate.awaited.max(grain.sync.next.and(gate.released).unwrap_or(0));
-    let is_needed = gate.tickets.values().copied().max().unwrap_or(0) < wanted;
+    // The promotion of an orphan replaces the snapshots, but not the gate.
+    let tickets = data.snapshots.iter().filter_map(|it| gate.tickets.get(&it.guid));
+    let is_needed = tickets.copied().max().unwrap_or(0) < wanted;
     let is_received = end_of(context, node) == Some(newest.guid);
     // A grain that is being stopped may need the network to stop.
     let is_stopping = context.run.is_some_and(|run| run.alive && run.stopping.is_some());
