@@ -129,9 +129,35 @@ async fn watch_files(_: PathBuf, _: IdRange) -> Result<Source> {
     Ok(Source::None)
 }
 
-/// Reads the number of commits from a table with the columns name, type and value.
+/// Reads the number of commits from a table with the columns name, type and value. Those during which the log is
+/// suspended or has crashed have their own rows, since OpenZFS 2.3 and 2.4.
 fn commits(file: &Path) -> Option<u64> {
     let table = std::fs::read_to_string(file).ok()?;
-    let row = table.lines().find_map(|row| row.strip_prefix("zil_commit_count "))?;
-    row.split_whitespace().last()?.parse().ok()
+    let count = |name: &str| {
+        let row = table.lines().find_map(|row| row.strip_prefix(name))?;
+        row.split_whitespace().last()?.parse::<u64>().ok()
+    };
+    let without_log = ["zil_commit_suspend_count ", "zil_commit_crash_count "].map(count);
+    Some(without_log.into_iter().flatten().fold(count("zil_commit_count ")?, u64::wrapping_add))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sync_counts_while_the_intent_log_is_not_used() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut watch = WriteWatch(Source::Commits { file: file.path().to_owned(), seen: Some(7) });
+        for (rows, has_written) in [
+            ("zil_commit_writer_count 4 5", false),
+            ("zil_commit_suspend_count 4 1", true),
+            ("zil_commit_suspend_count 4 1\nzil_commit_crash_count 4 0", false),
+            ("zil_commit_suspend_count 4 1\nzil_commit_crash_count 4 1", true),
+        ] {
+            std::fs::write(&file, format!("name type data\nzil_commit_count 4 7\n{rows}\n"))
+                .unwrap();
+            assert_eq!(watch.has_written(), has_written, "{rows}");
+        }
+    }
 }
