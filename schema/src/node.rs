@@ -28,7 +28,7 @@ mod sync;
 pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use offer::{DeviceKind, NodeDevice, NodeOffer};
-pub use pool::{POOL_FULL_PERCENT, PoolFacts, PoolState};
+pub use pool::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState};
 pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
 pub use streams::StreamRates;

@@ -72,6 +72,8 @@ pub struct PoolFacts {
 
 /// Usage in per cent above which a pool gets no new data. In a full pool, not even deletions are possible.
 pub const POOL_FULL_PERCENT: u64 = 90;
+/// The same for the existing copies of grains with synchronous replication, whose answers depend on them.
+pub const POOL_SYNC_PERCENT: u64 = 98;
 
 impl PoolFacts {
     /// Returns the used share in per cent, rounded up, or `None` if the size of the pool is unknown.

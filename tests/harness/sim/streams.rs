@@ -71,7 +71,7 @@ impl Sim {
             return Err("the dataset of the receiver is in use".to_owned());
         }
         let known = receiver.cluster.grains.get(&grain);
-        admit(receiver.id, known, &offer, &receiver.host_facts(&self.sizes))
+        admit(receiver.id, &receiver.cluster, known, &offer, &receiver.host_facts(&self.sizes))
             .map_err(|error| error.to_string())
     }
 

@@ -1,12 +1,12 @@
 //! Decides which streams a node accepts, and what it has to do first.
 
 use scrap_schema::id::{Epoch, NodeId};
-use scrap_schema::node::{POOL_FULL_PERCENT, PoolState};
+use scrap_schema::node::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolState};
 use scrap_schema::snapshot::Guid;
 use thiserror::Error;
 
 use super::divergence::OrphanAction;
-use crate::cluster::Grain;
+use crate::cluster::{Cluster, Grain};
 use crate::host::{DatasetRole, HostFacts};
 use crate::mutant::{self, Mutant};
 
@@ -43,9 +43,9 @@ pub enum NotAdmitted {
     WritableHere,
     /// The storage is full.
     #[error(
-        "the storage of the receiving node is {percent} % full: it takes copies up to {POOL_FULL_PERCENT} %"
+        "the storage of the receiving node is {percent} % full: it takes copies up to {limit} %"
     )]
-    Full { percent: u64 },
+    Full { percent: u64, limit: u64 },
     /// The storage is not writable.
     #[error("the storage of the receiving node is {state}{}", pool_details(what.as_deref()))]
     CannotWrite { state: PoolState, what: Option<String> },
@@ -118,16 +118,28 @@ fn pool_details(what: Option<&str>) -> String {
     what.map_or_else(String::new, |what| format!(": {what}"))
 }
 
+/// Returns the usage of a pool in per cent up to which it takes streams of a grain.
+pub(super) fn pool_limit(cluster: &Cluster, grain: &Grain, has_copy: bool) -> u64 {
+    let is_sync = cluster.sync_status(grain).is_some();
+    if has_copy && is_sync { POOL_SYNC_PERCENT } else { POOL_FULL_PERCENT }
+}
+
 /// Checks whether the storage of this node accepts a stream. The last state of a stopped grain is accepted as long as
 /// the storage is writable.
-fn has_room(me: NodeId, grain: &Grain, host: &HostFacts) -> Result<(), NotAdmitted> {
+fn has_room(
+    me: NodeId,
+    cluster: &Cluster,
+    grain: &Grain,
+    host: &HostFacts,
+) -> Result<(), NotAdmitted> {
     let Some(pool) = &host.pool else { return Ok(()) };
     if !pool.state.takes_writes() {
         return Err(NotAdmitted::CannotWrite { state: pool.state, what: pool.what.clone() });
     }
     let is_last_state = grain.stage.final_increment_to() == Some(me);
-    match pool.percent().filter(|_| pool.is_full() && !is_last_state) {
-        Some(percent) => Err(NotAdmitted::Full { percent }),
+    let limit = pool_limit(cluster, grain, host.data.contains_key(&grain.id));
+    match pool.percent().filter(|percent| *percent > limit && !is_last_state) {
+        Some(percent) => Err(NotAdmitted::Full { percent, limit }),
         None => Ok(()),
     }
 }
@@ -138,6 +150,7 @@ fn has_room(me: NodeId, grain: &Grain, host: &HostFacts) -> Result<(), NotAdmitt
 /// Returns why the node rejects it.
 pub fn admit(
     me: NodeId,
+    cluster: &Cluster,
     grain: Option<&Grain>,
     offer: &Offer,
     host: &HostFacts,
@@ -146,7 +159,7 @@ pub fn admit(
     if host.runs.get(&grain.id).is_some_and(|run| run.alive) {
         return Err(NotAdmitted::WritableHere);
     }
-    has_room(me, grain, host)?;
+    has_room(me, cluster, grain, host)?;
     let Some(data) = host.data.get(&grain.id) else {
         let template = grain.template.and_then(|template| host.templates.get(&template)).copied();
         return match offer.from {

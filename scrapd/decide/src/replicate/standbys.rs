@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
-use scrap_schema::node::{NodeRole, POOL_FULL_PERCENT};
+use scrap_schema::node::NodeRole;
 use scrap_schema::unit::Span;
 
+use super::admission::pool_limit;
 use super::copy_bases::owner_has_data;
 use crate::cluster::{Grain, Liveness};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
@@ -204,11 +205,12 @@ pub(crate) fn report_stalled_copies(view: PlannerInput<'_>, grain: &Grain, plan:
     for node in grain.standbys.iter().copied().filter(|node| view.is_online(*node)) {
         let name = || view.cluster.node_name(node);
         let pool = view.observed.nodes.get(&node).and_then(|report| report.pool.as_ref());
+        let limit = pool_limit(view.cluster, grain, view.observed.data(node, grain.id).is_some());
         let stopped = pool.and_then(|pool| match (pool.state.takes_writes(), pool.percent()) {
             (false, _) => Some(format!("its storage is {}", pool.state)),
-            (true, Some(percent)) if pool.is_full() => Some(format!(
-                "its storage is {percent} % full and takes copies up to {POOL_FULL_PERCENT} %"
-            )),
+            (true, Some(percent)) if percent > limit => {
+                Some(format!("its storage is {percent} % full and takes copies up to {limit} %"))
+            }
             (true, _) => None,
         });
         let template = view.cluster.template_of(grain);

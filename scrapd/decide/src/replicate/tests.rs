@@ -126,7 +126,7 @@ fn admitted(offer: &Offer, data: Option<&DataFacts>) -> Result<Admitted, NotAdmi
     let world = TestCluster::web(&[2]);
     let data = data.map(|data| (WEB, data.clone())).into_iter().collect();
     let host = HostFacts { data, ..HostFacts::default() };
-    admit(NodeId(2), Some(world.grain_state(WEB)), offer, &host)
+    admit(NodeId(2), &world.cluster, Some(world.grain_state(WEB)), offer, &host)
 }
 
 #[test]
@@ -162,22 +162,25 @@ fn stream_is_admitted_only_from_current_owner_to_assigned_copy() {
     let grain = Some(world.grain_state(WEB));
     let good = offer(None, "1.1");
     let host = HostFacts::default();
-    assert_eq!(admit(NodeId(2), grain, &good, &host), Ok(Admitted::Receive));
-    assert_eq!(admit(NodeId(2), None, &good, &host), Err(NotAdmitted::UnknownGrain));
-    assert_eq!(admit(NodeId(3), grain, &good, &host), Err(NotAdmitted::NotWanted));
+    assert_eq!(admit(NodeId(2), &world.cluster, grain, &good, &host), Ok(Admitted::Receive));
+    assert_eq!(
+        admit(NodeId(2), &world.cluster, None, &good, &host),
+        Err(NotAdmitted::UnknownGrain)
+    );
+    assert_eq!(admit(NodeId(3), &world.cluster, grain, &good, &host), Err(NotAdmitted::NotWanted));
     let other = Offer { sender: NodeId(3), ..good.clone() };
     let not_owner = NotAdmitted::NotOwner { sender: NodeId(3), owner: Some(NodeId(1)) };
-    assert_eq!(admit(NodeId(2), grain, &other, &host), Err(not_owner));
+    assert_eq!(admit(NodeId(2), &world.cluster, grain, &other, &host), Err(not_owner));
     for epoch in [Epoch(0), Epoch(2)] {
         let other = Offer { epoch, ..good.clone() };
         let wrong = NotAdmitted::WrongEpoch { offered: epoch, held: Epoch(1) };
-        assert_eq!(admit(NodeId(2), grain, &other, &host), Err(wrong));
+        assert_eq!(admit(NodeId(2), &world.cluster, grain, &other, &host), Err(wrong));
     }
     let run =
         RunFacts { epoch: Epoch(1), alive: true, up: true, armed: true, ..RunFacts::default() };
     let host = HostFacts { runs: [(WEB, run)].into(), ..HostFacts::default() };
     let writable = Err(NotAdmitted::WritableHere);
-    assert_eq!(admit(NodeId(2), grain, &good, &host), writable);
+    assert_eq!(admit(NodeId(2), &world.cluster, grain, &good, &host), writable);
 }
 
 #[test]
@@ -189,9 +192,9 @@ fn clone_stream_is_admitted_only_if_template_is_present() {
     let clone = offer(Some("1.1"), "1.1 1.2");
     let mut host = HostFacts::default();
     let missing = NotAdmitted::DoesNotContinue { from: Some(Guid(101)), newest: None };
-    assert_eq!(admit(NodeId(2), grain, &clone, &host), Err(missing));
+    assert_eq!(admit(NodeId(2), &world.cluster, grain, &clone, &host), Err(missing));
     host.templates.insert(template, Guid(101));
-    assert_eq!(admit(NodeId(2), grain, &clone, &host), Ok(Admitted::Receive));
+    assert_eq!(admit(NodeId(2), &world.cluster, grain, &clone, &host), Ok(Admitted::Receive));
 }
 
 #[test]
@@ -208,7 +211,7 @@ fn full_storage_accepts_only_final_increments() {
         ..HostFacts::default()
     };
     let says = |world: &TestCluster, host: &HostFacts| {
-        let admitted = admit(NodeId(2), Some(world.grain_state(WEB)), &good, host);
+        let admitted = admit(NodeId(2), &world.cluster, Some(world.grain_state(WEB)), &good, host);
         admitted.map_or_else(|why| why.to_string(), |_| String::new())
     };
     assert_eq!(says(&world, &pool(PoolState::Online, 90)), "");

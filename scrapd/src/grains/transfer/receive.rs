@@ -172,7 +172,7 @@ fn check_offer(
 ) -> Result<Admitted, ReceiveError> {
     local.consensus.read(|cluster| {
         local.agent.with(|state| {
-            admit(local.me, cluster.grains.get(&grain), &offer.to_offer(), &state.facts)
+            admit(local.me, cluster, cluster.grains.get(&grain), &offer.to_offer(), &state.facts)
                 .map_err(|why| ReceiveError::NotAdmitted { grain, why })
         })
     })
