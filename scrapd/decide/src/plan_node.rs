@@ -48,7 +48,7 @@ pub use failed_start::has_failed_after_move;
 pub use holds::hold_tag;
 pub use leave::{last_states, only_here, unsaved};
 pub use streams::copy_of;
-pub use sync::{gated_grains, release_limit};
+pub use sync::{gated_grains, release_limit, shorten_backoff};
 pub use templates::needs_template;
 pub use volumes::may_mount_volumes;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{Dirty, gated_grains, release_limit};
+use scrap_decide::plan_node::{Dirty, gated_grains, release_limit, shorten_backoff};
 use scrap_host::net::AnyNet;
 use scrap_host::os::run::find_program;
 use scrap_host::storage::any::AnyDatasets;
@@ -57,6 +57,7 @@ pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentStat
             state.outages.record_wait(cluster, grain, now.boot.since(since), now.wall);
         }
     }
+    shorten_backoff(&state.facts.gates, &mut state.facts.failed, now);
 }
 
 /// Returns the tickets of the snapshots of grains with a gate.

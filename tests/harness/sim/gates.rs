@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{
-    GateFacts, HostFacts, gated_grains, release_limit, sync_copy_after_stop,
+    GateFacts, HostFacts, gated_grains, release_limit, shorten_backoff, sync_copy_after_stop,
 };
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{GrainId, NodeId};
@@ -107,6 +107,7 @@ impl Sim {
             gate.facts.stalled_since = gate.held.front().map(|(.., since)| *since);
         }
         host.gates = gates.facts();
+        shorten_backoff(&host.gates, &mut machine.failed, now);
         released.into_iter().for_each(|(grain, write)| self.acknowledge(at, grain, write));
     }
 

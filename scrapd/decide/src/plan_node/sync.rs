@@ -4,6 +4,7 @@
 //! leaves only after the log contains the interruption.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use scrap_schema::api::SyncStatus;
 use scrap_schema::command::{Command, SyncStep};
@@ -14,7 +15,7 @@ use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
 use crate::cluster::{Cluster, Grain};
-use crate::host::{ActionLock, CopyFacts, DataFacts, GateFacts, HostFacts};
+use crate::host::{ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, HostFacts};
 use crate::mutant::{self, Mutant};
 use crate::place::can_run;
 
@@ -47,6 +48,21 @@ pub fn release_limit(cluster: &Cluster, host: &HostFacts, grain: GrainId, now: N
         None | Some(SyncStatus::Suspended) => u64::MAX,
         Some(SyncStatus::Starting | SyncStatus::Active | SyncStatus::Silent) => 0,
     })
+}
+
+/// Shortens the pauses after the failed snapshots and streams of grains whose answers make no progress.
+pub fn shorten_backoff(
+    gates: &BTreeMap<GrainId, GateFacts>,
+    failed: &mut BTreeMap<ActionLock, ActionFailure>,
+    now: Now,
+) {
+    for (lock, failure) in failed {
+        if let ActionLock::Snapshots(grain) | ActionLock::Copy(grain, _) = lock
+            && gates.get(grain).is_some_and(|gate| stalled_for(gate, now) >= SWITCH_AFTER)
+        {
+            failure.retry_at = failure.retry_at.min(now.boot + SWITCH_AFTER);
+        }
+    }
 }
 
 /// Returns the ticket of the newest snapshot that a copy has confirmed.
@@ -165,9 +181,14 @@ impl<'a> Owner<'a> {
 
     /// Describes why no copy can be reached.
     fn reasons(self) -> String {
-        let GrainContext { cluster, grain, .. } = self.context;
+        let GrainContext { me, cluster, grain, host, .. } = self.context;
+        if let Some(failure) = host.failed.get(&ActionLock::Snapshots(grain.id)) {
+            return format!("its own node {} has an error: {}", cluster.node_name(me), failure.why);
+        }
         let reason = |node: &NodeId| {
-            let obstacle = self.obstacle(*node).unwrap_or_else(|| "has not caught up".to_owned());
+            let failure = host.failed.get(&ActionLock::Copy(grain.id, *node));
+            let cause = failure.map(|it| format!(": {}", it.why)).unwrap_or_default();
+            let obstacle = self.obstacle(*node).unwrap_or(format!("has not caught up{cause}"));
             format!("node {} {obstacle}", cluster.node_name(*node))
         };
         match grain.standbys.is_empty() {

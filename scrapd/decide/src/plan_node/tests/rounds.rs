@@ -2,12 +2,13 @@
 
 use scrap_schema::id::NodeId;
 use scrap_schema::snapshot::Purpose;
+use scrap_schema::spec::Policy;
 use scrap_schema::time::{BootTime, Timestamp};
 
 use super::{head, held, host, orders, running};
 use crate::cluster::SyncInterruption;
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::plan_node::{ActionFailure, ActionLock, CopyFacts, DataFacts};
+use crate::plan_node::{ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, plan_node};
 
 #[test]
 fn rejected_round_is_sent_again_while_the_grain_has_no_synchronous_copy() {
@@ -37,4 +38,22 @@ fn rejected_round_is_sent_again_while_the_grain_has_no_synchronous_copy() {
         let sends = orders.iter().any(|order| order == "send increment of web to node 2");
         assert_eq!(sends, is_sent, "{copy:?} {is_interrupted} {has_failed}: {orders:?}");
     }
+}
+
+#[test]
+fn owner_that_cannot_take_a_snapshot_does_not_blame_its_copies() {
+    let mut world = TestCluster::web(&[2]);
+    let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+    grain.sync.copy = Some(NodeId(2));
+    world.cluster.policies.get_mut(&grain.spec.policy).unwrap().policy = Policy::lossless().1;
+    let stalled_since = Some(world.now.boot);
+    world.wait(5_000);
+    let mut host = host(&world, 1_000);
+    host.runs.insert(WEB, running(1, true));
+    host.data.insert(WEB, head("1.4", 1));
+    host.gates.insert(WEB, GateFacts { awaited: 1, stalled_since, ..GateFacts::default() });
+    let failure = ActionFailure { attempts: 3, retry_at: BootTime(0), why: "no space".into() };
+    host.failed.insert(ActionLock::Snapshots(WEB), failure);
+    let plan = format!("{:?}", plan_node(NodeId(1), &world.cluster, &host, world.now));
+    assert!(plan.contains("its own node n1 has an error: no space"), "{plan}");
 }
