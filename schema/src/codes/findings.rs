@@ -106,6 +106,7 @@ code_list! {
             FailoverAtRisk: "The loss of a node or a zone would break the policy of a grain." => "scrapctl forecast",
             VotersInOneZone: "One zone has the majority of the voters." => "add voters in further zones; witnesses are enough",
             GrainInMaintenance: "Failed health checks do not restart a grain.",
+            StorageFilling: "The storage of a node will be full soon." => "free space on node {}, or move grains away",
             NoCopiesWanted: "The policy of grains requires no copies.",
             TooFewNodes: "Too few nodes store data for the copies of grains." => "add a node that stores data",
             NoOtherNodeCanRun: "The other nodes can only store the copies of grains." => "scrapctl info {}",

@@ -28,6 +28,7 @@ mod quorum;
 mod routes;
 mod shared;
 mod sizes;
+mod space;
 mod sync;
 mod text;
 mod zones;

@@ -45,7 +45,8 @@ pub fn problems(input: &ViewInput<'_>) -> Option<Vec<Finding>> {
     let mut all = cluster_status(input).reasons;
     // The event of the undo is reported.
     all.retain(|it| it.code != FindingCode::GitUndone);
-    all.extend(notices(input).into_iter().filter(|it| it.code == FindingCode::NotifierFailing));
+    let urgent = [FindingCode::NotifierFailing, FindingCode::StorageFilling];
+    all.extend(notices(input).into_iter().filter(|it| urgent.contains(&it.code)));
     let is_partial =
         |it: &Finding| [FindingCode::AwaitingReports, FindingCode::NoLeader].contains(&it.code);
     (!all.iter().any(is_partial)).then_some(all)
@@ -176,9 +177,12 @@ fn is_same(one: &Finding, other: &Finding) -> bool {
 
 /// Returns whether a present problem continues or hides one that was reported.
 fn keeps_open(problem: &Finding, open: &Finding) -> bool {
+    let worsened = [
+        (&FindingCode::DowntimeBudgetLow, &FindingCode::DowntimeBudgetExceeded),
+        (&FindingCode::StorageFilling, &FindingCode::StorageFull),
+    ];
     let hides = family(&problem.code) == FindingCode::NodeDown
-        || (&problem.code, &open.code)
-            == (&FindingCode::DowntimeBudgetExceeded, &FindingCode::DowntimeBudgetLow);
+        || worsened.contains(&(&open.code, &problem.code));
     is_same(problem, open) || (hides && share_subject(problem, open))
 }
 

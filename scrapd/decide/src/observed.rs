@@ -23,12 +23,14 @@ use crate::mutant::{self, Mutant};
 
 mod contact;
 mod fencing;
+mod growth;
 mod not_ready;
 pub(crate) mod sizes;
 mod timers;
 
 pub use contact::LeaderContact;
 pub use fencing::FencingAttempt;
+pub use growth::Growth;
 pub use not_ready::NotReadyReport;
 pub use timers::{SizePart, TimerKey};
 
@@ -41,6 +43,8 @@ pub struct Observed {
     pub since_wall: Timestamp,
     /// The newest report of each node.
     pub nodes: BTreeMap<NodeId, NodeReport>,
+    /// How the storage of each node fills.
+    pub growth: BTreeMap<NodeId, Growth>,
     /// The newest common snapshot of each copy in the last report of an owner, which can be a previous owner.
     pub last_copy_base: BTreeMap<(GrainId, NodeId), Guid>,
     /// The copies of each grain at the last refresh, and the epoch at that time.
@@ -217,6 +221,7 @@ impl Observed {
         stored.received = now.wall;
         stored.usage = renewal.usage;
         stored.pool.clone_from(&renewal.pool);
+        self.growth.entry(renewal.node).or_default().record(renewal.pool.as_ref(), now.boot);
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
         stored.apps.clone_from(&renewal.apps);
@@ -256,6 +261,7 @@ impl Observed {
             node.is_some_and(|it| it.boot == Some(attempt.boot()) && !it.liveness.is_online())
         };
         self.attempts.retain(silent);
+        self.growth.retain(|node, _| cluster.nodes.contains_key(node));
         self.not_ready.retain(|node, _| cluster.nodes.contains_key(node));
         self.suspecting.retain(|(node, boot)| {
             let node = cluster.nodes.get(node);

@@ -91,9 +91,10 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingC
         let text = state.map(|state| format!("the storage of node {} {state}{what}", node.name));
         reasons.extend(text.map(|text| (FindingCode::StorageFault, text)));
         if let Some(percent) = pool.percent().filter(|_| pool.is_full()) {
+            let reserve = super::space::describe_reserve(input.cluster, node.id);
             let history = largest_history(input, report, pool).unwrap_or_default();
             let text = format!(
-                "the storage of node {} is {percent} % full: it accepts no new grains and no updates of copies{history}",
+                "the storage of node {} is {percent} % full: it accepts no new grains and no updates of copies{reserve}{history}",
                 node.name
             );
             reasons.push((FindingCode::StorageFull, text));

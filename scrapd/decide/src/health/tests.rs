@@ -28,6 +28,7 @@ mod platforms;
 mod restarts;
 mod routes;
 mod sizes;
+mod space;
 mod world;
 mod zones;
 

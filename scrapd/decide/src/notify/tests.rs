@@ -126,6 +126,14 @@ fn critical_problem_is_repeated_daily() {
 }
 
 #[test]
+fn full_storage_does_not_resolve_its_announcement() {
+    let mut notifier = Notifier::new();
+    notifier.during(60, &[problem(FindingCode::StorageFilling, &["nodes/ada"])]);
+    let full = problem(FindingCode::StorageFull, &["nodes/ada"]);
+    assert_eq!(notifier.during(600, &[full]), ["storage-full nodes/ada"]);
+}
+
+#[test]
 fn new_leader_reports_only_what_the_record_lacks() {
     let mut notifier = Notifier::new();
     let full = problem(FindingCode::StorageFull, &["nodes/ada"]);
