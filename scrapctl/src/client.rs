@@ -28,7 +28,7 @@ use crate::failure::{CommandFailure, NodeAttempt};
 /// Time limit for one request including all retries, unless `--timeout` is shorter.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
 /// Time that a cluster without a majority gets to find one. Voters that have failed come back after minutes, not
-/// seconds. This applies only to the first request of a command, so that a slow election does not abort work in progress.
+/// seconds. It applies only to the first request of a command, so that a slow election does not abort its work.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(5);
 /// Maximum size of a response that is read into memory.
 const ANSWER_BYTES_MAX: usize = 64 << 20;

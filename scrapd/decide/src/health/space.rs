@@ -9,7 +9,7 @@ use super::input::ViewInput;
 use super::text::{names, subjects};
 use crate::cluster::{Cluster, Node};
 
-/// Enough time to buy a disk.
+/// How long before a pool is full the notice appears. Users may have to buy a disk.
 const ANNOUNCED_AHEAD: Span = Span::from_secs(7 * 24 * 3600);
 /// Usage in per cent above which a pool with a synchronous copy is reported even if it does not grow.
 const TIGHT_PERCENT: u64 = 85;

@@ -9,7 +9,7 @@ use scrap_schema::unit::Span;
 const SAMPLE_EVERY: Span = Span::from_secs(3600);
 /// An estimate needs the samples of half a day.
 const SAMPLES_MIN: usize = 13;
-/// Each half then covers a whole day, with its nightly jobs.
+/// The samples cover two days at most, so that each half contains the jobs of one night.
 const SAMPLES_MAX: usize = 49;
 
 /// The bytes that a pool could still take before it is full, hour by hour.
