@@ -63,14 +63,15 @@ publish() {
     done
 }
 
-start_server() {
+make_certificates() {
   local new=(openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 90)
   "${new[@]}" -subj /CN=first-steps -keyout "$STAGE/ca.key" -out "$STAGE/ca.crt" 2>/dev/null
   "${new[@]}" -subj /CN=server -keyout "$STAGE/server.key" -out "$STAGE/server.crt" \
     -CA "$STAGE/ca.crt" -CAkey "$STAGE/ca.key" -addext basicConstraints=CA:FALSE \
     -addext "subjectAltName=IP:$SERVER,DNS:$REGISTRY,DNS:*.home.test" 2>/dev/null
-  in_background env -C "$STAGE" python3 "$VM_HOME/server.py" "$SERVER" 2>"$STAGE/server.log"
 }
+
+start_server() { in_background env -C "$STAGE" python3 "$VM_HOME/server.py" "$SERVER" 2>"$STAGE/server.log"; }
 
 # use_server NODE: the machine trusts the server, and takes it for the registry. It has no DNS and no other source.
 use_server() {

@@ -62,11 +62,15 @@ prepare_host() {
   mkdir -p "$STAGE/packages"
 }
 
-# start_machines COUNT
+# start_machines COUNT: emulated machines get slow clocks, so that they keep up with the default timing.
 start_machines() {
   local node
   trap finish EXIT
   run down
+  export SCRAP_VM_DILATION=4
+  [ "$(run accel)" != kvm ] || SCRAP_VM_DILATION=1
+  # Later ones would not be valid yet by the slow clocks.
+  make_certificates
   run up "$1"
   # The host is also the router, whose requests the proxy takes for those of the internet.
   run host ip address add 10.77.0.253/32 dev br0
@@ -98,7 +102,7 @@ cell() { run exec "$1" "scrapctl -o csv ls --no-headers --columns name,$3" | sed
 
 # has_copies NODE GRAIN COUNT TIME: succeeds if so many copies are newer than an earlier value of SECONDS.
 has_copies() {
-  local limit_ms=$(((SECONDS - $4 - 1) * 1000))
+  local limit_ms=$(((SECONDS - $4 - 1) * 1000 / SCRAP_VM_DILATION))
   cell "$1" "$2" copies | tee -a /dev/stderr | tr ' ' '\n' |
     awk -F : -v limit="$limit_ms" -v wanted="$3" '$2 ~ /^[0-9]+$/ && $2 < limit { found++ } END { exit found < wanted }'
 }
@@ -114,17 +118,9 @@ request() {
 # answers URL TEXT
 answers() { [ "$(request "$1")" = "$2" ]; }
 
-# Gives emulated machines the timers of Raft that `form` uses, which need the preset calm. They stall for longer than
-# the default election timeout, and each election adds to their load. `scrapd init` starts the daemon itself.
-relax_elections() {
-  local unit=/etc/systemd/system/scrapd.service.d file=/etc/scrap/scrapd.toml
-  run all "mkdir -p $unit && printf '\n[raft]\nheartbeat = \"1s\"\nelection = \"8s\"\n' >/etc/raft.toml &&
-    printf '[Service]\nExecStartPre=sh -c \"grep -q ^election $file || cat /etc/raft.toml >>$file\"\n' >$unit/raft.conf"
-}
-
-# relax_policy POLICY SED_SCRIPT: changes a policy only in emulated machines, where a snapshot and its copies take about 20 s.
+# relax_policy POLICY SED_SCRIPT: changes a policy only in emulated machines, where a snapshot and its copies take about 5 s.
 relax_policy() { [ "$(run accel)" = kvm ] || on 1 "scrapctl get policy $1 --bare | sed '$2' | scrapctl apply -f -"; }
-RARE_COPIES='s/every: .*/every: 3m/; s/after: .*/after: 0s/; s/\(alertAfter\|maxDataLoss\): .*/\1: 1h/'
+RARE_COPIES='s/every: .*/every: 45s/; s/after: .*/after: 0s/; s/\(alertAfter\|maxDataLoss\): .*/\1: 1h/'
 
 # Starts the proxy at PROXY for the domain home.test, with a certificate of the test's authority.
 create_proxy() {

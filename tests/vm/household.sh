@@ -11,13 +11,6 @@ prepare_household() {
   publish "$("$ROOT/tests/lab/ingress" images)"
 }
 
-# Three emulated machines share the processors, and stall for seconds.
-relax_timing() {
-  [ "$(run accel)" != kvm ] || return 0
-  lines[1]=${lines[1]/scrapd init/scrapd init --timing-preset calm}
-  relax_elections
-}
-
 # apply_book VERSION
 apply_book() { on 1 "VERSION=$1 PASSWORD=sesame scrapctl --timeout 25m apply -f postgres/compose.yaml"; }
 
@@ -45,7 +38,7 @@ start_application() {
   tar -c -C "$POSTGRES/.." postgres | run exec -i 1 'tar -x && chmod -R go+rX postgres'
   run exec -i 1 'cat >postgres/compose.override.yaml' <<'YAML'
 services:
-  db: {healthcheck: {interval: 30s}}
+  db: {healthcheck: {interval: 10s}}
   web:
     volumes: [/mnt/photos:/photos]
     x-scrap: [{host: book.home.test, port: 8080}]
