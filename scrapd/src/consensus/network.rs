@@ -161,13 +161,12 @@ impl RaftPeers {
 
     async fn call<Q: Serialize + ?Sized, A: DeserializeOwned>(
         &self,
-        client: &reqwest::Client,
         node: NodeId,
         url: String,
         question: &Q,
         limit: Duration,
     ) -> Result<A, CallError> {
-        let sent = self.post(client, node, &url).timeout(limit).json(question).send().await;
+        let sent = self.post(&self.others, node, &url).timeout(limit).json(question).send().await;
         self.answer(node, sent).await
     }
 
@@ -274,7 +273,7 @@ impl RaftPeers {
         limit: Duration,
     ) -> Result<Forwarded, CallError> {
         let url = self.url(leader, fallback, wire::PROPOSE)?;
-        self.call(&self.others, leader, url, proposal, limit).await
+        self.call(leader, url, proposal, limit).await
     }
 
     /// Asks a node whether another one is a voter according to its log.
@@ -282,7 +281,7 @@ impl RaftPeers {
         let url = self.url(voter, None, wire::VOTES)?;
         // The candidate must not wait long for its answer.
         let limit = (self.timers.rpc / 2).min(self.timers.election_min / 3);
-        self.call(&self.others, voter, url, &candidate, limit).await
+        self.call(voter, url, &candidate, limit).await
     }
 
     async fn answer<A: DeserializeOwned>(
@@ -329,15 +328,20 @@ fn unreachable_error(error: CallError) -> RPCError<Types> {
 }
 
 impl Peer {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    /// The request continues if the caller gives up, as `openraft` does after one heartbeat. Cancelling it would close
+    /// its connection. The next heartbeat would need a handshake and be even later, and so on until all leases expire.
+    async fn call<Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
         path: &str,
         question: &Q,
     ) -> RaftResult<A> {
-        let url =
-            self.peers.url(self.node, Some(&self.address), path).map_err(unreachable_error)?;
-        let (client, limit) = (&self.peers.client, self.peers.timers.rpc);
-        self.peers.call(client, self.node, url, question, limit).await.map_err(unreachable_error)
+        let (peers, node) = (self.peers.clone(), self.node);
+        let url = peers.url(node, Some(&self.address), path).map_err(unreachable_error)?;
+        let request =
+            peers.post(&peers.client, node, &url).timeout(peers.timers.rpc).json(question);
+        let task = tokio::spawn(async move { peers.answer(node, request.send().await).await });
+        let answer = task.await.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
+        answer.map_err(unreachable_error)
     }
 
     async fn send_snapshot(
