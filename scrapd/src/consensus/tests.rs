@@ -6,6 +6,7 @@ mod cluster;
 mod crash;
 mod golden;
 mod lab;
+mod network;
 mod raw;
 mod recover;
 mod restart;
