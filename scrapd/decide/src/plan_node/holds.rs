@@ -204,7 +204,12 @@ fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
                 let skew = |it: &Snapshot| if it.is_round() { MAX_CLOCK_SKEW } else { Span::ZERO };
                 let before =
                     data.snapshots.iter().filter(|it| Some(it.created + skew(it)) <= until);
-                bases.extend(before.map(|snapshot| snapshot.guid));
+                // A former owner continues at the base of the next epoch, not at an earlier round of its own.
+                let is_its_round = |it: &Snapshot| {
+                    let mut owners = context.grain.epoch_history.iter();
+                    it.is_round() && owners.any(|by| (by.epoch, by.node) == (it.name.epoch, node))
+                };
+                bases.extend(before.filter(|it| !is_its_round(it)).map(|snapshot| snapshot.guid));
             }
         }
     }
