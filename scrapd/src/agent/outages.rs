@@ -55,7 +55,7 @@ pub fn resume_outages(local: &LocalNode, data_dir: &Path) {
     local.consensus.read(|cluster| {
         let Stored { mut tracker, contact } = stored.unwrap_or_else(|_| {
             let last_event = cluster.events.values().next_back().map(|event| event.at);
-            let contact = last_event.map(|at| LeaderContact { at, silence: None });
+            let contact = last_event.map(|at| LeaderContact { at, silence: None, answered: None });
             Stored { tracker: OutageTracker::new(last_event.unwrap_or_else(clock::wall)), contact }
         });
         local.agent.with(|state| {

@@ -293,7 +293,7 @@ async fn renew_once(
     last_report.full = !answer.wants_full;
     last_report.reports = if last_report.full { reports } else { BTreeMap::new() };
     let verdict = answer.verdict;
-    local.agent.with(|state| state.contact.silence = answer.silence);
+    local.agent.with(|state| state.contact.record_answer(leader, now.wall, answer.silence));
     local.agent.update(vec![Update::Answered(answer, clock::boot_time())]);
     Some(verdict)
 }

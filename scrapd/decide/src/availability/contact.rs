@@ -6,7 +6,7 @@
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
-use scrap_schema::time::{BootTime, Now};
+use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Span;
 
@@ -21,12 +21,20 @@ pub struct ContactTracker {
     /// The last contact.
     pub last: Option<LeaderContact>,
     /// The result of [`longest_silence`] in the last answer of a leader.
-    pub silence: Option<Span>,
+    silence: Option<Span>,
     /// The present leader with its term, and since when it has been known here.
     present: Option<((NodeId, u64), BootTime)>,
 }
 
 impl ContactTracker {
+    /// Records the answer of a leader to a renewal.
+    pub fn record_answer(&mut self, leader: NodeId, sent: Timestamp, silence: Option<Span>) {
+        self.silence = silence;
+        if let Some(last) = &mut self.last {
+            last.answered = Some((leader, sent));
+        }
+    }
+
     /// Records the present leader with its term, and the lease of this node.
     pub fn advance(
         &mut self,
@@ -42,7 +50,8 @@ impl ContactTracker {
             && granted >= since + timing.suspect + LONG_PAUSE
         {
             let at = now.wall - now.boot.since(granted);
-            self.last = Some(LeaderContact { at, silence: self.silence });
+            let answered = self.last.and_then(|last| last.answered);
+            self.last = Some(LeaderContact { at, silence: self.silence, answered });
         }
     }
 }
@@ -69,6 +78,9 @@ pub(crate) fn backdate_outages(cluster: &Cluster, observed: &Observed) -> Vec<Co
             return None;
         }
         let begin = contact.at - contact.silence.unwrap_or(cluster.timing().suspect);
+        // If this node has just returned, `at` is from before its own outage.
+        let answered = contact.answered.filter(|(leader, _)| *leader == node.id);
+        let begin = answered.map_or(begin, |(_, at)| begin.max(at));
         let report = |grain: &Grain| {
             let history = cluster.outages.get(&grain.id)?;
             let open = history.open.filter(|it| it.cause == OutageCause::NodeUnresponsive)?;

@@ -256,14 +256,18 @@ fn answer_that_waits_longer_than_the_timeout_is_an_outage() {
 
 #[test]
 fn new_leader_counts_a_silent_node_from_its_last_contact_with_the_earlier_leader() {
-    for (silence, has_reported, expected) in [
-        (Some(Span::from_secs(1)), false, "node-unresponsive 9-"),
-        (None, false, "node-unresponsive 7-"),
-        (None, true, "node-unresponsive 900-"),
+    for (silence, leader, has_reported, expected) in [
+        (Some(Span::from_secs(1)), 3, false, "node-unresponsive 9-"),
+        (None, 3, false, "node-unresponsive 7-"),
+        (None, 1, false, "node-unresponsive 897-"),
+        (None, 3, true, "node-unresponsive 900-"),
     ] {
         let mut world = World::new();
         world.state.now.wall = at(900);
-        let earlier_contact = Some(LeaderContact { at: at(10), silence });
+        let mut contact = ContactTracker::default();
+        contact.last = Some(LeaderContact { at: at(10), silence, answered: None });
+        contact.record_answer(NodeId(leader), at(897), None);
+        let earlier_contact = contact.last;
         world.state.observed = Observed { earlier_contact, ..Observed::from(world.state.now) };
         if has_reported {
             world.state.report(1, Default::default());
