@@ -60,7 +60,10 @@ pub(super) fn grant_cold_start_grace(
     if !is_new && earlier.is_none() {
         return Ok(Outcome::Unchanged);
     }
-    let at = change.at;
+    let (at, cluster) = (change.at, &change.cluster);
+    let has_sync = cluster.all_run(DaemonVersion::V0_1_7)
+        && cluster.grains.values().any(|it| it.owner == Some(id) && it.sync.copy.is_some());
+    let grains = if has_sync { "grains without a synchronous copy" } else { "grains" };
     let node = change.node_mut(id)?;
     if let (Some(earlier), Liveness::Suspect { last_contact, .. }) = (earlier, &mut node.liveness) {
         *last_contact = earlier;
@@ -70,7 +73,7 @@ pub(super) fn grant_cold_start_grace(
     }
     node.cold_start_since = Some(at);
     let message = format!(
-        "all nodes were off, and node {} is not back yet: its grains wait for it, because it has their newest data",
+        "all nodes were off, and node {} is not back yet: its {grains} wait for it, because it has their newest data",
         node.name
     );
     change.emit_warning(EventCode::NodeAwaited, EventSubject::node(id), message);
