@@ -194,18 +194,16 @@ async fn fork_promote_and_discard(
         .await?;
     run_operation(&former.id, "promote", json!({})).await?;
     wait_for_entries(present).await?;
-    loop {
-        let orphans = cluster.api.orphans().await?;
-        let Some(first) = orphans.first() else { break };
-        let discard = format!("/v1/orphans/{}/discard", first.id);
-        let operation =
-            cluster.api.send(&ApiRequest::post(discard, &json!({"by": "a test"}))).await?;
-        // A promoted orphan is listed until its node has reported the promotion.
-        if operation.status != 404 {
-            let ended =
-                cluster.api.wait_for_operation(operation.json::<OperationView>()?.id, SOON).await?;
-            anyhow::ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
-        }
+    // A promoted orphan is listed until its node has reported the promotion.
+    wait_for(SOON, "the promoted orphans are not listed any more", async || {
+        let is_promoted = |it: &OrphanView| {
+            [orphan, &former].iter().any(|was| (&was.id, was.kept) == (&it.id, it.kept))
+        };
+        Ok((!cluster.api.orphans().await?.iter().any(is_promoted)).then_some(()))
+    })
+    .await?;
+    while let Some(first) = cluster.api.orphans().await?.first() {
+        run_operation(&first.id, "discard", json!({"by": "a test"})).await?;
     }
     Ok(())
 }
