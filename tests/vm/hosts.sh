@@ -69,7 +69,7 @@ start_machines() {
   run down
   export SCRAP_VM_DILATION=4
   [ "$(run accel)" != kvm ] || SCRAP_VM_DILATION=1
-  # Later ones would not be valid yet by the slow clocks.
+  # The slow clocks fall behind, so the machines would reject a certificate that is issued after their start.
   make_certificates
   run up "$1"
   # The host is also the router, whose requests the proxy takes for those of the internet.

@@ -78,7 +78,7 @@ pub(crate) fn backdate_outages(cluster: &Cluster, observed: &Observed) -> Vec<Co
             return None;
         }
         let begin = contact.at - contact.silence.unwrap_or(cluster.timing().suspect);
-        // If this node has just returned, `at` is from before its own outage.
+        // If the new leader has just returned, `contact.at` is from before its own outage.
         let answered = contact.answered.filter(|(leader, _)| *leader == node.id);
         let begin = answered.map_or(begin, |(_, at)| begin.max(at));
         let report = |grain: &Grain| {
