@@ -75,7 +75,7 @@ pub use images::{
     UpdatesView,
 };
 pub use join::{JoinBody, Joined};
-pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView};
+pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView, TimingBody};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
 pub use logs::ServiceFilter;
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};

@@ -167,6 +167,10 @@ pub enum Command {
     },
     /// Arms the node or the cluster again. `by` is `None` if the time of `Disarm` is over.
     Arm { node: Option<NodeId>, by: Option<String> },
+    /// Begins a change of the lease timeouts.
+    ChangeTiming { timing: Timing },
+    /// Completes the change that began at this log index.
+    FinishTimingChange { began: u64 },
     /// Reports the power supply of a node. Nodes before version 0.1.2 cannot decode this command and the next two.
     ReportPower {
         node: NodeId,

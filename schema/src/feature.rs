@@ -78,6 +78,7 @@ features! {
         Git: "`cluster follow`",
         ServiceStop: "`stop` and `start` of single services",
         AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
+        TimingChange: "`cluster timing`",
     }
 }
 

@@ -3,7 +3,8 @@
 //! **Invariant:** with timeouts that `Timing::check` accepts, the grains of an unresponsive node are dead before its
 //! countdown ends, even if the two clocks differ by 2 %.
 //!
-//! **Never:** change the timeouts in a running cluster (`docs/decisions/0029-lease-timeouts-are-fixed.md`).
+//! **Never:** shorten the countdown of a running cluster while a longer lease can be in use
+//! (`docs/decisions/0029-lease-timeouts-change-in-two-steps.md`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,7 +19,7 @@ use crate::unit::Span;
 /// this value at compile time.
 pub const KILL_MIN: Span = Span::from_secs(2);
 
-/// The lease timeouts. `scrapd init` selects one set for the whole cluster. It is replicated and cannot be changed.
+/// The lease timeouts of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timing {
@@ -164,6 +165,25 @@ impl Timing {
     pub fn fenced_after(&self) -> Span {
         let countdown = self.tick.ms().saturating_mul(u64::from(self.ticks));
         Span::from_ms(self.suspect.ms().saturating_add(countdown))
+    }
+
+    /// Returns the timeouts for the time in which a node can have either set: the lease of `next`, with a `kill` and a
+    /// countdown that cover both.
+    #[must_use]
+    pub fn transition_to(self, next: Self) -> Self {
+        let excess = Span::from_ms(self.lease.ms().saturating_sub(next.lease.ms()));
+        let interim = Self {
+            suspect: self.suspect.max(next.suspect),
+            kill: self.kill.max(next.kill) + excess,
+            tick: self.tick.max(next.tick),
+            ticks: self.ticks.max(next.ticks),
+            ..next
+        };
+        match interim.check() {
+            Ok(()) => interim,
+            // One set has the longer lease, and the other one the longer `kill`.
+            Err(_) => Self { ticks: self.ticks.saturating_add(next.ticks), ..interim },
+        }
     }
 
     /// Checks that the grains of a node are dead before they can be started on another node.

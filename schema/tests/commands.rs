@@ -18,6 +18,7 @@ mod values;
 use std::collections::BTreeSet;
 
 use scrap_schema::command::{Command, IdempotencyKey, Proposal};
+use scrap_schema::timing::Timing;
 
 use crate::backups::of_backups;
 use crate::grains::{
@@ -55,6 +56,8 @@ kinds! {
     RemoveNode "remove-node"
     ConfirmNodeOff "confirm-node-off"
     GrantColdStartGrace "await-node"
+    ChangeTiming "change-timing"
+    FinishTimingChange "finish-timing-change"
     Disarm "disarm"
     Arm "arm"
     ReportPower "report-power"
@@ -132,7 +135,11 @@ fn samples() -> Vec<Proposal> {
         .concat()
         .into_iter()
         .chain(of_applications())
-        .chain([offer()])
+        .chain([
+            offer(),
+            Command::ChangeTiming { timing: Timing::default() },
+            Command::FinishTimingChange { began: 17 },
+        ])
         .enumerate()
         .map(|(at, command)| Proposal {
             key: (at % 2 == 0).then(|| key.clone()),

@@ -200,6 +200,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::All(Role::Integration), routes!(cluster::cluster))
         .add(ADMIN, routes!(cluster::arm::disarm))
         .add(ADMIN, routes!(cluster::arm::arm))
+        .add(ADMIN, routes!(cluster::timing::change_timing))
         .add(OPERATOR, routes!(cluster::git::get, cluster::git::put, cluster::git::delete))
         .add(VIEWER, routes!(cluster::quorum))
         .add(VIEWER, routes!(forecast::forecast))

@@ -189,9 +189,7 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
     }
     let numbers = config.timing.preset().map_or("custom", Preset::word);
     let fenced = config.timing.fenced_after();
-    print_line(format!(
-        "lease timeouts: {numbers}, which cannot be changed later; an unresponsive node is fenced after {fenced}"
-    ));
+    print_line(format!("lease timeouts: {numbers}; an unresponsive node is fenced after {fenced}"));
     if let Some(key) = Files::of(&config.data_dir).recovery_key(None)? {
         print_line(format!("recovery key: {}", key.reveal()));
         print_line(

@@ -1,8 +1,9 @@
 //! Disarms a cluster, as for work on its network. No grain may stop because of its lease or fail over until the cluster
-//! is armed again.
+//! is armed again. A change of the lease timeouts must not stop a grain either.
 
 use rustix::process::Signal;
 use scrap_schema::api::{ClusterView, GrainState, NodeState};
+use scrap_schema::timing::Preset;
 use scrap_tests::cluster::writer::Writer;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
@@ -60,5 +61,23 @@ async fn disarmed_cluster_neither_stops_nor_fails_over_grains() -> anyhow::Resul
     writer.wait_for_writes(20, SOON).await?;
     writer.end().await?;
     watch.end()?;
+    cluster.end().await
+}
+
+#[tokio::test]
+async fn grain_keeps_running_while_the_lease_gets_shorter() -> anyhow::Result<()> {
+    let spec = LocalClusterSpec { timing: Preset::Standard.timing(), ..LocalClusterSpec::new(3) };
+    let mut cluster = LocalCluster::start(spec).await?;
+    cluster.create_guestbook("bob", 2).await?;
+    let before = cluster.node("bob")?.grain_processes();
+    let view: ClusterView =
+        cluster.api.post("/v1/cluster/timing", &json!({"preset": "swift"})).await?;
+    let interim = view.lease.map(|it| (it.changing_to, it.fenced_after_ms));
+    assert_eq!(interim, Some((Some(Preset::Swift), 19_000)));
+    wait_for(SOON, "the cluster has the new timeouts", async || {
+        Ok(cluster.api.cluster().await?.lease.filter(|it| it.preset == Some(Preset::Swift)))
+    })
+    .await?;
+    assert_eq!(cluster.node("bob")?.grain_processes(), before);
     cluster.end().await
 }

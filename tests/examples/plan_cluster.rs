@@ -108,6 +108,7 @@ fn world() -> (Cluster, Observed) {
         id: ClusterId(1),
         name: name("big"),
         timing: Timing::default(),
+        timing_change: None,
         next_node: NODES + 1,
         formed: NOW.wall,
         disarmed: None,

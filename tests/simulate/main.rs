@@ -53,8 +53,8 @@ struct SimulateArgs {
     #[arg(long)]
     minutes: Option<u64>,
     /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
-    /// `battery`, `updates`, `sync`, `volumes`. By default, the first six take turns, every 23rd history has updates,
-    /// every 19th synchronous replication, and every 11th volumes.
+    /// `battery`, `updates`, `sync`, `volumes`, `timing`. By default, the first six take turns,
+    /// and about every fourth history is of one of the kinds from `updates` on.
     #[arg(long)]
     kind: Option<HistoryKind>,
     /// Plant one bug after another, and print the history that finds it. `--seeds` limits the histories for each bug.
@@ -111,6 +111,7 @@ fn kind_of(seed: u64, only: Option<HistoryKind>) -> HistoryKind {
         (22, _) => HistoryKind::Updates,
         (_, 16) => HistoryKind::Sync,
         _ if seed % 11 == 4 => HistoryKind::Volumes,
+        (7, _) => HistoryKind::Timing,
         _ => HistoryKind::ALL[turn],
     })
 }

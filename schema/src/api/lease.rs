@@ -7,7 +7,7 @@ use crate::time::Timestamp;
 use crate::timing::{Preset, Timing};
 use crate::unit::Span;
 
-/// The lease timeouts of the cluster. `scrapd init` selects them, and they cannot be changed.
+/// The lease timeouts of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaseView {
@@ -19,13 +19,24 @@ pub struct LeaseView {
     /// Time from the last renewal of a node until it counts as fenced, if nothing proves earlier that its grains are
     /// stopped.
     pub fenced_after_ms: u64,
+    /// The preset to which the cluster is changing. Meanwhile, the timeouts cover the old and the new lease.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub changing_to: Option<Preset>,
 }
 
 impl From<Timing> for LeaseView {
     fn from(timing: Timing) -> Self {
         let fenced_after_ms = timing.fenced_after().ms();
-        Self { preset: timing.preset(), timing, fenced_after_ms }
+        Self { preset: timing.preset(), timing, fenced_after_ms, changing_to: None }
     }
+}
+
+/// Body of `POST /v1/cluster/timing`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TimingBody {
+    /// The new lease timeouts.
+    pub preset: Preset,
 }
 
 /// Body of `POST /v1/cluster/disarm`: grains do not fail over automatically, and no lease stops them.

@@ -11,6 +11,7 @@ code_list! {
             ClusterRecovered: "The cluster was recovered without some nodes." => "scrapctl status",
             ClusterDisarmed: "Automatic failover is off for all nodes.",
             ClusterArmed: "Automatic failover is on again.",
+            TimingChanged: "The cluster has other lease timeouts.",
             SecretChanged: "A secret was created, changed or removed.",
             TokenCreated: "A token or an invitation was created.",
             TokenRevoked: "A token was revoked.",

@@ -42,6 +42,8 @@ impl Needs for Command {
             Self::ResizeGrain { grain, epoch, reserved, disk_limit } => Some(Feature::AutoSizes),
             Self::OfferChanged { node, offer } => Some(Feature::Devices),
             Self::RecordOutages { node, outages } => Some(Feature::Availability),
+            Self::ChangeTiming { timing } => Some(Feature::TimingChange),
+            Self::FinishTimingChange { began } => Some(Feature::TimingChange),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
             Self::RegisterNode { node, boot, addresses, facts, seal, again, seen } => None,

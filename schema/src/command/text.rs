@@ -29,6 +29,8 @@ impl fmt::Display for Command {
             Self::ConfirmNodeOff { node, by, .. } => {
                 write!(f, "node {node} is off, confirmed by {by}")
             }
+            Self::ChangeTiming { .. } => f.write_str("change the lease timeouts"),
+            Self::FinishTimingChange { .. } => f.write_str("use the new fencing countdown"),
             Self::Disarm { node: Some(node), .. } => write!(f, "disarm node {node}"),
             Self::Disarm { node: None, .. } => f.write_str("disarm the cluster"),
             Self::Arm { node: Some(node), .. } => write!(f, "arm node {node}"),

@@ -121,3 +121,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn transition_covers_the_leases_of_both_sets() {
+    let long_kill =
+        Timing { kill: Span::from_secs(26), tick: Span::from_secs(4), ..Preset::Swift.timing() };
+    assert_eq!(long_kill.check(), Ok(()));
+    for old in Preset::ALL.map(Preset::timing).into_iter().chain([long_kill]) {
+        for new in Preset::ALL.map(Preset::timing) {
+            let interim = old.transition_to(new);
+            let dead_after = old.lease.max(new.lease) + old.kill.max(new.kill);
+            assert_eq!((interim.lease, interim.lease + interim.kill), (new.lease, dead_after));
+            assert_eq!(interim.check(), Ok(()), "{old:?} to {new:?}");
+        }
+    }
+}

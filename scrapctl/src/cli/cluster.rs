@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use scrap_schema::id::Name;
 use scrap_schema::node::{MacAddress, NodeRole};
+use scrap_schema::timing::Preset;
 use scrap_schema::unit::Span;
 
 use super::{ListArgs, WaitArgs};
@@ -178,6 +179,11 @@ pub(crate) enum ClusterCommand {
     Disarm(DisarmArgs),
     /// Enable them again; waits until every grain is protected by its lease
     Arm(ArmArgs),
+    /// Change how fast the cluster reacts to failed nodes; grains keep running
+    Timing {
+        /// calm, standard or swift: an unresponsive node is fenced after 45, 19 or 10 s
+        preset: Preset,
+    },
     /// Apply the newest commit of a git branch once; scrap-git.timer repeats this
     ///
     /// Without a token, it acts only on the leader. With -v, it prints why it does nothing.

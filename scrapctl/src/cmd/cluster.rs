@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{ArmBody, ClusterView, DisarmBody};
+use scrap_schema::api::{ArmBody, ClusterView, DisarmBody, TimingBody};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
+use scrap_schema::timing::Preset;
 use tokio::time::Instant;
 
 use super::names::NODE;
-use super::{Ctx, git, status};
+use super::{Ctx, git, show, status};
 use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::CommandFailure;
+use crate::render::status::lease_timeouts;
 use crate::render::text::join_names;
 
 /// Time limit for the owners of grains to apply the change. Reachable ones need less than a second.
@@ -25,6 +27,7 @@ pub(crate) async fn run(ctx: &Ctx, command: Option<ClusterCommand>) -> Result<()
         None => status::quorum(ctx).await,
         Some(ClusterCommand::Disarm(args)) => disarm(ctx, args).await,
         Some(ClusterCommand::Arm(args)) => arm(ctx, args).await,
+        Some(ClusterCommand::Timing { preset }) => change_timing(ctx, preset).await,
         Some(ClusterCommand::Follow(args)) => git::follow(ctx, &args).await,
         Some(ClusterCommand::Unfollow) => git::unfollow(ctx).await,
     }
@@ -57,6 +60,12 @@ async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
         view = wait_for_owners(ctx, view, |view| view.arming.clone(), state).await?;
     }
     status::print_cluster(ctx, &view)
+}
+
+async fn change_timing(ctx: &Ctx, preset: Preset) -> Result<(), CommandFailure> {
+    let call = ApiCall::post(&["cluster", "timing"]).json(&TimingBody { preset });
+    let view: ClusterView = ctx.client.send_for_json(&call).await?;
+    show::text(ctx, &view, |_| view.lease.iter().map(|it| lease_timeouts(it) + "\n").collect())
 }
 
 async fn change(

@@ -94,6 +94,11 @@ pub(crate) fn lease_timeouts(lease: &LeaseView) -> String {
     let preset = lease.preset.map_or("custom", Preset::word);
     let Timing { stop, lease: ends, .. } = lease.timing;
     let fenced = span(lease.fenced_after_ms);
+    if let Some(next) = lease.changing_to {
+        return format!(
+            "lease changing to {next}, which takes {fenced} if all nodes are online; until then, a node is fenced after {fenced}"
+        );
+    }
     format!(
         "lease {preset}: without renewal, grains stop after {stop} and are killed after {ends}; the node is fenced after {fenced}"
     )

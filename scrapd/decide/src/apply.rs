@@ -41,6 +41,7 @@ mod sizes;
 mod snapshots;
 mod sync;
 mod templates;
+mod timing;
 mod tokens;
 mod updates;
 mod versions;
@@ -171,6 +172,8 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         }
         Command::Disarm { node, until, by } => arm::disarm(change, *node, *until, by),
         Command::Arm { node, by } => arm::arm(change, *node, by.as_deref()),
+        Command::ChangeTiming { timing } => timing::begin(change, *timing),
+        Command::FinishTimingChange { began } => timing::finish(change, *began),
         Command::ReportPower { node, supply, runtime, drain } => {
             battery::report(change, *node, *supply, *runtime, *drain)
         }

@@ -145,6 +145,9 @@ pub struct Identity {
     pub name: Name,
     /// The lease timeouts.
     pub timing: Timing,
+    /// Set while they are interim ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timing_change: Option<TimingChange>,
     /// The lowest user id for grains. `None`: [`IDS_FIRST`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_id: Option<u32>,
@@ -167,6 +170,15 @@ pub struct Identity {
     /// The cluster from whose backups this one was recovered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+}
+
+/// A change of the lease timeouts that waits for the end of the old leases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimingChange {
+    /// The new timeouts.
+    pub to: Timing,
+    /// Log index at which the change began.
+    pub began: u64,
 }
 
 impl Cluster {
@@ -219,6 +231,20 @@ impl Cluster {
     #[must_use]
     pub fn timing(&self) -> Timing {
         self.identity.as_ref().map_or_else(Timing::default, |identity| identity.timing)
+    }
+
+    pub(crate) fn timing_change(&self) -> Option<TimingChange> {
+        self.identity.as_ref()?.timing_change
+    }
+
+    /// Returns the lease timeouts after a change that is in progress. Their `kill` is the timeout of watchdogs.
+    #[must_use]
+    pub fn target_timing(&self) -> Timing {
+        self.timing_change().map_or_else(|| self.timing(), |change| change.to)
+    }
+
+    pub(crate) fn offline_member(&self) -> Option<&Node> {
+        self.members().find(|node| !node.liveness.is_online())
     }
 
     /// Returns the grain with this name, unless it is in the trash.

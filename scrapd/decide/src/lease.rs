@@ -95,6 +95,18 @@ pub(crate) fn plan_fencing(
     }
 }
 
+/// Completes a change of the lease timeouts when nothing can run under an old lease any more.
+pub(crate) fn finish_timing_change(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: Now,
+) -> Option<Command> {
+    let began = cluster.timing_change()?.began;
+    let waited = observed.elapsed(TimerKey::TimingChange(began), now.boot);
+    (waited >= cluster.timing().fenced_after() && cluster.offline_member().is_none())
+        .then_some(Command::FinishTimingChange { began })
+}
+
 fn plan_node_fencing(
     cluster: &Cluster,
     node: &Node,

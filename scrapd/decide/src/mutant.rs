@@ -62,6 +62,8 @@ pub enum Mutant {
     AttestsAnyStart,
     /// Grains under the lease are killed one lease too late.
     KillsLate,
+    /// A shorter countdown applies while nodes still have the longer lease.
+    ShortensAtOnce,
     /// Each step of the countdown counts twice.
     CountsDouble,
     /// `apply` assigns a grain elsewhere although its owner may still run it.
@@ -144,7 +146,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 65] = [
+    pub const ALL: [Self; 66] = [
         Self::LeaseFromAnswer,
         Self::AnswersUnconfirmed,
         Self::AnswersSuspect,
@@ -171,6 +173,7 @@ impl Mutant {
         Self::AnswersAnyStart,
         Self::AttestsAnyStart,
         Self::KillsLate,
+        Self::ShortensAtOnce,
         Self::CountsDouble,
         Self::GivesAlive,
         Self::EpochStays,

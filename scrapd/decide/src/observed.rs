@@ -312,7 +312,8 @@ impl Observed {
             }
         }
         let sizes = self.adjustments(cluster).into_iter().map(|it| it.timer());
-        timers::power_timers(cluster).into_iter().chain(sizes).for_each(keep);
+        let timing = cluster.timing_change().map(|it| TimerKey::TimingChange(it.began));
+        timers::power_timers(cluster).into_iter().chain(sizes).chain(timing).for_each(keep);
         self.timers = timers;
     }
 

@@ -34,6 +34,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
         return plan;
     }
     let view = PlannerInput { cluster, observed, now };
+    plan.commands.extend(lease::finish_timing_change(cluster, observed, now));
     lease::plan_fencing(cluster, observed, now, &mut plan);
     plan.commands.extend(crate::availability::backdate_outages(cluster, observed));
     power::decide(view, &mut plan);

@@ -61,8 +61,9 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         return startable_actions(host, now, actions);
     }
     let timing = cluster.timing();
+    // After a change to a shorter lease, the deadline is earlier than the last one. Grains that start then need it.
     if let Some(deadline) = host.lease.deadline(timing)
-        && host.extended.is_none_or(|extended| extended < deadline)
+        && host.extended != Some(deadline)
         && !host.busy.contains(&ActionLock::Lease)
     {
         actions.push(HostAction::ExtendDeadlines { deadline });

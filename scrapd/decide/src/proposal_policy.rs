@@ -176,6 +176,8 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::GrantColdStartGrace { .. }
         | Command::Disarm { .. }
         | Command::Arm { .. }
+        | Command::ChangeTiming { .. }
+        | Command::FinishTimingChange { .. }
         | Command::ReportPower { .. }
         | Command::SuspendGrain { .. }
         | Command::ResumeGrain { .. }

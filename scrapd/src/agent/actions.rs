@@ -219,6 +219,6 @@ fn is_program_missing(cause: &RuntimeCause) -> bool {
 fn has_newest_deadline(local: &LocalNode) -> bool {
     local.consensus.read(|cluster| {
         let timing = cluster.timing();
-        local.agent.with(|state| state.facts.extended >= state.facts.lease.deadline(timing))
+        local.agent.with(|state| state.facts.extended == state.facts.lease.deadline(timing))
     })
 }

@@ -54,7 +54,7 @@ pub(super) async fn supervise_guard(local: Arc<LocalNode>, shutdown: Cancellatio
     while !shutdown.is_cancelled() {
         // The timeout is part of the replicated state. A node that has just joined receives it after it has started its
         // guard.
-        guard.set_kill_timeout(local.consensus.read(|cluster| cluster.timing().kill));
+        guard.set_kill_timeout(local.consensus.read(|cluster| cluster.target_timing().kill));
         match guard.ensure().await {
             Ok(true) => {
                 warn!("scrap-guard was missing, unresponsive or outdated: started it again");

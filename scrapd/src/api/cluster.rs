@@ -3,6 +3,7 @@
 pub(super) mod arm;
 pub(super) mod git;
 pub(super) mod health;
+pub(super) mod timing;
 
 use scrap_schema::api::{ApiInfo, ClusterView, OrphanView, QuorumView, StateHash};
 use scrap_schema::problem::Code;

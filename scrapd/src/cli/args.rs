@@ -162,8 +162,7 @@ pub struct Init {
     /// Name of the new cluster: a-z, 0-9 and `-`
     #[arg(long, value_name = "NAME", default_value = "home")]
     pub cluster: Name,
-    /// Preset of the lease timeouts: calm, standard or swift. Replaces the timeouts of the configuration; cannot be
-    /// changed later
+    /// Preset of the lease timeouts: calm, standard or swift. Replaces the timeouts of the configuration
     #[arg(long, value_name = "PRESET")]
     pub timing_preset: Option<Preset>,
     /// Addresses for grains in the network of this machine, which your router does not assign: a range such as

@@ -250,7 +250,7 @@ async fn report_reason(certificates: CertificateManager, why: String, stop: Canc
 }
 
 async fn try_open(config: &Config, consensus: &Consensus) -> Result<Backends, OpenFailure> {
-    let timing = consensus.read(|cluster| cluster.timing());
+    let timing = consensus.read(|cluster| cluster.target_timing());
     let host = Arc::new(backends(config, timing).await.map_err(classify_error)?);
     let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
     let agent = Handle::default();

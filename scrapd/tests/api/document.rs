@@ -10,7 +10,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/livez"), ("GET", "/metrics"), ("GET", "/readyz"), ("GET", "/v1"),
     ("GET", "/v1/cluster"), ("GET", "/v1/cluster/hash"), ("GET", "/v1/cluster/quorum"), ("GET", "/v1/openapi.json"),
     ("GET", "/v1/forecast"), ("GET", "/v1/rebalance"), ("GET", "/v1/availability"), ("GET", "/v1/grains/{name}/availability"),
-    ("POST", "/v1/cluster/disarm"), ("POST", "/v1/cluster/arm"),
+    ("POST", "/v1/cluster/disarm"), ("POST", "/v1/cluster/arm"), ("POST", "/v1/cluster/timing"),
     ("GET", "/v1/catalogue"), ("POST", "/v1/catalogue/project"),
     ("GET", "/v1/cluster/git"), ("PUT", "/v1/cluster/git"), ("DELETE", "/v1/cluster/git"),
     ("GET", "/v1/routes"), ("GET", "/v1/integrations/traefik"),

@@ -130,7 +130,7 @@ impl Sim {
     /// has outlived its deadline.
     fn watchdog_reset_reason(&self, at: usize) -> Option<&'static str> {
         let machine = self.machines.get(at).filter(|machine| machine.watchdog)?;
-        let timeout = machine.cluster.timing().kill;
+        let timeout = machine.cluster.target_timing().kill;
         if machine.pauses.guard.is_some_and(|(since, _)| self.now >= since + timeout.ms()) {
             return Some("its guard does not respond");
         }

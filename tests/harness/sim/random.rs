@@ -1,5 +1,6 @@
 //! Generates random clusters and random scripts of faults. A case can be shrunk, and printed as a scenario.
 
+mod episodes;
 mod fault;
 mod recovery;
 
@@ -81,6 +82,8 @@ pub enum HistoryKind {
     Sync,
     /// The faults of the other kinds, with volumes and a device. Not part of [`HistoryKind::ALL`].
     Volumes,
+    /// Changes of the lease timeouts while nodes fail. Not part of [`HistoryKind::ALL`].
+    Timing,
 }
 
 impl HistoryKind {
@@ -103,6 +106,7 @@ impl HistoryKind {
             Self::Updates => "updates",
             Self::Sync => "sync",
             Self::Volumes => "volumes",
+            Self::Timing => "timing",
         }
     }
 
@@ -124,6 +128,7 @@ impl HistoryKind {
                 harder(fault::power(), 8..30, conditions.boxed())
             }
             Self::Dense => dense(),
+            Self::Timing => episodes::timing_changes(),
             Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
             Self::Updates => harder(fault::updates(), 10..30, Just([0; 3]).boxed())
                 .prop_map(interrupt_updates)
@@ -167,6 +172,7 @@ impl std::str::FromStr for HistoryKind {
             Self::Updates,
             Self::Sync,
             Self::Volumes,
+            Self::Timing,
         ]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))

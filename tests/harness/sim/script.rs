@@ -13,6 +13,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::spec::{GrainSpec, Labels};
 use scrap_schema::time::Timestamp;
+use scrap_schema::timing::Preset;
 use scrap_schema::unit::{Bytes, Span};
 
 use super::Sim;
@@ -248,6 +249,9 @@ impl Sim {
     fn run_change_command(&mut self, parts: &[&str]) -> Result<()> {
         match parts {
             ["cordon", node] => self.cordon(node, true)?,
+            ["timing", preset] => {
+                self.request(Command::ChangeTiming { timing: preset.parse::<Preset>()?.timing() });
+            }
             ["uncordon", node] => self.cordon(node, false)?,
             ["undrain", node] => {
                 let node = self.node_id(node)?;

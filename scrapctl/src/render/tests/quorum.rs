@@ -190,6 +190,7 @@ fn quorum_report_shows_different_versions() {
             `cluster follow`
             `stop` and `start` of single services
             `auto` for the CPU, the memory and the disk of applications
+            `cluster timing`
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -27,6 +27,8 @@ pub enum TimerKey {
     CopyFails(GrainId),
     /// The cluster waits for a node after all nodes were off.
     Awaited(NodeId),
+    /// The change of the lease timeouts that began at this log index is in progress.
+    TimingChange(u64),
     /// A node runs on its battery while another one has mains power.
     AloneOnBattery(NodeId),
     /// Grains are suspended although a node has mains power.

@@ -2,7 +2,7 @@
 
 use scrap_decide::forecast::{self, Forecast};
 use scrap_decide::health::{self, ViewInput};
-use scrap_schema::api::{ClusterView, WaitingView};
+use scrap_schema::api::{ClusterView, LeaseView, WaitingView};
 use scrap_schema::codes::Finding;
 use scrap_schema::unit::Span;
 
@@ -34,7 +34,10 @@ pub(crate) fn cluster(input: &ViewInput<'_>, forecasts: &[Forecast]) -> Option<C
         worst_lag_grain,
         waiting: waiting(input),
         orphans: to_u32(input.cluster.orphans.len()),
-        lease: Some(identity.timing.into()),
+        lease: Some(LeaseView {
+            changing_to: identity.timing_change.and_then(|it| it.to.preset()),
+            ..identity.timing.into()
+        }),
         disarmed: health::disarmed(input),
         disarming: health::disarming(input),
         arming: health::arming(input),

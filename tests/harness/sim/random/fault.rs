@@ -123,6 +123,8 @@ pub enum SimFault {
     Mount(usize, bool, bool),
     /// `plug` or `unplug`.
     Plug(Option<usize>),
+    /// Any other command.
+    Line(String),
 }
 
 /// Returns the faults of one way to lose a node, and the faults that end it.
@@ -357,6 +359,7 @@ impl Case {
                 format!("drop-from {} {} {}", n(a), n(b), on(&!works))
             }
             SimFault::Bridge(a) => format!("bridge {}", n(a)),
+            SimFault::Line(text) => text.clone(),
             SimFault::Heal => "heal".to_owned(),
             SimFault::Elect(a) => format!("elect {}", n(a)),
             SimFault::Flap(flaps) => format!("flap {}", if *flaps { "15s" } else { "off" }),
@@ -378,8 +381,7 @@ impl Case {
             SimFault::ConfirmOff(a) => format!("confirm-off {}", n(a)),
             SimFault::Disarm(a, true) => format!("disarm {}", n(a)),
             SimFault::Disarm(a, false) => format!("arm {}", n(a)),
-            SimFault::DisarmAll(true) => "disarm for=60s".to_owned(),
-            SimFault::DisarmAll(false) => "arm".to_owned(),
+            SimFault::DisarmAll(on) => if *on { "disarm for=60s" } else { "arm" }.to_owned(),
             SimFault::Recover(a) => format!("recover {}", n(a)),
             SimFault::Migrate(a, b) => format!("migrate {} to {}", g(a), n(b)),
             SimFault::Cancel(a) => format!("cancel {}", g(a)),

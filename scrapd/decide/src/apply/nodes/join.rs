@@ -30,6 +30,7 @@ pub(in crate::apply) fn form(
         id,
         name: name.clone(),
         timing,
+        timing_change: None,
         next_node: 1,
         formed: change.at,
         disarmed: None,

@@ -12,7 +12,7 @@ argument_specs:
         type: list
         elements: str
       join_timing_preset:
-        description: How fast a new cluster reacts to failed nodes. It cannot be changed later.
+        description: How fast a new cluster reacts to failed nodes. Later, use C(scrapctl cluster timing).
         type: str
         choices: ["", calm, standard, swift]
         default: ""
