@@ -182,6 +182,7 @@ fn member(id: u64) -> Node {
         drain: None,
         battery: None,
         battery_drain: None,
+        lost_leases: None,
         offer: Default::default(),
         offer_changed: None,
         modified: 1,

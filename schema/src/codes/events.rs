@@ -32,6 +32,7 @@ code_list! {
             NodeDisarmed: "The grains of a node do not fail over automatically.",
             NodeArmed: "They fail over automatically again.",
             NodeUnresponsive: "A node does not renew its lease." => "scrapctl node info {}",
+            NodeFlapping: "A node keeps losing its lease, and is drained." => "scrapctl node info {}",
             NodeFenced: "Nothing runs under the lease of a node any more." => "scrapctl status",
             NodeConfirmedOff: "An operator or a fence agent has confirmed that a node is off.",
             NodeAwaited: "After a start of all nodes, grains wait for this one." => "scrapctl node info {}",

@@ -63,6 +63,7 @@ code_list! {
         Warning {
             AwaitingReports: "A new leader lacks the reports of nodes.",
             NodeDown: "A node without running grains is not online." => "scrapctl node info {}",
+            NodeFlapping: "A node is drained because it kept losing its lease." => "check its cable, its Wi-Fi and its load: scrapctl node info {}",
             NodeOnBattery: "A node runs on its battery." => "restore mains power",
             StorageFault: "The storage of a node is not healthy." => "scrapctl node info {}",
             StorageFull: "The storage of a node is full." => "free space on node {}, or move grains away",

@@ -54,11 +54,7 @@ fn plan_drain(view: PlannerInput<'_>, node: &Node) -> Option<Command> {
     let operation = view.cluster.operations.get(&id);
     if node.drain == Some(id) {
         let is_needless = node.battery.is_none() || is_outage(view.cluster);
-        return match operation.filter(|operation| !operation.state.is_final()) {
-            Some(running) if running.cancel_requested => None,
-            Some(_) => is_needless.then_some(Command::CancelOperation { operation: id }),
-            None => is_needless.then_some(Command::UndrainNode { node: node.id }),
-        };
+        return crate::drain::undo(view, node.id).filter(|_| is_needless);
     }
     // While grains are suspended, power has just returned, and this node is about to report that, too.
     let is_urgent = node.battery?.low && next_order_to_resume(view.cluster).is_none();

@@ -56,7 +56,7 @@ pub(crate) use epochs::{EPOCH_HISTORY_MAX, EpochLineage};
 pub use epochs::{EpochRejection, FailoverRecord, OwnerEpoch, RejectedEpoch};
 pub use grain::{AutoSize, Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance};
 pub use key::Key;
-pub use node::{ConfirmedOff, Disarmed, Liveness, Node};
+pub use node::{ConfirmedOff, Disarmed, Liveness, LostLeases, Node};
 pub use objects::{
     NetworkState, NotifierRecord, ObjectKey, ObjectState, PolicyState, SecretState, TemplateState,
     TokenState,

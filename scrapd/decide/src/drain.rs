@@ -9,15 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use scrap_schema::command::Command;
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Operation, Summary, Work};
+use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, Grain, Stage};
+use crate::cluster::{Cluster, Grain, Node, Stage};
 use crate::leader_plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::migrate;
+use crate::observed::TimerKey;
 use crate::place::Loads;
 use crate::rules::data_left_behind;
 
 /// Maximum number of grains of one drain that migrate at the same time. More of them would share the same network link.
 const AT_ONCE: usize = 2;
+/// A node that was drained for its lost leases is undrained when it has been online for this time.
+pub(crate) const STABLE_AFTER: Span = Span::from_secs(600);
 
 /// Returns the grains on which each operation works.
 pub(crate) fn moving(cluster: &Cluster) -> BTreeMap<OperationId, BTreeSet<GrainId>> {
@@ -161,4 +165,20 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
             summary: Summary { message, ..Summary::default() },
         });
     }
+}
+
+/// Returns the next step that undoes the drain of a node.
+pub(crate) fn undo(view: PlannerInput<'_>, node: NodeId) -> Option<Command> {
+    match running(view, node) {
+        Some(drain) if drain.cancel_requested => None,
+        Some(drain) => Some(Command::CancelOperation { operation: drain.id }),
+        None => Some(Command::UndrainNode { node }),
+    }
+}
+
+/// Undoes the drain of a node that has stopped losing its lease.
+pub(crate) fn undo_if_stable(view: PlannerInput<'_>, node: &Node) -> Option<Command> {
+    node.flapping_drain()?;
+    let online = view.observed.elapsed(TimerKey::Online(node.id, node.boot?), view.now.boot);
+    undo(view, node.id).filter(|_| online >= STABLE_AFTER)
 }

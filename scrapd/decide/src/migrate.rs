@@ -234,7 +234,15 @@ fn obstacle(
         let name = view.cluster.node_name(owner);
         view.observed.has_lost_data(grain).then(|| format!("its data is missing on node {name}"))
     };
-    gone(to).or_else(|| grain.owner.and_then(|owner| gone(owner).or_else(|| has_no_data(owner))))
+    let owner = grain.owner.filter(|_| !awaits_owner(view, grain));
+    gone(to).or_else(|| owner.and_then(|owner| gone(owner).or_else(|| has_no_data(owner))))
+}
+
+/// Returns whether the owner flaps and is gone at the moment. Its migrations wait until it is back or fenced, because it
+/// may never be online for a whole one.
+fn awaits_owner(view: PlannerInput<'_>, grain: &Grain) -> bool {
+    let owner = view.cluster.owner_of(grain);
+    owner.is_some_and(|it| it.flapping_drain().is_some() && it.liveness.countdown().is_some())
 }
 
 /// Reports that all grains of a migration wait for one of them.
@@ -279,7 +287,7 @@ fn pre_copy(view: PlannerInput<'_>, grain: &Grain, to: NodeId, operation: Operat
     let complete = problem.is_none() && copy.is_some_and(|copy| copy.common.is_some());
     let fits = copy.is_some_and(|copy| predict(copy) <= SWITCH_WITHIN)
         && lag.is_some_and(|lag| lag <= FRESH);
-    if complete && (fits && !unprepared || long_enough) {
+    if complete && (fits && !unprepared || long_enough) && !awaits_owner(view, grain) {
         return Step::Ready;
     }
     let pending = copy.map_or(Bytes(0), |copy| copy.pending);

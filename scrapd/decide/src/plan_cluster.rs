@@ -43,6 +43,7 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
     operations::finish(view, &mut plan);
     orphans::plan_discards(view, &mut plan);
     let mut loads = Loads::of(cluster, observed, None);
+    plan.commands.extend(cluster.members().filter_map(|node| drain::undo_if_stable(view, node)));
     drain::finish(view, &mut plan);
     let mut moving = drain::moving(cluster);
     for grain in cluster.grains.values() {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::plan_node::ActionFailure;
 use scrap_decide::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_host::runtime::guard::Token;
@@ -234,6 +235,7 @@ async fn register(renewer: &Renewer) -> Result<BootId, NotRegistered> {
     local.agent.with(|state| {
         state.boot = Some(boot);
         state.registered = Some(committed.index);
+        ActionFailure::retry_after_registration(&mut state.facts.failed);
     });
     local.agent.wake();
     Ok(boot)

@@ -7,6 +7,7 @@ use scrap_decide::apply::Applied;
 use scrap_decide::freshness::confirmations;
 use scrap_decide::lease::renewal_verdict;
 use scrap_decide::observed::Observed;
+use scrap_decide::plan_node::ActionFailure;
 use scrap_decide::voters::choose;
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};
@@ -385,6 +386,7 @@ impl Sim {
         machine.register = false;
         machine.boot = boot;
         machine.registered = Some(self.committed.index);
+        ActionFailure::retry_after_registration(&mut machine.failed);
         machine.guard_state.register(boot);
         // The lease can be about to end, so the next renewal is due at once.
         machine.next_renewal = self.now;

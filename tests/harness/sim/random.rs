@@ -84,6 +84,8 @@ pub enum HistoryKind {
     Volumes,
     /// Changes of the lease timeouts while nodes fail. Not part of [`HistoryKind::ALL`].
     Timing,
+    /// Nodes whose cable flaps. Not part of [`HistoryKind::ALL`].
+    Cable,
 }
 
 impl HistoryKind {
@@ -107,6 +109,7 @@ impl HistoryKind {
             Self::Sync => "sync",
             Self::Volumes => "volumes",
             Self::Timing => "timing",
+            Self::Cable => "cable",
         }
     }
 
@@ -129,6 +132,7 @@ impl HistoryKind {
             }
             Self::Dense => dense(),
             Self::Timing => episodes::timing_changes(),
+            Self::Cable => episodes::loose_cables(),
             Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
             Self::Updates => harder(fault::updates(), 10..30, Just([0; 3]).boxed())
                 .prop_map(interrupt_updates)
@@ -173,6 +177,7 @@ impl std::str::FromStr for HistoryKind {
             Self::Sync,
             Self::Volumes,
             Self::Timing,
+            Self::Cable,
         ]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))

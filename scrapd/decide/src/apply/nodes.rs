@@ -17,6 +17,7 @@ use crate::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
 use crate::mutant::{self, Mutant};
 use crate::refusal::Refusal;
 
+mod flapping;
 mod join;
 mod liveness;
 mod remove;
@@ -76,6 +77,12 @@ pub(super) fn register(
     }
     let message = registration_text(change.cluster, &name, &before, start.again);
     change.emit_info(EventCode::NodeOnline, EventSubject::node(id), message);
+    if let Some(last_contact) = before.last_contact()
+        && start.again
+        && change.cluster.all_run(DaemonVersion::V0_1_7)
+    {
+        flapping::record_return(change, id, last_contact)?;
+    }
     Ok(Outcome::Done)
 }
 

@@ -69,6 +69,9 @@ pub struct Node {
     /// The id of the drain that the leader begins or has begun because of the battery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub battery_drain: Option<OperationId>,
+    /// Its last series of lost leases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_leases: Option<LostLeases>,
     /// Log index of the last change by a user.
     pub modified: u64,
     /// When it became a member.
@@ -95,6 +98,22 @@ impl Node {
     pub fn has_name(&self, name: &Name) -> bool {
         self.name == *name || self.joined_as.as_ref() == Some(name)
     }
+
+    /// Returns the drain of the node if a series of lost leases has begun it.
+    pub(crate) fn flapping_drain(&self) -> Option<OperationId> {
+        self.lost_leases?.drain.filter(|drain| self.drain == Some(*drain))
+    }
+}
+
+/// Leases that a running daemon has lost shortly after each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostLeases {
+    /// Their number.
+    pub count: u32,
+    /// When the node last registered again, by its own wall clock.
+    pub returned: Timestamp,
+    /// The drain that this series or an earlier one has begun.
+    pub drain: Option<OperationId>,
 }
 
 /// Maintenance of network or machines: grains run without a lease and do not fail over automatically.

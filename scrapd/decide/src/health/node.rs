@@ -7,6 +7,7 @@ use scrap_schema::unit::{Bytes, Span};
 
 use super::input::ViewInput;
 use crate::cluster::{Liveness, Node};
+use crate::drain::STABLE_AFTER;
 use crate::observed::NodeReport;
 
 /// Returns the state of a node. If it has not registered yet, it counts as shut down, because nothing can run there.
@@ -76,8 +77,14 @@ pub(super) fn not_online(input: &ViewInput<'_>, node: &Node) -> Option<String> {
 
 /// Describes problems with the storage, the runtime and the network of a node.
 pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingCode, String)> {
-    let Some(report) = input.observed.nodes.get(&node.id) else { return Vec::new() };
-    let mut reasons = Vec::new();
+    let mut reasons = Vec::from_iter(node.flapping_drain().map(|_| {
+        let text = format!(
+            "node {} kept losing its lease, and is drained until it has been online for {STABLE_AFTER}",
+            node.name
+        );
+        (FindingCode::NodeFlapping, text)
+    }));
+    let Some(report) = input.observed.nodes.get(&node.id) else { return reasons };
     if let Some(pool) = &report.pool {
         let what = pool.what.as_ref().map_or_else(String::new, |what| format!(": {what}"));
         let state = match pool.state {

@@ -288,4 +288,14 @@ pub struct ActionFailure {
 impl ActionFailure {
     /// Number of attempts for work that a user requested, such as a snapshot, a restore or a start.
     pub const GIVE_UP_AFTER: u32 = 6;
+
+    /// Ends the pauses of the actions that need the network, because the node has registered again. If it flaps, each
+    /// pause could end during an interruption.
+    pub fn retry_after_registration(failed: &mut BTreeMap<ActionLock, Self>) {
+        for (lock, failure) in failed {
+            if matches!(lock, ActionLock::Copy(..) | ActionLock::Report(_)) {
+                failure.retry_at = BootTime::default();
+            }
+        }
+    }
 }

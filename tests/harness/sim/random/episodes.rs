@@ -40,3 +40,15 @@ pub(super) fn timing_changes() -> BoxedStrategy<Case> {
     // Slow kills must fit into every preset.
     cases(episode).prop_map(|case| Case { swift: true, ..case }).boxed()
 }
+
+/// Generates nodes whose cable flaps until another fault occurs.
+pub(super) fn loose_cables() -> BoxedStrategy<Case> {
+    let cycles = prop::collection::vec((1..5_u64, 3..9_u64), 3..9);
+    let episode = (0..5_usize, cycles, fault::mild()).prop_map(|(node, cycles, other)| {
+        let cycle = |(on, off)| {
+            [(on, SimFault::Network(node, false)), (off, SimFault::Network(node, true))]
+        };
+        cycles.into_iter().flat_map(cycle).chain([(1, other), (25, SimFault::Heal)]).collect()
+    });
+    (cases(episode), any::<bool>()).prop_map(|(case, sync)| Case { sync, ..case }).boxed()
+}

@@ -120,6 +120,7 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
         drain: None,
         battery: None,
         battery_drain: None,
+        lost_leases: None,
         offer: Default::default(),
         offer_changed: None,
         modified: change.index,
