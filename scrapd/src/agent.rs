@@ -9,8 +9,9 @@
 //! host as events.
 //!
 //! **Invariant:** the agent plans nothing before this start of the daemon is registered and the registration is applied
-//! here, so an outdated state never starts anything (`docs/decisions/0004-no-actions-before-registration.md`). A clean
-//! shutdown is committed only if all grains are verified to be stopped, and the lease is renewed until then.
+//! here, so an outdated state starts nothing, unless an operator confirms that the only voter is off
+//! (`docs/decisions/0004-no-actions-before-registration.md`). A clean shutdown is committed only if all grains are
+//! verified to be stopped, and the lease is renewed until then.
 //!
 //! **Never:** take over the lease of an earlier daemon (`docs/decisions/0034-no-lease-is-inherited.md`).
 mod actions;

@@ -55,7 +55,7 @@ use axum::extract::Request;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::{Extension, Router};
 use utoipa::openapi::OpenApi;
-use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter, UtoipaMethodRouterExt};
 use utoipa_axum::routes;
 
 pub use crate::config::ApiLimits;
@@ -193,10 +193,16 @@ fn local_routes() -> OpenApiRouter<Api> {
         .router
 }
 
+/// Returns the endpoint that the leader handles unless the only voter is absent.
+fn confirm_off_route() -> GuardedRouter {
+    let routing = from_fn(nodes::absent_voter::route);
+    let route = routes!(nodes::power::confirm_off).map(|it| it.route_layer(routing));
+    GuardedRouter { router: OpenApiRouter::default(), led: false }.add(ADMIN, route)
+}
+
 /// Returns the endpoints that the leader handles.
 fn leader_routes() -> OpenApiRouter<Api> {
-    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
-    router
+    GuardedRouter { led: true, ..confirm_off_route() }
         .add(RequiredRole::All(Role::Integration), routes!(cluster::cluster))
         .add(ADMIN, routes!(cluster::arm::disarm))
         .add(ADMIN, routes!(cluster::arm::arm))
@@ -242,7 +248,6 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::undrain))
         .add(ADMIN, routes!(nodes::cordon))
         .add(ADMIN, routes!(nodes::uncordon))
-        .add(ADMIN, routes!(nodes::power::confirm_off))
         .add(OPERATOR, routes!(nodes::battery::power))
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))

@@ -1,10 +1,12 @@
 //! With two nodes, the failure of a node looks like a failure of the network. So no grain fails over and no grain
 //! stops.
 
-use scrap_schema::api::NodeState;
+use scrap_schema::api::{DryRun, NodeState, NodeView};
 use scrap_schema::unit::Span;
+use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::writer::Writer;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, now, wait_for};
+use serde_json::json;
 
 #[tokio::test]
 async fn grains_keep_running_when_other_of_two_nodes_fails() -> anyhow::Result<()> {
@@ -63,5 +65,35 @@ async fn clean_shutdown_of_one_of_two_nodes_moves_its_grains() -> anyhow::Result
         wait_for(SOON, "grain book responds", async || Ok(Some(book.add_entry("after").await?)));
     assert_eq!(entry.await?.node, "ada");
     watch.end()?;
+    cluster.end().await
+}
+
+#[tokio::test]
+async fn node_without_a_vote_runs_its_grains_when_the_voter_is_confirmed_off() -> anyhow::Result<()>
+{
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
+    let book = cluster.create_guestbook("bob", 1).await?;
+    cluster.wait_for_copies("book", 1).await?;
+    cluster.node_mut("ada")?.kill9_with_grains()?;
+    cluster.node_mut("bob")?.kill9_with_grains()?;
+    cluster.node_mut("bob")?.start()?;
+    let bob = cluster.node("bob")?.server();
+    let confirm = |body| ApiRequest::post("/v1/nodes/ada/confirm-off", &body);
+    let plan: DryRun = wait_for(SOON, "node bob offers to start its grains", async || {
+        cluster.api.send_to(&bob, &confirm(json!({"dryRun": true}))).await?.json().map(Some)
+    })
+    .await?;
+    assert!(plan.steps[0].starts_with("start grain book on node bob"), "{plan:?}");
+    assert!(cluster.node("bob")?.grain_processes().is_empty());
+
+    let _: NodeView = cluster.api.send_to(&bob, &confirm(json!({}))).await?.json()?;
+    wait_for(SOON, "grain book responds", async || Ok(Some(book.add_entry("alone").await?)))
+        .await?;
+    let before = cluster.node("bob")?.grain_processes();
+    cluster.node_mut("ada")?.start()?;
+    cluster.wait_for_all_nodes().await?;
+    cluster.wait_for_copies("book", 1).await?;
+    assert_eq!(cluster.node("bob")?.grain_processes(), before);
+    assert!(cluster.api.orphans().await?.is_empty());
     cluster.end().await
 }

@@ -38,6 +38,7 @@ pub mod streams;
 pub mod trace;
 mod updates;
 mod volumes;
+mod without_voter;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -285,6 +286,10 @@ impl Sim {
         let machine = &mut self.machines[at];
         // A node acts only after this start of its daemon is registered and it has applied the registration.
         let is_registered = machine.registered.is_some_and(|index| index <= machine.cluster.index);
+        machine.is_voter_off &= !is_registered;
+        if machine.is_voter_off && machine.is_running() {
+            return self.run_agent_without_voter(at);
+        }
         if !machine.is_running() || !is_registered && !mutant::is(Mutant::ActsUnregistered) {
             return;
         }

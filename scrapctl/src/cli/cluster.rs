@@ -45,6 +45,8 @@ pub(crate) enum NodeCommand {
     Uncordon(NodeArgs),
     /// Confirm that an unresponsive node is off, so that its grains can start elsewhere immediately, even without a
     /// lease
+    ///
+    /// If it is the only voter, the node that receives the command starts its own grains instead.
     ConfirmOff(ConfirmOffArgs),
     /// Check whether the device that can cut the power of a node responds; changes nothing
     FenceTest(NodeArgs),

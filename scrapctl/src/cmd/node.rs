@@ -119,7 +119,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
             let plan: DryRun = ctx.json_about(NODE, node, &call(true)).await?;
             grain::show_node_plan(ctx, &plan)?;
             let question = format!(
-                "This starts the grains of {node} on other nodes. If {node} is not off, they can run twice."
+                "This starts grains without waiting for {node}. If {node} is not off, they can run twice."
             );
             grain::confirm_as(ctx, &question, node.as_str(), &format!("--yes {node}"))?;
         }

@@ -27,6 +27,7 @@ mod streams;
 mod sync;
 mod templates;
 mod volumes;
+mod without_voter;
 
 use std::collections::BTreeSet;
 
@@ -51,6 +52,7 @@ pub use streams::copy_of;
 pub use sync::{gated_grains, release_limit, shorten_backoff};
 pub use templates::needs_template;
 pub use volumes::may_mount_volumes;
+pub use without_voter::{plan_without_voter, steps_without_voter};
 
 /// Returns what this node should do now.
 #[must_use]

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_decide::pace::{LONG_PAUSE, agent_pause};
-use scrap_decide::plan_node::{ActionFailure, ActionLock, HostAction, plan_node};
+use scrap_decide::plan_node::{
+    ActionFailure, ActionLock, HostAction, plan_node, plan_without_voter,
+};
 use scrap_host::os::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
 use scrap_host::storage::datasets::{Cause, DatasetError};
@@ -55,14 +57,18 @@ pub(super) fn plan(
             state.applied(cluster.index);
             // Until the registration of this start is applied here, the replicated state can be older than what an
             // earlier start already did.
-            if state.registered.is_none_or(|index| cluster.index < index) {
-                return Vec::new();
-            }
-            state.forget_old_failures(cluster);
-            state.forget_gone(local.me, cluster);
-            state.facts.note_times(local.me, cluster, now.boot);
-            super::gates::update(local, cluster, state, now);
-            let mut actions = plan_node(local.me, cluster, &state.facts, now);
+            let mut actions = if state.registered.is_some_and(|index| index <= cluster.index) {
+                state.is_voter_off = false;
+                state.forget_old_failures(cluster);
+                state.forget_gone(local.me, cluster);
+                state.facts.note_times(local.me, cluster, now.boot);
+                super::gates::update(local, cluster, state, now);
+                plan_node(local.me, cluster, &state.facts, now)
+            } else if state.is_voter_off {
+                plan_without_voter(local.me, cluster, &state.facts, now)
+            } else {
+                Vec::new()
+            };
             actions.retain(&is_selected);
             for action_lock in actions.iter().map(HostAction::lock) {
                 state.facts.busy.insert(action_lock);

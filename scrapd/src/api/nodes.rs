@@ -1,5 +1,6 @@
 //! `/v1/nodes`: lists, adds, configures, drains and removes nodes.
 
+pub(super) mod absent_voter;
 pub(super) mod battery;
 pub(super) mod checks;
 pub(super) mod logs;

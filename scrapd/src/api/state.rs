@@ -141,8 +141,29 @@ impl Api {
             format!("; {} does not answer at {address}", consensus.read(|it| it.node_name(node)))
         };
         let nodes: String = consensus.unreachable_nodes().into_iter().map(describe).collect();
-        ApiError::no_quorum(&format!("{why}{nodes}"))
+        let error = ApiError::no_quorum(&format!("{why}{nodes}"));
+        match self.absent_voter().filter(|_| !self.daemon.agent.with(|state| state.is_voter_off)) {
+            Some(voter) => error.hint(absent_voter_hint(&self.read(|it| it.node_name(voter)))),
+            None => error,
+        }
     }
+
+    /// Returns the only voter, if it does not answer and has not registered this start of the daemon.
+    pub(super) fn absent_voter(&self) -> Option<NodeId> {
+        let consensus = &self.daemon.consensus;
+        let voters = consensus.members().voters;
+        let voter = *voters.first().filter(|_| voters.len() == 1)?;
+        let is_absent = consensus.live_leader().is_none()
+            && consensus.unreachable_nodes().contains_key(&voter)
+            && self.daemon.agent.with(|state| state.registered.is_none());
+        is_absent.then_some(voter)
+    }
+}
+
+fn absent_voter_hint(voter: &str) -> String {
+    format!(
+        "start node {voter}. If you have checked that it is off, this node can run its own grains meanwhile: read `scrapctl node confirm-off {voter} --dry-run`, then run `scrapctl node confirm-off {voter} --yes {voter}`"
+    )
 }
 
 /// Returns a JSON response with the log index of its content.

@@ -53,6 +53,8 @@ pub struct AgentState {
     pub boot: Option<BootId>,
     /// Log index of this registration.
     pub registered: Option<u64>,
+    /// Whether an operator has confirmed that the only voter is off. This ends when the registration is applied.
+    pub is_voter_off: bool,
     /// The reports about grains for the leader. `None` until this start of the daemon has created them.
     pub reports: Option<BTreeMap<GrainId, GrainReport>>,
     /// Resources that the node uses.

@@ -256,6 +256,7 @@ pub fn machine(name: &Name, setting: &NodeSetting, apply: Span) -> SimMachine {
         reported_lease: None,
         next_registration: 0,
         registered: None,
+        is_voter_off: false,
         daemon_start: BootId(1),
         wall_offset_ms: 0,
     }

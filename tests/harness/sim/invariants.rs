@@ -174,7 +174,7 @@ impl Sim {
         let registered = machine.cluster.nodes.get(&machine.id).and_then(|node| node.boot);
         let registered = registered.is_some_and(|boot| boot > machine.daemon_start);
         let (name, grain_name) = (machine.name.clone(), self.name(id));
-        if !registered {
+        if !registered && !machine.is_voter_off {
             self.report_violation(format!(
                 "node {name} starts grain {grain_name} before its daemon is registered"
             ));

@@ -23,6 +23,8 @@ use super::{Sim, WRITE_EVERY_MS};
 /// Ledger of all writes, and the violations that were found.
 #[derive(Debug, Default)]
 pub struct Judge {
+    /// Epochs that a node was permitted to start without the voter, although it had lost or released them.
+    pub outdated_epochs: BTreeSet<(GrainId, Epoch)>,
     /// All violations. The first one ends a run.
     pub violations: Vec<String>,
     /// Writes that may be missing: discarded by an operator, not synced before a power cut, or only on a disk that was
@@ -179,7 +181,7 @@ impl Sim {
             let (name, earlier) = (&machine.name, &self.machines[..at]);
             for (grain, instance) in machine.instances.iter().filter(|_| machine.up) {
                 let other = earlier.iter().rfind(|it| it.up && it.instances.contains_key(grain));
-                if let Some(other) = other {
+                if let Some(other) = other.filter(|_| !self.runs_outdated_instance(*grain)) {
                     violations.push(format!(
                         "grain {} runs on nodes {} and {name} at the same time",
                         self.name(*grain),

@@ -233,6 +233,8 @@ pub struct SimMachine {
     pub next_registration: u64,
     /// Log index of the present registration, if the daemon has received it.
     pub registered: Option<u64>,
+    /// Whether an operator has confirmed to this start of the daemon that the only voter is off.
+    pub is_voter_off: bool,
     /// Id with which the present daemon has started.
     pub daemon_start: BootId,
     /// Offset of its wall clock in milliseconds.
@@ -283,6 +285,7 @@ impl SimMachine {
         self.full = true;
         self.register = false;
         self.registered = None;
+        self.is_voter_off = false;
         self.reported_lease = None;
     }
 

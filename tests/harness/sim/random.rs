@@ -86,6 +86,8 @@ pub enum HistoryKind {
     Timing,
     /// Nodes whose cable flaps. Not part of [`HistoryKind::ALL`].
     Cable,
+    /// Two nodes, of which the one without a vote returns alone. Not part of [`HistoryKind::ALL`].
+    Pair,
 }
 
 impl HistoryKind {
@@ -110,6 +112,7 @@ impl HistoryKind {
             Self::Volumes => "volumes",
             Self::Timing => "timing",
             Self::Cable => "cable",
+            Self::Pair => "pair",
         }
     }
 
@@ -133,6 +136,7 @@ impl HistoryKind {
             Self::Dense => dense(),
             Self::Timing => episodes::timing_changes(),
             Self::Cable => episodes::loose_cables(),
+            Self::Pair => episodes::pairs(),
             Self::Battery => harder(fault::battery(), 10..40, Just([0; 3]).boxed()),
             Self::Updates => harder(fault::updates(), 10..30, Just([0; 3]).boxed())
                 .prop_map(interrupt_updates)
@@ -178,6 +182,7 @@ impl std::str::FromStr for HistoryKind {
             Self::Volumes,
             Self::Timing,
             Self::Cable,
+            Self::Pair,
         ]);
         let found = all.into_iter().find(|kind| kind.name() == text);
         found.with_context(|| format!("unknown kind of history `{text}`"))

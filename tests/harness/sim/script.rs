@@ -252,6 +252,7 @@ impl Sim {
             ["timing", preset] => {
                 self.request(Command::ChangeTiming { timing: preset.parse::<Preset>()?.timing() });
             }
+            ["voter-is-off", node] => self.confirm_voter_off(self.machine_named(node)?)?,
             ["uncordon", node] => self.cordon(node, false)?,
             ["undrain", node] => {
                 let node = self.node_id(node)?;

@@ -37,8 +37,18 @@ pub(super) struct LastWrite {
     pub(super) pause: Option<(Timestamp, Timestamp)>,
 }
 
+/// Returns whether a node can have started its grains again since its clean shutdown. An operator can permit this while
+/// the only voter is off, so only a shutdown under this leader proves anything.
+pub(super) fn may_have_run_alone(view: PlannerInput<'_>, node: &Node) -> bool {
+    matches!(node.liveness, Liveness::ShutDown { .. })
+        && view.observed.voters.len() == 1
+        && !view.observed.nodes.contains_key(&node.id)
+}
+
 pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &Node) -> LastWrite {
     let timing = view.cluster.timing();
+    let is_exact =
+        matches!(node.liveness, Liveness::ShutDown { .. }) && !may_have_run_alone(view, node);
     let silent = match node.liveness {
         // Everything that runs under the lease has been killed by then.
         Liveness::Suspect { last_contact, .. } | Liveness::Fenced { last_contact }
@@ -46,10 +56,11 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
         {
             last_contact + timing.lease + timing.kill
         }
-        Liveness::ShutDown { last_contact } => last_contact,
+        Liveness::ShutDown { last_contact } if is_exact => last_contact,
         // Without a lease only a confirmation proves that the grain has stopped, so it can have written until now.
         Liveness::Suspect { .. }
         | Liveness::Fenced { .. }
+        | Liveness::ShutDown { .. }
         | Liveness::Joining
         | Liveness::Online => view.observed.latest_wall_clock(node.id, view.now),
     };
@@ -59,7 +70,7 @@ pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &
     LastWrite {
         until: node.off.as_ref().map_or(silent, |off| silent.min(off.until)),
         last_contact,
-        is_exact: matches!(node.liveness, Liveness::ShutDown { .. }),
+        is_exact,
         pause: None,
     }
 }

@@ -5,13 +5,16 @@ use scrap_schema::operation::{Operation, Work};
 use scrap_schema::spec::FailoverMode;
 use scrap_schema::unit::Span;
 
-use super::copies::{LastWrite, last_possible_write};
+use super::copies::{LastWrite, last_possible_write, may_have_run_alone};
 use super::sync::has_complete_copy;
 use crate::cluster::{EpochRejection, Grain, Node};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::mutant::{self, Mutant};
 use crate::observed::TimerKey;
-use crate::rules::{is_owner_confirmed_stopped, requested_failover_of, too_many_nodes_silent};
+use crate::rules::{
+    is_owner_confirmed_off, is_owner_confirmed_stopped, requested_failover_of,
+    too_many_nodes_silent,
+};
 
 /// How long the cluster waits for an owner that is not back after all nodes were off.
 const COLD_START_GRACE: Span = Span::from_secs(180);
@@ -49,7 +52,11 @@ pub(super) fn failover_preconditions(
         return Err(BlockedReason::OwnerSilent { owner: name });
     }
     let takes = mutant::is(Mutant::TakesUnarmed);
-    if !view.cluster.is_armed(grain) && !is_owner_confirmed_stopped(view.cluster, grain) && !takes {
+    let is_confirmed = match may_have_run_alone(view, node) {
+        true => is_owner_confirmed_off(view.cluster, grain),
+        false => is_owner_confirmed_stopped(view.cluster, grain),
+    };
+    if !view.cluster.is_armed(grain) && !is_confirmed && !takes {
         return Err(BlockedReason::NeedsOperatorConfirmation { owner: name });
     }
     let written = by_policy(view, grain, name.clone(), last_possible_write(view, grain, node))?;

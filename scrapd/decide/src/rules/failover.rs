@@ -61,7 +61,13 @@ pub(crate) fn is_owner_confirmed_stopped(cluster: &Cluster, grain: &Grain) -> bo
     let is_verified = |liveness: &Liveness| {
         cluster.writers_of(grain).chain([grain]).all(|it| it.is_verified_stopped_on(liveness))
     };
-    if cluster.owner_of(grain).is_some_and(|it| it.off.is_some() || is_verified(&it.liveness)) {
+    cluster.owner_of(grain).is_some_and(|it| is_verified(&it.liveness))
+        || is_owner_confirmed_off(cluster, grain)
+}
+
+/// Returns whether an operator or a fence agent has confirmed that the owner is off.
+pub(crate) fn is_owner_confirmed_off(cluster: &Cluster, grain: &Grain) -> bool {
+    if cluster.owner_of(grain).is_some_and(|it| it.off.is_some()) {
         return true;
     }
     requested_failover_of(cluster, grain).is_some_and(|operation| {

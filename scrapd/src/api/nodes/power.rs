@@ -7,7 +7,7 @@ use scrap_schema::command::Command;
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::problem::Code;
 
-use super::show;
+use super::{absent_voter, show};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::grains::actions::as_dry_run;
 use crate::api::input::{ApiRequest, Named};
@@ -19,6 +19,8 @@ use crate::api::view::ViewInput;
 const BY_MAX: usize = 80;
 
 /// Confirms that an unresponsive node is off, so that its grains can start elsewhere immediately.
+///
+/// If it is the only voter, the node that receives the request starts its own grains instead.
 #[utoipa::path(post, path = "/v1/nodes/{name}/confirm-off", tag = "nodes",
     request_body(content = ConfirmOffBody, description = "May be left out"),
     responses((status = 200, description = "What would happen with each of its grains (`dryRun`), or the node", body = NodeOrPlan)))]
@@ -26,6 +28,9 @@ pub(crate) async fn confirm_off(api: Api, Named(name): Named, request: ApiReques
     request.query(&[])?;
     let body: ConfirmOffBody = request.json_or_default()?;
     let confirmation = confirmed_by(body.by.as_deref())?;
+    if let Some(voter) = api.absent_voter() {
+        return absent_voter::confirm(&api, voter, &name, &confirmation, body.dry_run);
+    }
     if body.dry_run {
         api.ensure_linearizable().await?;
         return api.respond(|input| confirm_off_plan(input, &name, confirmation));

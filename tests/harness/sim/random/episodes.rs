@@ -52,3 +52,22 @@ pub(super) fn loose_cables() -> BoxedStrategy<Case> {
     });
     (cases(episode), any::<bool>()).prop_map(|(case, sync)| Case { sync, ..case }).boxed()
 }
+
+/// Generates two nodes that go off. The second one returns alone, and the voter later, perhaps without its cable.
+pub(super) fn pairs() -> BoxedStrategy<Case> {
+    let end = prop_oneof![Just(SimFault::LosePower(1)), Just(SimFault::Shutdown(1))];
+    let episode = (fault::mild(), 0..10_u64, end, 0..40_u64, any::<bool>());
+    let episode = episode.prop_map(|(other, delay, end, outlives, is_connected)| {
+        vec![
+            (0, other),
+            (delay, end),
+            (outlives, SimFault::LosePower(0)),
+            (10, SimFault::Start(1)),
+            (5, SimFault::Line("voter-is-off n2".to_owned())),
+            (20, SimFault::Network(0, is_connected)),
+            (0, SimFault::Start(0)),
+            (40, SimFault::Heal),
+        ]
+    });
+    cases(episode).prop_map(|case| Case { nodes: 2, ..case }).boxed()
+}
