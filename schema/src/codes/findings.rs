@@ -55,7 +55,7 @@ code_list! {
             OwnerDown: "A node is not online, and its grains do not run elsewhere." => "scrapctl node info {}",
             GrainUnhealthy: "A grain fails. During its maintenance, this is a warning." => "scrapctl logs {}",
             GrainBlocked: "A grain cannot start." => "scrapctl info {}",
-            SyncSilent: "A grain does not answer, because it waits for a synchronous copy." => "bring back a node for its copy, or set `replicate.withoutCopy: continue` in its policy: scrapctl info {}",
+            SyncSilent: "A grain does not answer, because it waits for a synchronous copy." => "bring back a node for its copy, or let it answer without one by setting `policy: standard`: scrapctl edit grain {}",
             MigrationDowntime: "A move has stopped a grain for a long time." => "scrapctl op ls",
             GrainsSuspended: "A power failure has stopped grains." => "restore mains power",
             PowerFailure: "No node that runs grains has mains power." => "restore mains power",

@@ -248,6 +248,12 @@ fn describe_changes(before: &Cluster, after: &Cluster, me: NodeId) -> Vec<String
                 before.node_name(owner)
             ),
         });
+        let policy = after.policy_of(grain);
+        if policy.replicate.is_sync() && !policy.replicate.continues_without_copy() {
+            lines.push(format!(
+                "  grain {name} will not answer until a second node has its copy; to let it answer without one, set `policy: standard`: scrapctl edit grain {name}"
+            ));
+        }
     }
     lines.push("  committed changes that have not reached this node are lost".to_owned());
     lines.push(
