@@ -172,6 +172,12 @@ impl AppBench {
 
     /// Gives the grain an interface. Returns its address.
     fn connect(&mut self) -> Ipv4Addr {
+        // As on a node. A busy kernel drops the proxy entry with which LXC answers for the gateway.
+        let gateway = GATEWAY4.to_string();
+        crate::bench::output_of(
+            "ip",
+            &["address", "replace", &gateway, "dev", "lo", "scope", "link"],
+        );
         let address = Ipv4Addr::new(10, 99, 45, 2);
         self.interface = Some(Interface {
             host: "scr00000000a991".to_owned(),
