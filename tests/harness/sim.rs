@@ -9,6 +9,7 @@ pub mod battery_commands;
 mod counterfactuals;
 pub mod disk;
 pub mod entries;
+mod entry_rules;
 pub mod execute;
 pub mod fault_commands;
 pub mod faults;
