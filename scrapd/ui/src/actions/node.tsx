@@ -43,7 +43,7 @@ export function ConfirmOff({ name }: { name: string }) {
     <Action title={`Confirm that ${name} is off`} button="Confirm" isDangerous
       command={scrapctl('node', 'confirm-off', name)}
       effects={{
-        downtime: ['Until they start', 'Its grains start from copies'], loss: ['Not stated', 'See each grain below'],
+        downtime: ['Until they start', 'Grains no longer wait for it'], loss: ['Not stated', 'See each grain below'],
       }}
       plan={async () => (await body(call(true))) as DryRun} run={() => finished(call(false))}>
       <p>If the node still runs, its grains could run twice.</p>
