@@ -11,8 +11,10 @@ zfs_up() {
   local node=$1 folder=$DIR/nodes/$1 pool
   pool=$(pool_of "$node")
   if ! kernel_zfs; then
+    # The page cache of the host survives a power cut of a node, so flushing it only delays all tests that run at the
+    # same time. Benchmarks, which nextest does not run, measure that delay.
     # shellcheck disable=SC2016
-    (machine_exec "$node" setsid sh -c 'zfs-fuse "$@"; echo "zfs-fuse ended, status $?"' sh \
+    (machine_exec "$node" setsid ${NEXTEST:+eatmydata} sh -c 'zfs-fuse "$@"; echo "zfs-fuse ended, status $?"' sh \
       --no-daemon --no-kstat-mount --pidfile /run/zfs/pid \
       --max-arc-size "${ARC_MIB:-64}" --fuse-attr-timeout 3600 --fuse-entry-timeout 3600) \
       >>"$folder/zfs.log" 2>&1 </dev/null &
