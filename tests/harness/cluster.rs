@@ -439,7 +439,11 @@ pub async fn wait_for<T>(
     description: &str,
     mut condition: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
-    let end = Instant::now() + limit;
+    // Most checks are requests to a daemon, which take processor time from all tests that run at the same time.
+    // Benchmarks, which nextest does not run, need the exact end of a wait.
+    let shortest_pause = Duration::from_millis(20);
+    let longest_pause = shortest_pause * if std::env::var_os("NEXTEST").is_some() { 10 } else { 1 };
+    let began = Instant::now();
     loop {
         let last = match condition().await {
             Ok(Some(value)) => return Ok(value),
@@ -447,7 +451,7 @@ pub async fn wait_for<T>(
             Err(error) if error.is::<PermanentError>() => return Err(error),
             Err(error) => Some(error),
         };
-        if Instant::now() > end {
+        if began.elapsed() > limit {
             return Err(match last {
                 Some(error) => {
                     error.context(format!("timed out after {limit:?} waiting until {description}"))
@@ -455,6 +459,6 @@ pub async fn wait_for<T>(
                 None => anyhow::anyhow!("timed out after {limit:?} waiting until {description}"),
             });
         }
-        sleep(Duration::from_millis(20)).await;
+        sleep((began.elapsed() / 5).clamp(shortest_pause, longest_pause)).await;
     }
 }
