@@ -104,28 +104,30 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
     let path = ["nodes", node.as_str(), "confirm-off"];
     let by = ctx.settings.environment.person.clone();
     let call = |dry_run| ApiCall::post(&path).json(&ConfirmOffBody { by: by.clone(), dry_run });
+    let plan = async || ctx.json_about::<DryRun>(NODE, node, &call(true)).await;
     if args.dry_run {
-        let plan: DryRun = ctx.json_about(NODE, node, &call(true)).await?;
-        return grain::show_node_plan(ctx, &plan);
+        return grain::show_node_plan(ctx, &plan().await?);
     }
-    match &args.yes {
-        Some(confirmed) if confirmed == node => (),
+    // Only the plan tells which grains stay stopped.
+    let unseen_steps = match &args.yes {
+        Some(confirmed) if confirmed == node => plan().await?.steps,
         Some(confirmed) => {
             let message = format!("`--yes {confirmed}` names another node than `{node}`");
             let hint = "check which machine is off, and use its name in both places";
             return Err(CommandFailure::usage_with_hint(message, hint));
         }
         None => {
-            let plan: DryRun = ctx.json_about(NODE, node, &call(true)).await?;
-            grain::show_node_plan(ctx, &plan)?;
+            grain::show_node_plan(ctx, &plan().await?)?;
             let question = format!(
                 "This starts grains without waiting for {node}. If {node} is not off, they can run twice."
             );
             grain::confirm_as(ctx, &question, node.as_str(), &format!("--yes {node}"))?;
+            Vec::new()
         }
-    }
+    };
     let view: NodeView = ctx.json_about(NODE, node, &call(false)).await?;
-    show_changed(ctx, &view, &format!("{} is confirmed as off", view.metadata.name))
+    let lines = [vec![format!("{} is confirmed as off", view.metadata.name)], unseen_steps];
+    show_changed(ctx, &view, &lines.concat().join("\n  - "))
 }
 
 async fn fence_test(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
