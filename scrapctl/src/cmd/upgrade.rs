@@ -17,17 +17,21 @@ const NO_ENDPOINT: [&str; 2] = ["there is nothing at `/v1/", "the API has no end
 /// How all versions describe a key of a manifest that they do not know.
 const NO_KEY: &str = "there is no key `";
 
-/// Adds the versions of the nodes to the answer of a node of version 0.1.0, which does not return them.
+/// Completes the answer of an older node. It knows no functions of later versions, and version 0.1.0 does not return
+/// the versions of the nodes.
 pub(super) async fn add_versions(ctx: &Ctx, view: &mut QuorumView) {
-    if view.members.iter().all(|member| member.version.is_some()) {
-        return;
+    if view.members.iter().any(|member| member.version.is_none()) {
+        let versions = versions(ctx).await;
+        for member in &mut view.members {
+            let found = versions.iter().find(|(name, _)| *name == member.name);
+            member.version = found.map(|(_, version)| version.clone());
+        }
     }
-    let versions = versions(ctx).await;
-    for member in &mut view.members {
-        let found = versions.iter().find(|(name, _)| *name == member.name);
-        member.version = found.map(|(_, version)| version.clone());
-    }
-    view.upgrades = missing_upgrades(versions);
+    let versions =
+        view.members.iter().filter_map(|it| Some((it.name.clone(), it.version.clone()?)));
+    let mut unknown = missing_upgrades(versions.collect());
+    unknown.retain(|upgrade| view.upgrades.iter().all(|known| known.version != upgrade.version));
+    view.upgrades.extend(unknown);
 }
 
 /// If a node has rejected a request that its version does not support, names the nodes that need an upgrade.
