@@ -166,7 +166,7 @@ async fn check_missing_functions(
     new: &Release,
 ) -> anyhow::Result<()> {
     let overview = new.scrapctl(cluster, "cluster").await?;
-    let expected = "wait for the upgrade of bob to scrapd 0.1.6";
+    let expected = "wait for the upgrade of bob to scrapd 0.1.7";
     ensure!(overview.contains(expected), "`{expected}` is missing in:\n{overview}");
     if old.version != "0.1.0" {
         return Ok(());
