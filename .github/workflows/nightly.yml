@@ -1,4 +1,4 @@
-# Runs `make test-all` and the tests in virtual machines every night.
+# Runs `make test-all`, the tests in virtual machines, and the Rust tests under load every night.
 name: Nightly
 
 on:
@@ -38,3 +38,24 @@ jobs:
         with:
           name: logs
           path: target/tests/log
+
+  # Equal code and seeds must give equal results, also on a busy machine. Ten runs in a row would outlast a job.
+  under-load:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        run: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - run: rustup toolchain install
+      - name: Test beside a busy loop
+        run: |
+          while :; do :; done &
+          sudo env "PATH=$PATH" "HOME=$HOME" CI=true CARGO_INCREMENTAL=0 tests/run 'default() - binary(scripts)'
