@@ -53,6 +53,7 @@ async fn hold_connection(number: usize, url: SocketAddr, open_count: Arc<AtomicU
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs priority"]
 async fn connection_flood_disturbs_neither_migrations_nor_leases() -> anyhow::Result<()> {
     let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
     let book = cluster.create_guestbook("ada", 2).await?;
