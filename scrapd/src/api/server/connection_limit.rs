@@ -4,7 +4,8 @@
 //! **Invariant:** at most three quarters of all connections are protected from this, so a new client can always
 //! connect, whatever other clients do.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -25,10 +26,32 @@ pub(crate) struct ConnectionLimiter {
 struct EvictableConnections {
     next: u64,
     all: BTreeMap<u64, (Option<ClientKey>, CancellationToken)>,
+    /// The keys of `all` for each client. The consensus thread accepts connections, and has no time to search them all.
+    by_client: BTreeMap<ClientKey, BTreeSet<u64>>,
+}
+
+impl EvictableConnections {
+    fn remove(&mut self, number: u64) -> Option<CancellationToken> {
+        let (client_key, shown_out) = self.all.remove(&number)?;
+        if let Some(Entry::Occupied(mut numbers)) = client_key.map(|key| self.by_client.entry(key))
+        {
+            numbers.get_mut().remove(&number);
+            if numbers.get().is_empty() {
+                numbers.remove();
+            }
+        }
+        Some(shown_out)
+    }
+
+    fn evict(&mut self, number: Option<u64>) {
+        if let Some(shown_out) = number.and_then(|number| self.remove(number)) {
+            shown_out.cancel();
+        }
+    }
 }
 
 /// Clients that share a limit for evictable connections.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientKey {
     /// All clients with this address.
     Address(IpAddr),
@@ -71,14 +94,11 @@ impl ConnectionLimiter {
         let number = self.with(|waiting| {
             waiting.next = waiting.next.saturating_add(1);
             waiting.all.insert(waiting.next, (client_key, shown_out.clone()));
-            let same_client =
-                waiting.all.iter().filter(|(_, (of, _))| client_key.is_some() && *of == client_key);
-            let mut same_client = same_client.map(|(number, _)| *number);
-            if let Some(first) = same_client.next()
-                && same_client.count() >= most
-                && let Some((_, longest)) = waiting.all.remove(&first)
-            {
-                longest.cancel();
+            if let Some(client_key) = client_key {
+                let numbers = waiting.by_client.entry(client_key).or_default();
+                numbers.insert(waiting.next);
+                let surplus = numbers.first().copied().filter(|_| numbers.len() > most);
+                waiting.evict(surplus);
             }
             waiting.next
         });
@@ -92,9 +112,7 @@ impl ConnectionLimiter {
 
     /// Closes the oldest evictable connection, if there is one.
     pub(crate) fn evict_oldest(&self) {
-        if let Some((_, (_, longest))) = self.with(|waiting| waiting.all.pop_first()) {
-            longest.cancel();
-        }
+        self.with(|waiting| waiting.evict(waiting.all.keys().next().copied()));
     }
 }
 
@@ -114,7 +132,7 @@ impl ConnectionSlot {
 
     /// Protects the connection from eviction.
     pub(crate) fn exempt_from_eviction(&self) {
-        self.0.limiter.with(|waiting| waiting.all.remove(&self.0.number));
+        self.0.limiter.with(|waiting| waiting.remove(self.0.number));
     }
 
     /// Waits until the connection has to be closed.
@@ -125,13 +143,25 @@ impl ConnectionSlot {
 
 impl Drop for SlotInner {
     fn drop(&mut self) {
-        self.limiter.with(|waiting| waiting.all.remove(&self.number));
+        self.limiter.with(|waiting| waiting.remove(self.number));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn client_without_evictable_connections_is_forgotten() {
+        let limiter = ConnectionLimiter::with_capacity(8);
+        let [_evicted, exempt, closed] =
+            [1, 2, 3].map(|user| limiter.add(Some(ClientKey::User(user)), 1));
+        assert_eq!(limiter.with(|waiting| waiting.by_client.len()), 3);
+        limiter.evict_oldest();
+        exempt.exempt_from_eviction();
+        drop(closed);
+        assert_eq!(limiter.with(|waiting| waiting.by_client.len()), 0);
+    }
 
     #[test]
     fn oldest_unauthenticated_connection_is_evicted_first() {
