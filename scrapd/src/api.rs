@@ -68,6 +68,7 @@ use state::Api;
 pub use daemon::Daemon;
 pub use server::limits::ClientLimits;
 pub(crate) use server::limits::client_prefix;
+pub(crate) use server::serve::serve_with;
 pub use server::serve::{ApiListener, serve};
 
 /// Returns the API of a node whose host backends are not open yet. It rejects every request, and states the reason if

@@ -54,20 +54,32 @@ pub async fn run(
     identity: NodeIdentity,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
-    let has_worker = AtomicBool::new(false);
     let modest = priority::PriorityThreads::start().context("a thread cannot be started")?;
-    let core = threads("core", 1, move || match has_worker.swap(true, Ordering::Relaxed) {
-        false => raise_priority(&modest),
-        // The other threads of this runtime do blocking work. They would inherit the priority of the worker.
-        true => priority::reset(),
-    })?;
+    let shared = modest.clone();
+    let core = priority_thread("core", move || raise_priority(&shared))?;
+    // A flood of connections takes the priority from this thread only. If it is refused, `core` reports that.
+    let accept = priority_thread("accept", move || drop(modest.register()))?;
     // API requests can keep threads busy, so they do not run on the threads of the agent and the host backends.
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let front = threads("api", processors, || ())?;
-    let result = run_node(config, identity, [core.handle(), front.handle()], shutdown).await;
-    front.shutdown_background();
-    core.shutdown_background();
+    let runtimes = [front, accept, core];
+    let result =
+        run_node(config, identity, runtimes.each_ref().map(Runtime::handle), shutdown).await;
+    runtimes.into_iter().for_each(Runtime::shutdown_background);
     result
+}
+
+/// Starts a runtime with one worker, which calls `raise` first.
+fn priority_thread(
+    name: &str,
+    raise: impl Fn() + Send + Sync + 'static,
+) -> anyhow::Result<Runtime> {
+    let has_worker = AtomicBool::new(false);
+    threads(name, 1, move || match has_worker.swap(true, Ordering::Relaxed) {
+        false => raise(),
+        // The other threads of this runtime do blocking work. They would inherit the priority of the worker.
+        true => priority::reset(),
+    })
 }
 
 /// Gives the worker thread of the consensus and the leases priority over grains. The threads that write its databases
@@ -99,7 +111,11 @@ fn threads(
     builder.build().with_context(|| format!("the threads `{name}` cannot be started"))
 }
 
-async fn bind_listeners(config: &Config, front: &Handle) -> anyhow::Result<Listeners> {
+async fn bind_listeners(
+    config: &Config,
+    front: &Handle,
+    accept: &Handle,
+) -> anyhow::Result<Listeners> {
     Ok(Listeners {
         api: listen(config.listen.api, "the API").await?,
         peer: listen(config.listen.peer, "other nodes").await?,
@@ -107,19 +123,20 @@ async fn bind_listeners(config: &Config, front: &Handle) -> anyhow::Result<Liste
         connection_limits: config.limits,
         audit_buffer: AuditBuffer::default(),
         front: front.clone(),
+        accept: accept.clone(),
     })
 }
 
 async fn run_node(
     config: Config,
     identity: NodeIdentity,
-    [core, front]: [&Handle; 2],
+    [front, accept, core]: [&Handle; 3],
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     open_files::raise_limit(config.limits);
     remove_shutdown_mark(&config)?;
     protect_lease_clock();
-    let listeners = bind_listeners(&config, front).await?;
+    let listeners = bind_listeners(&config, front, accept).await?;
     let guards = agent::bind_guard_socket(&config).await;
     let progress = StartProgress::default();
     let assembled = assemble(&config, &identity, &listeners, core, &progress, shutdown.clone());
@@ -129,8 +146,7 @@ async fn run_node(
     let stop = ShutdownTokens::default();
     let routes = peer_api::trust::routes(daemon.certificates.clone()).merge(consensus.routes());
     let routes = routes.merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));
-    let peers = api::serve(listeners.peer(&consensus)?, routes, stop.peers.clone());
-    let peers = core.spawn(peers);
+    let peers = listeners.serve_peers(&consensus, routes, core, stop.peers.clone())?;
     if let Some(guards) = guards {
         core.spawn(agent::receive_guard_confirmations(local.clone(), guards, stop.peers.clone()));
     }

@@ -1,13 +1,15 @@
-//! Moves a connection of another node from the runtime of the consensus to another one (`docs/decisions/0007`).
+//! Moves a connection of another node from one runtime to another (`docs/decisions/0007`).
 //!
 //! All calls of other nodes arrive at the same listener, and only the request shows what a connection is for. Nodes use
 //! separate connections for the consensus and for leases, so a connection never has to move back.
 
+use std::os::fd::AsFd as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -17,6 +19,15 @@ type Destination = (Handle, oneshot::Sender<()>);
 /// Lets the requests of a connection move it. It is empty after the first move.
 #[derive(Clone)]
 pub(crate) struct Relocation(Arc<Mutex<Option<oneshot::Sender<Destination>>>>);
+
+/// Lets `runtime` wait for the events of a socket, in place of the runtime that has accepted it.
+pub(crate) fn move_socket(socket: &mut TcpStream, runtime: &Handle) {
+    let _there = runtime.enter();
+    match socket.as_fd().try_clone_to_owned().and_then(|fd| TcpStream::from_std(fd.into())) {
+        Ok(moved) => *socket = moved,
+        Err(error) => tracing::debug!(%error, "cannot move a socket to another runtime"),
+    }
+}
 
 /// Serves a connection, and continues on another runtime if one of its requests passes [`move_connection`]. `serve`
 /// has to add the [`Relocation`] to the requests.

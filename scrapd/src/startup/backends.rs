@@ -34,6 +34,7 @@ use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
 use tokio::net::{TcpListener, UnixListener};
+use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, error, info, warn};
 
@@ -88,6 +89,8 @@ pub(crate) struct Listeners {
     pub(crate) audit_buffer: AuditBuffer,
     /// The runtime of the API.
     pub(crate) front: tokio::runtime::Handle,
+    /// The runtime that accepts connections at the port for other nodes.
+    pub(crate) accept: tokio::runtime::Handle,
 }
 
 impl Listeners {
@@ -118,9 +121,17 @@ impl Listeners {
         Ok(ApiListener::Tls(socket, acceptor, limits))
     }
 
-    /// Returns the listener for other nodes.
-    pub(crate) fn peer(&self, consensus: &Consensus) -> anyhow::Result<ApiListener> {
-        self.tls(&self.peer, consensus, ApiLimits::default())
+    /// Serves the calls of other nodes on `core`, until `stop` is cancelled.
+    pub(crate) fn serve_peers(
+        &self,
+        consensus: &Consensus,
+        routes: axum::Router,
+        core: &tokio::runtime::Handle,
+        stop: CancellationToken,
+    ) -> anyhow::Result<JoinHandle<()>> {
+        let _there = self.accept.enter();
+        let listener = self.tls(&self.peer, consensus, ApiLimits::default())?;
+        Ok(tokio::spawn(api::serve_with(listener, routes, stop, Some(core.clone()))))
     }
 }
 
@@ -223,7 +234,7 @@ fn serve_not_ready(
     let stop = CancellationToken::new();
     let routes =
         peer_api::trust::routes(certificates.clone()).merge(certificates.consensus.routes());
-    core.spawn(api::serve(listeners.peer(&certificates.consensus)?, routes, stop.clone()));
+    listeners.serve_peers(&certificates.consensus, routes, core, stop.clone())?;
     core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
     for api_listener in listeners.api(&certificates.consensus)? {
         let routes = api::not_ready(&certificates.consensus, why);

@@ -26,7 +26,7 @@ pub(crate) struct ConnectionLimiter {
 struct EvictableConnections {
     next: u64,
     all: BTreeMap<u64, (Option<ClientKey>, CancellationToken)>,
-    /// The keys of `all` for each client. The consensus thread accepts connections, and has no time to search them all.
+    /// The keys of `all` for each client. In a flood, there is no time to search them all.
     by_client: BTreeMap<ClientKey, BTreeSet<u64>>,
 }
 

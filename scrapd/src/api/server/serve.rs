@@ -17,6 +17,7 @@ use hyper_util::service::TowerToHyperService;
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ use super::limits::client_prefix;
 use super::linger;
 use super::stream_guard::StreamGuard;
 use crate::config::ApiLimits;
-use crate::peer::relocation::{Relocation, serve_movably};
+use crate::peer::relocation::{Relocation, move_socket, serve_movably};
 use crate::trust::{Caller, ClusterTlsAcceptor};
 
 /// Time limit for the TLS handshake.
@@ -71,6 +72,17 @@ impl ApiListener {
 
 /// Serves requests until `shutdown` is cancelled. Then it ends long responses, waits for the others and returns.
 pub async fn serve(api_listener: ApiListener, router: Router, shutdown: CancellationToken) {
+    serve_with(api_listener, router, shutdown, None).await;
+}
+
+/// Like [`serve`]. After their handshake, connections of members move to the runtime `for_members`, on which other
+/// clients cause no work.
+pub(crate) async fn serve_with(
+    api_listener: ApiListener,
+    router: Router,
+    shutdown: CancellationToken,
+    for_members: Option<Handle>,
+) {
     // `shutdown` ends long responses immediately.
     let router = router.layer(Extension(StreamGuard::with(shutdown.clone())));
     let (ApiListener::Tls(_, _, limits) | ApiListener::Local(_, limits)) = &api_listener;
@@ -116,7 +128,7 @@ pub async fn serve(api_listener: ApiListener, router: Router, shutdown: Cancella
             watcher: graceful.watcher(),
             shutdown: shutdown.clone(),
         };
-        tokio::spawn(handle_connection(arrival, served));
+        tokio::spawn(handle_connection(arrival, served, for_members.clone()));
     }
     drop(api_listener);
     if tokio::time::timeout(GRACE, graceful.shutdown()).await.is_err() {
@@ -158,7 +170,11 @@ struct Connection {
     shutdown: CancellationToken,
 }
 
-async fn handle_connection(arrival: AcceptedStream, mut served: Connection) {
+async fn handle_connection(
+    arrival: AcceptedStream,
+    mut served: Connection,
+    for_members: Option<Handle>,
+) {
     match arrival {
         AcceptedStream::Local(stream) => {
             let user = stream.peer_cred().map(|peer| (peer.uid(), peer.gid()));
@@ -183,12 +199,18 @@ async fn handle_connection(arrival: AcceptedStream, mut served: Connection) {
                 () = served.shutdown.cancelled() => return,
             };
             match accepted {
-                Ok(Ok(Handshake::Tls(stream, caller, is_ours))) => {
+                Ok(Ok(Handshake::Tls(mut stream, caller, is_ours))) => {
                     if is_ours {
                         served.counted = None;
                         served.slot.exempt_from_eviction();
                     }
-                    served.connection(*stream, caller).await;
+                    match for_members.filter(|_| is_ours) {
+                        Some(runtime) => {
+                            move_socket(stream.get_mut().0, &runtime);
+                            runtime.spawn(served.connection(*stream, caller));
+                        }
+                        None => served.connection(*stream, caller).await,
+                    }
                 }
                 Ok(Ok(Handshake::Plaintext(stream))) => {
                     served.connection(stream, Caller::Plaintext).await
