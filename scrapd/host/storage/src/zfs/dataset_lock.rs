@@ -82,7 +82,7 @@ impl DatasetLockGuard {
             cached.topology_version == present.1
                 && present.0.saturating_duration_since(cached.read_at) < CACHE_TTL
         };
-        if let Some(cached) = self.cached.take().filter(is_valid) {
+        if let Some(cached) = self.guard.cached.take().or(self.cached.take()).filter(is_valid) {
             self.read_at = (cached.read_at, cached.topology_version);
             return Ok(Some(cached.found));
         }
@@ -97,7 +97,7 @@ impl DatasetLockGuard {
 
     /// Makes the next [`DatasetLockGuard::find`] read the dataset again.
     pub(super) fn invalidate(&mut self) {
-        self.cached = None;
+        (self.cached, self.guard.cached) = (None, None);
     }
 
     /// Stores what [`DatasetLockGuard::find`] returned in the cache. All changes since then must be recorded in it.

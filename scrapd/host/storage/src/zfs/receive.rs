@@ -13,7 +13,7 @@ use super::flow::ZfsStream;
 use super::names::{self, CREATED, EPOCH, LIMIT, ORIGIN};
 use super::rejection::ReceivedStream;
 use super::role::{STANDBY_PROPERTIES, pairs, role_properties};
-use super::stream::{EnvelopeReader, ZfsStreamHeader};
+use super::stream::{EnvelopeReader, ZfsStreamHeader, features};
 use super::{ReceiveControl, Result, ZfsBackend, output};
 use crate::datasets::{
     Cause, DatasetId, DatasetRole, Incoming, check, invalid_stream, template_name,
@@ -59,7 +59,7 @@ impl ZfsBackend {
                 found.as_ref().and_then(ZfsDataset::later_snapshot).map(str::to_owned);
             let received = ReceivedStream { from, resumed, later_before };
             let orders = self.register_receive(id)?;
-            let target = self.prepare_target(id, found.as_ref(), target, resumed).await?;
+            let target = self.prepare_target(id, found.as_ref(), target, &header).await?;
             let cached = found.filter(|found| !found.is_unfinished());
             (target, orders, cached.map(|found| held.release_with_cache(found)), received)
         };
@@ -70,13 +70,14 @@ impl ZfsBackend {
             .then(|| self.tools.begin_topology_change());
         let mut stream = self.open_stream(id, &target, &header)?;
         stream.set_registration(orders.clone());
-        let (stream, held) = match copy_to_pool(&mut reader, &mut stream, &mut orders).await {
-            Ok(held) => (stream, held),
-            Err(problem) => {
-                let cause = self.failure_cause(stream, problem).await;
-                return Err(self.explain_early_rejection(id, &received, cause).await);
-            }
-        };
+        let (stream, held) =
+            match copy_to_pool(&mut reader, &header, &mut stream, &mut orders).await {
+                Ok(held) => (stream, held),
+                Err(problem) => {
+                    let cause = self.failure_cause(stream, problem).await;
+                    return Err(self.explain_early_rejection(id, &received, cause).await);
+                }
+            };
         let mut lock = tokio::select! {
             lock = self.lock(id) => lock,
             () = wait_for_stop(&mut orders) => {
@@ -155,13 +156,16 @@ impl ZfsBackend {
         id: DatasetId,
         found: Option<&ZfsDataset>,
         target: ReceiveTarget,
-        resumed: bool,
+        header: &ZfsStreamHeader,
     ) -> Result<ReceiveTarget> {
-        if !resumed {
+        if !header.rest {
             if let Some(found) = found {
                 self.discard_unfinished(found).await?;
             }
-            self.finish_or_discard_incoming(id).await?;
+            // Answers wait for a round. The next regular snapshot does this.
+            if target != ReceiveTarget::Existing || !header.snapshot.is_round() {
+                self.finish_or_discard_incoming(id).await?;
+            }
             return Ok(target);
         }
         // Its target and origin were determined when it began.
@@ -279,15 +283,7 @@ impl ZfsBackend {
         let created = [(CREATED.to_owned(), header.snapshot.created.0.to_string())];
         // Answers wait for a round, and the property costs a transaction. The time of the pool is exact enough.
         let created = if header.snapshot.is_round() { &[] } else { &created[..] };
-        let (guid, set) = tokio::join!(self.guid_of(&full), self.set(&full, created));
-        let guid = guid?;
-        if guid != header.snapshot.guid {
-            return Err(invalid_stream(format!(
-                "it created snapshot {guid} instead of {}",
-                header.snapshot.guid
-            )));
-        }
-        set?;
+        self.set(&full, created).await?;
         match (target, found) {
             (ReceiveTarget::Existing, Some(mut found)) => {
                 if epoch > found.epoch() {
@@ -434,6 +430,7 @@ async fn wait_for_stop(orders: &mut watch::Receiver<ReceiveControl>) {
 /// Passes a stream to the pool, except for its last piece, which it returns.
 async fn copy_to_pool(
     reader: &mut EnvelopeReader<'_>,
+    header: &ZfsStreamHeader,
     stream: &mut ZfsStream,
     orders: &mut watch::Receiver<ReceiveControl>,
 ) -> std::result::Result<Vec<u8>, ReceiveFailure> {
@@ -444,6 +441,11 @@ async fn copy_to_pool(
             () = wait_for_stop(orders) => return Err(ReceiveFailure::Stopped),
         };
         let Some(piece) = piece else { return Ok(held) };
+        let announced = header.snapshot.guid;
+        if held.is_empty() && features::guid(&piece) != Some(announced) {
+            let why = format!("it does not contain snapshot {announced}");
+            return Err(ReceiveFailure::Stream(invalid_stream(why)));
+        }
         let taken = tokio::select! {
             taken = stream.write(&held) => taken.map_err(ReceiveFailure::Hangs)?,
             () = wait_for_stop(orders) => return Err(ReceiveFailure::Stopped),

@@ -60,7 +60,7 @@ impl ZfsBackend {
         if name.purpose == Purpose::Round { Ok(()) } else { self.flush(found).await }
     }
 
-    pub(super) async fn guid_of(&self, full: &str) -> Result<Guid> {
+    async fn guid_of(&self, full: &str) -> Result<Guid> {
         let out = self.tools.zfs(&["get", "-Hp", "-o", "value", "guid", full]).await?;
         let guid = out.trim().parse().map_err(|_| Cause::Program {
             program: format!("zfs get guid {full}"),
@@ -134,21 +134,27 @@ impl ZfsBackend {
         snapshots: &[(GrainId, SnapshotName)],
         now: Timestamp,
     ) -> Result<()> {
-        let mut full = Vec::new();
+        let mut all = BTreeMap::new();
         for (grain, name) in snapshots {
             let Some(held) = locks.get_mut(grain) else { continue };
             let Some(found) = held.find(self).await? else { continue };
             if found.role()? == DatasetRole::Owner && find_by_name(&found, name).is_none() {
                 self.flush_for(&found, name).await?;
-                full.push(format!("{}@{name}", found.name));
+                all.entry(*grain).or_insert((format!("{}@{name}", found.name), name, found));
             }
         }
-        full.sort();
-        full.dedup();
-        if full.is_empty() {
+        if all.is_empty() {
             return Ok(());
         }
-        self.make_snapshots(full, (CREATED, now.0.to_string())).await
+        let full = all.values().map(|(full, ..)| full.clone()).collect();
+        self.make_snapshots(full, (CREATED, now.0.to_string())).await?;
+        for (grain, held) in locks {
+            let Some((full, name, mut found)) = all.remove(grain) else { continue };
+            let guid = self.guid_of(&full).await?;
+            found.record_snapshot(Snapshot { name: name.clone(), guid, created: now });
+            held.cache(found);
+        }
+        Ok(())
     }
 
     /// See `Datasets::hold`.

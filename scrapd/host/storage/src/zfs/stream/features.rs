@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use scrap_schema::snapshot::Guid;
+
 use crate::datasets::Cause;
 
 /// Stands for pool version 24, which has no feature flag. File systems of version 5 need it.
@@ -48,11 +50,21 @@ pub(in crate::zfs) fn parse_pool(out: &str) -> Option<BTreeSet<String>> {
 
 /// Returns the flags of the stream that begins with these bytes, or `None` if they are not a ZFS stream.
 fn flags(head: &[u8]) -> Option<u64> {
-    let field = |at: usize| <[u8; 8]>::try_from(head.get(at..at + 8)?).ok();
-    let (magic, version) = (field(8)?, field(16)?);
-    let orders: [fn([u8; 8]) -> u64; 2] = [u64::from_le_bytes, u64::from_be_bytes];
     // The two lowest bits are the type of the header.
-    orders.into_iter().find(|read| read(magic) == MAGIC).map(|read| read(version) >> 2)
+    number_at(head, 16).map(|version| version >> 2)
+}
+
+/// Returns the guid of the snapshot that the stream with this beginning creates.
+pub(in crate::zfs) fn guid(head: &[u8]) -> Option<Guid> {
+    number_at(head, 40).map(Guid)
+}
+
+/// Returns a field of the first record of a stream.
+fn number_at(head: &[u8], offset: usize) -> Option<u64> {
+    let field = |at: usize| <[u8; 8]>::try_from(head.get(at..at + 8)?).ok();
+    let (magic, number) = (field(8)?, field(offset)?);
+    let orders: [fn([u8; 8]) -> u64; 2] = [u64::from_le_bytes, u64::from_be_bytes];
+    orders.into_iter().find(|read| read(magic) == MAGIC).map(|read| read(number))
 }
 
 /// Whether a pool can receive a stream.
