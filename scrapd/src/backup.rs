@@ -104,7 +104,7 @@ impl<T: Clone + PartialEq> Tasks<T> {
 async fn perform(local: Arc<LocalNode>, name: Name, job: Job, cancel: CancellationToken) {
     let result = match &job.task {
         Task::Snapshot { grain, .. } => {
-            cancel.run_until_cancelled(save::take_snapshot(&local, *grain)).await.transpose()
+            cancel.run_until_cancelled(save::take_snapshot(&local, &name, *grain)).await.transpose()
         }
         Task::Save { grain, snapshot, warning, .. } => {
             let order = save::Order { grain: *grain, snapshot: snapshot.guid, time: job.began };

@@ -96,7 +96,13 @@ pub enum NewJob {
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum JobResult {
     /// The owner has taken the snapshot for a backup.
-    Snapshot { snapshot: Snapshot, warning: Option<String> },
+    Snapshot {
+        snapshot: Snapshot,
+        warning: Option<String>,
+        /// The same for the other members of its group, from the same moment.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        group: Vec<(GrainId, Snapshot, Option<String>)>,
+    },
     /// The target has the backup.
     Saved { backup: Backup },
     /// The catalog was compared with the target. `error` states which further step has failed.

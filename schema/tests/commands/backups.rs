@@ -90,7 +90,11 @@ fn jobs() -> Vec<BackupCommand> {
         begin(NewJob::Maintain { node: NODE }),
         BackupCommand::AssignJob { target: target(), job: 9, node: NODE },
         BackupCommand::EndJob { target: target(), job: 9, error: Some(error.clone()) },
-        report(JobResult::Snapshot { snapshot: snapshot(Purpose::Replication), warning: None }),
+        report(JobResult::Snapshot {
+            snapshot: snapshot(Purpose::Replication),
+            warning: None,
+            group: Vec::new(),
+        }),
         report(JobResult::Saved { backup: backup() }),
         report(JobResult::Maintained { changes, error: None, on_own_disk: false }),
         report(JobResult::Failed { error }),

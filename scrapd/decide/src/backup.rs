@@ -17,12 +17,14 @@ mod pools;
 mod retention;
 mod schedule;
 
-use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::feature::Feature;
+use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::{Purpose, SnapshotName};
 use scrap_schema::time::Now;
 
-use crate::cluster::{Cluster, Stage};
+use crate::cluster::{Cluster, Grain, Stage};
 use crate::host::{DatasetRole, HostFacts};
+use crate::rules::policy_for;
 
 pub use crate::rules::{
     CatalogEntry, awaited_backup, backup_policy, describe_grain, find_backup, grain_of_series,
@@ -34,6 +36,23 @@ pub use lineage::{Writer, original_writer};
 pub use pools::{FoundData, newest_data};
 pub use retention::{SimulationTooLong, kept, simulate};
 pub(crate) use schedule::{next_job, next_slot};
+
+/// Returns a grain with the members of its group that are backed up from the same moment. Volumes come last, for a
+/// backend that takes one snapshot after the other.
+#[must_use]
+pub fn backed_up_with(cluster: &Cluster, target: &Name, id: GrainId) -> Vec<GrainId> {
+    let grain = cluster.grains.get(&id).filter(|_| cluster.all_run(Feature::GroupBackups.since()));
+    let Some(grain) = grain else { return vec![id] };
+    let is_ready = |it: &Grain| {
+        it.owner == grain.owner
+            && it.has_dataset
+            && it.is_free()
+            && it.spec.incoming().is_none()
+            && policy_for(cluster, it, target).is_some()
+    };
+    let group = cluster.group_of(grain).into_iter().rev();
+    group.filter(|it| it.id == id || is_ready(it)).map(|it| it.id).collect()
+}
 
 /// Returns the name of the snapshot for a backup, or `None` if this node must not take a snapshot of the grain now.
 #[must_use]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::backup::{is_trial, series_id, snapshot_name};
+use futures_util::future::join_all;
+use scrap_decide::backup::{backed_up_with, is_trial, series_id, snapshot_name};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::plan_node::ActionLock;
 use scrap_host::backup::{Label, Source, Subject, base_key};
@@ -31,50 +32,80 @@ use crate::logging::chain;
 
 /// Limit for the wait until this node may take a snapshot, and the pause between two checks.
 const SNAPSHOT_WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_millis(50));
+/// After this time, a backup leaves out the members of the group that are busy.
+const GROUP_WAIT: Duration = Duration::from_secs(30);
 /// Number of bytes at the end of the error output of a program that a warning contains.
 const OUTPUT_MAX: usize = 200;
 
-/// Runs the `preSnapshot` program of a running grain, and takes a snapshot.
+/// Runs the `preSnapshot` programs of a grain and its group, and takes their snapshots.
 pub(super) async fn take_snapshot(
     local: &Arc<LocalNode>,
+    target: &Name,
     grain: GrainId,
 ) -> Result<JobResult, BackupError> {
-    let prepare = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.backup.clone());
-    let is_running =
-        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|run| run.alive));
-    let warning = match prepare.filter(|_| is_running) {
-        Some(prepare) => run_program(local, grain, &prepare.pre_snapshot).await.err(),
-        None => None,
+    let members = local.consensus.read(|cluster| backed_up_with(cluster, target, grain));
+    let warnings = join_all(members.iter().map(|it| prepare(local, *it))).await;
+    let reserve = |member: &GrainId| {
+        let lock = local.agent.reserve(ActionLock::Snapshots(*member))?;
+        let name = local.consensus.read(|cluster| {
+            local
+                .agent
+                .with(|it| snapshot_name(local.me, cluster, &it.facts, clock::now(), *member))
+        })?;
+        Some((lock, (*member, name)))
     };
-    let warning = warning.map(|why| format!("its `preSnapshot` program failed: {why}"));
     let permitted = async {
+        let began = tokio::time::Instant::now();
         loop {
-            if let Some(lock) = local.agent.reserve(ActionLock::Snapshots(grain))
-                && let Some(name) = local.consensus.read(|cluster| {
-                    local
-                        .agent
-                        .with(|it| snapshot_name(local.me, cluster, &it.facts, clock::now(), grain))
-                })
-            {
-                return (lock, name);
+            let (locks, names): (Vec<_>, Vec<_>) = members.iter().filter_map(reserve).unzip();
+            let is_enough = began.elapsed() >= GROUP_WAIT && names.iter().any(|it| it.0 == grain);
+            if is_enough || names.len() == members.len() {
+                return (locks, names);
             }
+            drop(locks);
             tokio::time::sleep(SNAPSHOT_WAIT.1).await;
         }
     };
     let permitted = tokio::time::timeout(SNAPSHOT_WAIT.0, permitted).await;
-    let (lock, name) =
+    let (locks, names) =
         permitted.map_err(|_| BackupError::new("the data of the grain are missing or busy"))?;
-    // In its own task, so that the facts contain the snapshot even if the job is cancelled.
-    let local = local.clone();
+    // In its own task, so that the facts contain the snapshots even if the job is cancelled.
+    let node = local.clone();
     let taken = tokio::spawn(async move {
-        let snapshot = local.host.datasets.snapshot(grain, &name, clock::wall()).await?;
-        let dataset = local.host.datasets.get(DatasetId::Grain(grain)).await?;
-        local.agent.update(vec![Update::Data(grain, dataset)]);
-        drop(lock);
-        Ok::<_, scrap_host::storage::datasets::DatasetError>(snapshot)
+        let taken = node.host.datasets.snapshot_all(&names, clock::wall()).await;
+        let updates = taken.iter().filter_map(|(id, it)| {
+            Some(Update::Data(*id, Some(it.as_ref().ok()?.dataset.clone())))
+        });
+        node.agent.update(updates.collect());
+        drop(locks);
+        taken
     });
-    let snapshot = taken.await.map_err(local_error)?.map_err(local_error)?;
-    Ok(JobResult::Snapshot { snapshot, warning })
+    let mut taken = BTreeMap::from_iter(taken.await.map_err(local_error)?);
+    let own = taken.remove(&grain).ok_or_else(|| BackupError::new("the grain has no snapshot"))?;
+    let (snapshot, mut notes, mut group) =
+        (own.map_err(local_error)?.snapshot, Vec::new(), Vec::new());
+    for (member, warning) in members.into_iter().zip(warnings) {
+        match taken.remove(&member) {
+            _ if member == grain => notes.extend(warning),
+            Some(Ok(taken)) => group.push((member, taken.snapshot, warning)),
+            Some(Err(_)) | None => notes.push(format!(
+                "{} of its group has no backup from the same moment",
+                local.grain_name(member)
+            )),
+        }
+    }
+    let warning = (!notes.is_empty()).then(|| notes.join(", and "));
+    Ok(JobResult::Snapshot { snapshot, warning, group })
+}
+
+/// Runs the `preSnapshot` program of a running grain. Returns a warning if it fails.
+async fn prepare(local: &Arc<LocalNode>, grain: GrainId) -> Option<String> {
+    let backup = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.backup.clone());
+    let is_running =
+        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|run| run.alive));
+    let why =
+        run_program(local, grain, &backup.filter(|_| is_running)?.pre_snapshot).await.err()?;
+    Some(format!("its `preSnapshot` program failed: {why}"))
 }
 
 async fn run_program(

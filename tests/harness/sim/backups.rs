@@ -90,7 +90,7 @@ impl Sim {
                 self.take_snapshot(at, *grain, name, now.wall).ok()?;
                 self.machines[at].changed = true;
                 let snapshot = self.dataset(at, *grain).ok()?.snapshots.last()?.metadata.clone();
-                JobResult::Snapshot { snapshot, warning: None }
+                JobResult::Snapshot { snapshot, warning: None, group: Vec::new() }
             }
             Task::Save { grain, snapshot, .. } => {
                 let (id, time, location) = (snapshot.guid, job.began, String::new());

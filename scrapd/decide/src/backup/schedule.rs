@@ -162,7 +162,9 @@ impl<'a> Scheduled<'a> {
         // Only a backup that succeeds ends a failure, even if the schedule needs none.
         let failure = self.series.and_then(|series| series.failure.as_ref());
         let is_due = on_schedule
-            && (last < required || failure.is_some())
+            && (last < required
+                || failure.is_some()
+                || self.series.is_some_and(|it| it.prepared.is_some()))
             && !self.is_disk_released()
             && may_retry(failure, self.now);
         let is_requested = self.series.is_some_and(|series| series.requested.is_some());

@@ -158,9 +158,10 @@ impl World {
         let (node, _) = job.worker?;
         let disk = self.test.cluster.targets[&name("nas")].disk_name().cloned();
         let (word, result) = match (job.task, self.error.clone()) {
-            (Task::Snapshot { .. }, _) => {
-                ("snapshot", JobResult::Snapshot { snapshot: snapshot("1.5"), warning: None })
-            }
+            (Task::Snapshot { .. }, _) => (
+                "snapshot",
+                JobResult::Snapshot { snapshot: snapshot("1.5"), warning: None, group: Vec::new() },
+            ),
             (Task::Save { .. }, Some(error)) => ("fail", JobResult::Failed { error }),
             (Task::Save { grain, .. }, None) => {
                 let (id, time, warning) = (Guid(job.id), self.test.now.wall, self.warning.clone());

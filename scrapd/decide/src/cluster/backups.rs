@@ -143,6 +143,9 @@ pub struct Series {
     /// How long requested backups are kept, with the log index of the first request. It stays until they have succeeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_requested: Option<(u64, Keep)>,
+    /// The next backup, whose snapshot was taken together with that of another member of the group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prepared: Option<Job>,
 }
 
 impl Series {
@@ -159,6 +162,7 @@ impl Series {
             discarded: BTreeSet::new(),
             reader: None,
             keep_requested: None,
+            prepared: None,
         }
     }
 

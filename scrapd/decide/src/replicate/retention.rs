@@ -10,6 +10,7 @@ use crate::cluster::{Cluster, Grain, Stage, Task};
 use crate::freshness::lacks_at_most;
 use crate::host::{DataFacts, DatasetRole};
 use crate::mutant::{self, Mutant};
+use crate::rules::{policy_for, series_id};
 
 /// The snapshots of a grain may use this many times its disk limit.
 const HISTORY_MAX: u64 = 4;
@@ -171,7 +172,10 @@ fn needed_by_operations(cluster: &Cluster, grain: &Grain, data: &DataFacts) -> B
             needed.insert(*snapshot);
         }
     }
-    for job in cluster.targets.values().filter_map(|target| target.job.as_ref()) {
+    let targets = cluster.targets.keys().filter(|it| policy_for(cluster, grain, it).is_some());
+    let prepared = targets
+        .filter_map(|it| cluster.series.get(&(it.clone(), series_id(grain)))?.prepared.as_ref());
+    for job in cluster.targets.values().filter_map(|target| target.job.as_ref()).chain(prepared) {
         if let Task::Save { snapshot, .. } = &job.task {
             needed.insert(snapshot.guid);
         }

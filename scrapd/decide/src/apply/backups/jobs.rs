@@ -4,16 +4,16 @@ use scrap_schema::backup::{Backup, BackupError, RestoreTest};
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::{JobResult, NewJob, SeriesRecord};
 use scrap_schema::event::Severity;
-use scrap_schema::id::{BootId, GrainId, Name, NodeId};
+use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::failures::{READ_RETRY, RETRY, count_failure};
 use super::{maintenance, restores, verification};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::cluster::{Job, Outcome, Task};
+use crate::cluster::{Job, Outcome, Series, Task};
 use crate::refusal::Refusal;
-use crate::rules::{describe_grain, grain_of_series};
+use crate::rules::{describe_grain, grain_of_series, series_id};
 
 fn worker(change: &StateChange<'_>, node: NodeId) -> Result<Option<(NodeId, BootId)>, Refusal> {
     let boot = change.node(node)?.boot;
@@ -28,14 +28,19 @@ pub(super) fn begin(
     if change.target(name)?.job.is_some() {
         return Err(Refusal::out_of_date("the target has a job"));
     }
+    let mut began = change.at;
     let (task, worker) = match job {
         NewJob::Backup { grain } => {
             let present = change.grain(*grain)?;
             let owner = present.owner.ok_or_else(|| Refusal::out_of_date("it has no owner"))?;
-            let task = Task::Snapshot { grain: *grain, epoch: present.epoch };
-            let worker = worker(change, owner)?;
-            change.series_of_grain(name, *grain);
-            (task, worker)
+            let (epoch, worker) = (present.epoch, worker(change, owner)?);
+            match change.series_of_grain(name, *grain).and_then(|it| take_prepared(it, epoch)) {
+                Some(prepared) => {
+                    began = prepared.began;
+                    (prepared.task, None)
+                }
+                None => (Task::Snapshot { grain: *grain, epoch }, worker),
+            }
         }
         NewJob::Maintain { node } => (Task::Maintain, worker(change, *node)?),
         NewJob::Verify { node } => {
@@ -50,11 +55,17 @@ pub(super) fn begin(
             }
         },
     };
-    let (id, began) = (change.index, change.at);
+    let (id, task_began) = (change.index, change.at);
     let target = change.target_mut(name)?;
-    target.job = Some(Job { id, began, task_began: began, task, worker });
+    target.job = Some(Job { id, began, task_began, task, worker });
     target.disk.iter_mut().for_each(|disk| disk.released = None);
     Ok(Outcome::Done)
+}
+
+/// Removes the prepared backup of a series. Returns it unless the grain has moved, or a newer one was requested.
+fn take_prepared(series: &mut Series, present: Epoch) -> Option<Job> {
+    let prepared = series.prepared.take().filter(|job| series.requested < Some(job.id));
+    prepared.filter(|job| matches!(job.task, Task::Save { epoch, .. } if epoch == present))
 }
 
 fn running(change: &StateChange<'_>, name: &Name, id: u64) -> Result<Job, Refusal> {
@@ -129,7 +140,19 @@ pub(super) fn report(
     }
     let next = match (&job.task, result) {
         (_, JobResult::Failed { error }) => return end(change, name, id, Some(error)),
-        (Task::Snapshot { grain, epoch }, JobResult::Snapshot { snapshot, warning }) => {
+        (Task::Snapshot { grain, epoch }, JobResult::Snapshot { snapshot, warning, group }) => {
+            let of_grain = change.cluster.grains.get(grain).map(|it| (name.clone(), series_id(it)));
+            let keep = of_grain.and_then(|key| change.cluster.series.get(&key)?.keep_requested);
+            for (grain, snapshot, warning) in group.iter().cloned() {
+                if change.grain(grain).is_ok_and(|it| it.owner == Some(node))
+                    && let Some(series) = change.series_of_grain(name, grain)
+                {
+                    let task = Task::Save { grain, epoch: snapshot.name.epoch, snapshot, warning };
+                    series.keep_requested =
+                        series.keep_requested.or(keep.filter(|(first, _)| *first < id));
+                    series.prepared = Some(Job { task, worker: None, ..job });
+                }
+            }
             let (snapshot, warning) = (snapshot.clone(), warning.clone());
             let task = Task::Save { grain: *grain, epoch: *epoch, snapshot, warning };
             Some(Job { task, task_began: change.at, worker: None, ..job })
