@@ -53,7 +53,8 @@ struct SimulateArgs {
     #[arg(long)]
     minutes: Option<u64>,
     /// Play only histories of this kind: `mild`, `hard`, `orphans`, `storm`, `power`, `members`, `dense`,
-    /// `battery`, `updates`, `sync`, `volumes`, `timing`, `cable`, `pair`. By default, the first six take turns,
+    /// `battery`, `updates`, `sync`, `volumes`, `sync-volumes`, `timing`, `cable`, `pair`.
+    /// By default, the first six take turns,
     /// and about every fourth history is of one of the kinds from `updates` on.
     #[arg(long)]
     kind: Option<HistoryKind>,
@@ -111,6 +112,7 @@ fn kind_of(seed: u64, only: Option<HistoryKind>) -> HistoryKind {
         (22, _) => HistoryKind::Updates,
         (_, 16) => HistoryKind::Sync,
         _ if seed % 11 == 4 => HistoryKind::Volumes,
+        (9, ..10) => HistoryKind::SyncVolumes,
         (7, _) => HistoryKind::Timing,
         (11, ..8) => HistoryKind::Cable,
         (11, _) => HistoryKind::Pair,

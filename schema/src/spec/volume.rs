@@ -89,6 +89,11 @@ impl GrainSpec {
         self.volumes.iter().filter_map(|mount| mount.name.as_ref())
     }
 
+    /// Returns the names of the volumes that the grain can change.
+    pub fn written_volumes(&self) -> impl Iterator<Item = &Name> {
+        self.volumes.iter().filter(|mount| !mount.read_only).filter_map(|mount| mount.name.as_ref())
+    }
+
     /// Returns the names of the directories that the node of the grain must offer.
     pub fn directories(&self) -> impl Iterator<Item = &Name> {
         self.volumes.iter().filter_map(|mount| mount.directory.as_ref())

@@ -23,7 +23,7 @@ use crate::leader_plan::{Blocked, BlockedReason, Subject};
 use crate::observed::Observed;
 use crate::place::{can_run, platform_hint};
 use crate::quorum_report::Quorum;
-use crate::rules::{data_left_behind, offer_hint};
+use crate::rules::{data_left_behind, failover_delay_note, offer_hint};
 
 mod replay;
 mod text;
@@ -184,7 +184,8 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
         }
     }
     for other @ (grain, owner) in others.iter().filter(|(_, owner)| owner.liveness.is_online()) {
-        let loses_copy = grain.sync.required().any(|node| lost.contains(&node));
+        let mut copies = cluster.awaited_by(grain).flat_map(|it| it.sync.required());
+        let loses_copy = copies.any(|node| lost.contains(&node));
         if !keeps_quorum && (grain.armed || cluster.needs_lease(grain)) {
             grains.push(GrainForecast { outcome: ForecastOutcome::Stops, ..down(other) });
         } else if loses_copy && (!keeps_quorum || is_left_silent(cluster, grain, &lost, owner.id)) {
@@ -277,8 +278,17 @@ impl GrainForecast {
             start.loss_ms = start.loss_ms.max(loss.ms());
             start.loss_now_ms = start.loss_now_ms.max(to.loss.ms());
             let (title, limit) = (volume.title(), cluster.policy_of(volume).failover.max_data_loss);
-            self.notes
-                .push(format!("{title} fails over with it, and loses up to {}", loss.rounded_up()));
+            self.notes.push(match loss {
+                Span::ZERO => {
+                    format!("{title} fails over with it, and loses no acknowledged write")
+                }
+                _ => format!("{title} fails over with it, and loses up to {}", loss.rounded_up()),
+            });
+            self.notes.extend(failover_delay_note(
+                &cluster.policy_of(grain),
+                &volume.name,
+                &cluster.policy_of(volume),
+            ));
             if loss > limit {
                 self.breaks_policy = true;
                 self.notes.push(format!("it can wait for an operator instead, because `maxDataLoss` of {title} is {limit}"));
@@ -320,12 +330,12 @@ fn is_left_silent(
     lost: &BTreeSet<NodeId>,
     owner: NodeId,
 ) -> bool {
-    let policy = cluster.policy_of(grain);
     let is_left =
         |node: &NodeId| *node != owner && !lost.contains(node) && cluster.is_online(*node);
-    policy.replicate.is_sync()
-        && !policy.replicate.continues_without_copy()
-        && !grain.standbys.iter().any(is_left)
+    cluster.awaited_by(grain).any(|it| {
+        !cluster.policy_of(it).replicate.continues_without_copy()
+            && !it.standbys.iter().any(is_left)
+    })
 }
 
 /// Extends the loss of a failure at this moment to the worst moment between two updates of the copies.

@@ -128,6 +128,8 @@ pub enum Mutant {
     KeepsNewVersion,
     /// An owner releases answers as soon as it has a snapshot, before the copy has it.
     ReleasesUncopied,
+    /// The answers of a grain do not wait for its synchronous volumes.
+    IgnoresSyncVolume,
     /// An owner releases answers after the timeout, before the log contains that no copy can be reached.
     ReleasesBeforeLog,
     /// A copy becomes the synchronous one before it has caught up.
@@ -146,7 +148,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 67] = [
         Self::LeaseFromAnswer,
         Self::AnswersUnconfirmed,
         Self::AnswersSuspect,
@@ -206,6 +208,7 @@ impl Mutant {
         Self::ActsUnregistered,
         Self::KeepsNewVersion,
         Self::ReleasesUncopied,
+        Self::IgnoresSyncVolume,
         Self::ReleasesBeforeLog,
         Self::ConfirmsEarly,
         Self::TrustsOldReport,

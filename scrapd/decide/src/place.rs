@@ -300,9 +300,10 @@ fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Opti
     lacks_platform(view.wanted.grain, view.wanted.spec, view.template, &candidate.node.facts)
         .or_else(|| {
             let is_app = view.wanted.spec.app.is_some();
-            let report = candidate.report.filter(|_| view.template.is_some() || is_app)?;
-            let is_sync = || view.cluster.policy_of_spec(view.wanted.spec).replicate.is_sync();
-            let why = report.runtime.as_ref().or(report.apps.as_ref().filter(|_| is_app));
+            let (report, spec) = (candidate.report?, view.wanted.spec);
+            let is_sync = || view.cluster.policy_of_spec(spec).replicate.is_sync();
+            let why = report.runtime.as_ref().filter(|_| view.template.is_some() || is_app);
+            let why = why.or(report.apps.as_ref().filter(|_| is_app));
             let why = why.or(report.sync.as_ref().filter(|_| is_sync()))?;
             Some(Unfit::Runtime { why: why.clone() })
         })

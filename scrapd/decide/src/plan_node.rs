@@ -15,6 +15,7 @@ mod at_rest;
 mod context;
 mod data;
 mod failed_start;
+mod gates;
 mod health;
 mod holds;
 mod leave;
@@ -46,10 +47,10 @@ pub use crate::replicate::OrphanAction;
 pub use crate::rules::{stop_duration, sync_copy_after_stop};
 pub use at_rest::{accepts_files_at_rest, has_present_data};
 pub use failed_start::has_failed_after_move;
+pub use gates::{gate_links, gated_grains, join_gates, release_limit, shorten_backoff};
 pub use holds::hold_tag;
 pub use leave::{last_states, only_here, unsaved};
 pub use streams::copy_of;
-pub use sync::{gated_grains, release_limit, shorten_backoff};
 pub use templates::needs_template;
 pub use volumes::may_mount_volumes;
 pub use without_voter::{plan_without_voter, steps_without_voter};
@@ -90,7 +91,8 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
     data::keep_unknown(cluster, host, &mut actions);
     orphans::decide(me, cluster, host, &mut actions);
     templates::decide(me, cluster, host, &mut actions);
-    startable_actions(host, now, actions)
+    let actions = startable_actions(host, now, actions);
+    actions
 }
 
 /// Returns the deadline of a start of this epoch, if the node would begin it now. On a slow machine, the preparation of

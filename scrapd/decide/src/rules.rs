@@ -34,8 +34,8 @@ pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};
 pub use devices::NodeDevices;
 pub(crate) use devices::{failover_obstacle, lacks_offer, offer_hint, start_obstacle};
 pub(crate) use failover::{
-    UNKNOWN_LOSS, common_limit, failover_of, has_changed_owner, is_owner_confirmed_off,
-    is_owner_confirmed_stopped, loss_text, may_run, requested_failover_of,
+    UNKNOWN_LOSS, common_limit, failover_delay_note, failover_of, has_changed_owner,
+    is_owner_confirmed_off, is_owner_confirmed_stopped, loss_text, may_run, requested_failover_of,
 };
 pub use failover::{sync_copy_after_stop, too_many_nodes_silent};
 pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint, shared_hint};

@@ -1,12 +1,14 @@
 //! Part of `agent`: connects the gates of grains with the replicated state, the network and the storage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{Dirty, gated_grains, release_limit, shorten_backoff};
+use scrap_decide::plan_node::{
+    Dirty, gate_links, gated_grains, join_gates, release_limit, shorten_backoff,
+};
 use scrap_host::net::AnyNet;
 use scrap_host::os::run::find_program;
 use scrap_host::storage::any::AnyDatasets;
@@ -28,23 +30,27 @@ const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Releases the answers that may leave, and updates the facts about the gates.
 pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentState, now: Now) {
-    let mut grains: BTreeSet<GrainId> = gated_grains(local.me, cluster).map(|it| it.id).collect();
+    let mut grains: Vec<GrainId> = gated_grains(local.me, cluster).map(|it| it.id).collect();
     // The gate of a grain that needs none any more stays open until the network does not lead there.
     let is_opening = |grain: &GrainId| {
-        let is_owned = cluster.grains.get(grain).is_some_and(|it| it.owner == Some(local.me));
-        is_owned && !matches!(local.host.net, AnyNet::Off) && local.host.net.holds(*grain)
+        let owned = cluster.grains.get(grain).filter(|it| it.owner == Some(local.me));
+        owned.is_some_and(|it| !cluster.is_gated(it))
+            && !matches!(local.host.net, AnyNet::Off)
+            && local.host.net.holds(*grain)
     };
     grains.extend(state.facts.gates.keys().copied().filter(is_opening));
     state.facts.gates.retain(|grain, _| grains.contains(grain));
     state.gates.retain(&grains);
     for grain in grains {
-        let required = cluster.grains.get(&grain).into_iter().flat_map(|it| it.sync.required());
-        let streams =
-            required.filter_map(|node| state.streams.get(&(grain, node))?.sending.as_ref());
+        let Some(found) = cluster.grains.get(&grain) else { continue };
+        let copies =
+            cluster.awaited_by(found).flat_map(|it| it.sync.required().map(|node| (it.id, node)));
+        let streams = copies.filter_map(|copy| state.streams.get(&copy)?.sending.as_ref());
         let input = GateInput {
+            links: gate_links(cluster, found),
             sent: streams.map(|stream| stream.on_wire.load(Ordering::Relaxed)).sum(),
             limit: release_limit(cluster, &state.facts, grain, now),
-            is_enforced: local.host.net.holds(grain),
+            is_enforced: found.is_volume() || local.host.net.holds(grain),
         };
         let facts = state.facts.gates.entry(grain).or_insert_with(|| {
             local.agent.gates_changed.notify_one();
@@ -57,6 +63,7 @@ pub(super) fn update(local: &LocalNode, cluster: &Cluster, state: &mut AgentStat
             state.outages.record_wait(cluster, grain, now.boot.since(since), now.wall);
         }
     }
+    join_gates(cluster, &mut state.facts, now);
     shorten_backoff(&state.facts.gates, &mut state.facts.failed, now);
 }
 
@@ -70,8 +77,10 @@ pub(super) async fn begin_snapshots(
     if grains.is_empty() {
         return BTreeMap::new();
     }
-    let begin =
-        move || grains.into_iter().map(|grain| (grain, gates.begin_snapshot(grain))).collect();
+    let begin = move || {
+        let ticket = gates.begin_snapshots(&grains);
+        grains.into_iter().map(|grain| (grain, ticket)).collect()
+    };
     tokio::task::spawn_blocking(begin).await.unwrap_or_default()
 }
 
@@ -166,15 +175,20 @@ async fn open_queue(local: &LocalNode) -> Result<(), String> {
 /// Begins to watch the writes of a running grain. Until then, each of its answers waits for a round.
 async fn open_watch(local: &LocalNode, grain: GrainId) {
     let ids = local.consensus.read(|cluster| id_range(cluster, grain));
-    let watch = local.agent.gates().watch(grain);
-    let watch = watch.filter(|watch| watch.try_lock().is_ok_and(|watch| watch.is_none()));
-    let (AnyDatasets::Zfs(zfs), Some(ids), Some(watch)) = (&local.host.datasets, ids, watch) else {
+    let unopened = local.agent.gates().unopened_watch(grain);
+    let (AnyDatasets::Zfs(zfs), Some(ids), Some((watch, datasets))) =
+        (&local.host.datasets, ids, unopened)
+    else {
         return;
     };
-    let opened = zfs.watch_writes(grain, ids).await.unwrap_or_else(|error| {
-        let (grain, error) = (local.grain_name(grain), chain(&error));
-        warn!(grain, error, "each answer of the grain waits for a round");
-        Default::default()
-    });
-    *watch.lock().unwrap_or_else(PoisonError::into_inner) = Some(opened);
+    let mut all = BTreeMap::new();
+    for dataset in datasets {
+        let opened = zfs.watch_writes(dataset, ids).await.unwrap_or_else(|error| {
+            let (grain, error) = (local.grain_name(grain), chain(&error));
+            warn!(grain, error, "each answer of the grain waits for a round");
+            Default::default()
+        });
+        all.insert(dataset, opened);
+    }
+    *watch.lock().unwrap_or_else(PoisonError::into_inner) = all;
 }

@@ -100,7 +100,7 @@ impl CheckTarget {
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
                 is_app: grain.spec.app.is_some(),
-                from_inside: grain.backups.is_test || cluster.sync_status(grain).is_some(),
+                from_inside: grain.backups.is_test || cluster.is_gated(grain),
             })
         })
     }

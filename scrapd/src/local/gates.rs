@@ -24,8 +24,8 @@ const HELD_MAX: usize = 2048;
 /// The reports cover this time.
 const REPORTED: Span = Span::from_secs(60);
 
-/// The watch of one run of a grain. `None`: it is not open yet.
-pub(crate) type SharedWatch = Arc<Mutex<Option<WriteWatch>>>;
+/// The watches of one run of a grain, for each dataset for which its answers wait. Empty until they are open.
+pub(crate) type SharedWatch = Arc<Mutex<BTreeMap<GrainId, WriteWatch>>>;
 
 /// The gates of this node.
 #[derive(Default)]
@@ -45,6 +45,7 @@ struct State {
 struct Gate {
     /// Its lock comes before that of the state, and is kept until `ticket` is up to date.
     watch: SharedWatch,
+    links: BTreeSet<GrainId>,
     /// The ticket of an answer that arrives now, unless the grain has written again.
     ticket: u64,
     limit: u64,
@@ -63,8 +64,10 @@ enum Answer {
 }
 
 /// What the agent knows about a gate.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(crate) struct GateInput {
+    /// See `scrap_decide::plan_node::gate_links`.
+    pub(crate) links: BTreeSet<GrainId>,
     pub(crate) limit: u64,
     /// Whether the kernel holds the packets of the grain.
     pub(crate) is_enforced: bool,
@@ -139,7 +142,8 @@ impl Gates {
     ) -> R {
         let watch = self.watch(grain).unwrap_or_default();
         let mut watch = lock(&watch);
-        let has_written = watch.as_mut().is_none_or(WriteWatch::has_written) || is_written;
+        let mut has_written = is_written || watch.is_empty();
+        watch.values_mut().for_each(|watch| has_written |= watch.has_written());
         let mut state = lock(&self.state);
         let next = state.begun + 1;
         if let Some(gate) = state.gates.get_mut(&grain).filter(|_| has_written) {
@@ -204,23 +208,47 @@ impl Gates {
         released
     }
 
-    /// Returns the ticket of a snapshot that begins after this call. Can block for a moment.
-    pub(crate) fn begin_snapshot(&self, grain: GrainId) -> u64 {
-        self.after_check(grain, false, |state| {
-            state.begun += 1;
-            state.begun
-        })
+    /// Returns the ticket of the snapshots that begin after this call. Can block for a moment.
+    pub(crate) fn begin_snapshots(&self, datasets: &[GrainId]) -> u64 {
+        for grain in self.linked_to(datasets) {
+            self.after_check(grain, false, |_| ());
+        }
+        let mut state = lock(&self.state);
+        state.begun += 1;
+        state.begun
+    }
+
+    fn linked_to(&self, datasets: &[GrainId]) -> Vec<GrainId> {
+        let is_linked = |gate: &Gate| datasets.iter().any(|it| gate.links.contains(it));
+        lock(&self.state)
+            .gates
+            .iter()
+            .filter(|(_, gate)| is_linked(gate))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Records that the snapshot with this ticket has all writes up to a flush. Can block for a moment.
-    pub(crate) fn cover(&self, grain: GrainId, flush: Flush, ticket: u64) {
-        let watch = self.watch(grain).unwrap_or_default();
-        let mut watch = lock(&watch);
-        if watch.as_mut().is_some_and(|watch| watch.skip_to(flush))
-            && let Some(gate) = lock(&self.state).gates.get_mut(&grain)
-        {
-            gate.ticket = gate.ticket.max(ticket);
+    pub(crate) fn cover(&self, dataset: GrainId, flush: Flush, ticket: u64) {
+        for grain in self.linked_to(&[dataset]) {
+            let watch = self.watch(grain).unwrap_or_default();
+            let mut watch = lock(&watch);
+            if watch.get_mut(&dataset).is_some_and(|watch| watch.skip_to(flush))
+                && let Some(gate) = lock(&self.state).gates.get_mut(&grain)
+            {
+                gate.ticket = gate.ticket.max(ticket);
+            }
         }
+    }
+
+    /// Returns the watch of a grain if it is not open yet, with the datasets that it has to cover.
+    pub(crate) fn unopened_watch(
+        &self,
+        grain: GrainId,
+    ) -> Option<(SharedWatch, BTreeSet<GrainId>)> {
+        let found =
+            lock(&self.state).gates.get(&grain).map(|it| (it.watch.clone(), it.links.clone()));
+        found.filter(|(watch, _)| watch.try_lock().is_ok_and(|watch| watch.is_empty()))
     }
 
     /// Returns the watch of the present run of a grain, if the grain has a gate.
@@ -240,7 +268,7 @@ impl Gates {
     }
 
     /// Removes the gates of all other grains.
-    pub(crate) fn retain(&self, grains: &BTreeSet<GrainId>) {
+    pub(crate) fn retain(&self, grains: &[GrainId]) {
         lock(&self.state).gates.retain(|grain, gate| {
             let stays = grains.contains(grain);
             if !stays {
@@ -254,8 +282,15 @@ impl Gates {
     pub(crate) fn update(&self, grain: GrainId, input: GateInput, facts: &mut GateFacts) {
         let (mut state, now) = (lock(&self.state), clock::boot_time());
         let next = state.begun + 1;
-        let gate =
-            state.gates.entry(grain).or_insert_with(|| Gate { ticket: next, ..Gate::default() });
+        let gate = state.gates.entry(grain).or_default();
+        if gate.links != input.links {
+            (gate.links, gate.watch) = (input.links, SharedWatch::default());
+            (gate.ticket, gate.released) = (next, None);
+            // Their tickets do not cover a dataset that was not watched.
+            for (ticket, ..) in &mut gate.held {
+                (*ticket, gate.awaited) = (next, next);
+            }
+        }
         gate.limit = input.limit;
         gate.released = input.is_enforced.then(|| gate.released.unwrap_or(next));
         gate.held.retain(|(.., answer)| !matches!(answer, Answer::Response(it) if it.is_closed()));
@@ -273,6 +308,7 @@ impl Gates {
         gate.progress.0 = input.sent;
         (facts.awaited, facts.released) = (gate.awaited, gate.released);
         facts.stalled_since = gate.held.front().map(|(_, since, _)| gate.progress.1.max(*since));
+        facts.first_held = gate.held.front().map_or(0, |(ticket, ..)| *ticket);
         facts.waiting_since = gate.held.front().map(|(_, since, _)| *since);
     }
 

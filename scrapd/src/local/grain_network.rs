@@ -158,7 +158,7 @@ fn set_held(local: &LocalNode) -> (BTreeSet<GrainId>, bool) {
                 state.gate_problem.is_some()
                     && release_limit(cluster, &state.facts, grain.id, clock::now()) == u64::MAX
             };
-            let held = gated_grains(local.me, cluster).filter(|grain| !passes(grain));
+            let held = gated_grains(local.me, cluster).filter(|it| !it.is_volume() && !passes(it));
             let held = held.map(|grain| grain.id).collect();
             let is_current = state.registered.is_some_and(|index| cluster.index >= index);
             local.host.net.set_held(&held, is_current);

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::plan_node::{
-    GateFacts, HostFacts, gated_grains, release_limit, shorten_backoff, sync_copy_after_stop,
+    GateFacts, HostFacts, gate_links, gated_grains, join_gates, release_limit, shorten_backoff,
+    sync_copy_after_stop,
 };
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{GrainId, NodeId};
@@ -17,6 +18,9 @@ use super::disk::Content;
 
 /// A stream that a copy has confirmed can be lost with its disk for this long before the owner notices it.
 const DISK_FAILURE_KNOWN_MS: u64 = 10_000;
+
+/// The numbers of the writes that one answer acknowledges: in the grain, and in its volumes.
+pub(super) type Writes = Vec<(GrainId, u32)>;
 
 /// The gates of a machine.
 #[derive(Debug, Default)]
@@ -32,8 +36,9 @@ pub(super) struct SimGates {
 struct SimGate {
     facts: GateFacts,
     limit: u64,
-    /// The answers that wait: their ticket, the number of their write, and their time.
-    held: VecDeque<(u64, u32, BootTime)>,
+    /// The answers that wait: their ticket, their writes, and their time.
+    held: VecDeque<(u64, Writes, BootTime)>,
+    links: BTreeSet<GrainId>,
     /// The ticket of the snapshot that is being taken.
     pending: Option<u64>,
 }
@@ -49,7 +54,7 @@ impl SimGates {
     }
 
     /// Takes the answer to a write. Returns whether it leaves at once.
-    pub(super) fn admit(&mut self, grain: GrainId, write: u32, now: BootTime) -> bool {
+    pub(super) fn admit(&mut self, grain: GrainId, writes: Writes, now: BootTime) -> bool {
         if !self.enforced.contains(&grain) {
             return true;
         }
@@ -57,7 +62,7 @@ impl SimGates {
         let ticket = self.begun + 1;
         gate.facts.awaited = ticket;
         if ticket > gate.limit {
-            gate.held.push_back((ticket, write, now));
+            gate.held.push_back((ticket, writes, now));
             return false;
         }
         gate.facts.released = Some(ticket);
@@ -95,18 +100,24 @@ impl Sim {
         let mut released = Vec::new();
         for grain in &gates.enforced {
             let gate = gates.gates.entry(*grain).or_default();
+            let links = gate_links(&machine.cluster, &machine.cluster.grains[grain]);
+            if gate.links != links {
+                (gate.links, gate.facts.released) = (links, None);
+            }
             let highest = gate.facts.released.get_or_insert(gates.begun + 1);
             gate.limit = release_limit(&machine.cluster, host, *grain, now);
             if !machine.instances.contains_key(grain) {
                 gate.held.clear();
             }
-            while let Some((ticket, write, _)) = gate.held.pop_front_if(|it| it.0 <= gate.limit) {
+            while let Some((ticket, writes, _)) = gate.held.pop_front_if(|it| it.0 <= gate.limit) {
                 *highest = ticket.max(*highest);
-                released.push((*grain, write));
+                released.extend(writes);
             }
+            gate.facts.first_held = gate.held.front().map_or(0, |it| it.0);
             gate.facts.stalled_since = gate.held.front().map(|(.., since)| *since);
         }
         host.gates = gates.facts();
+        join_gates(&machine.cluster, host, now);
         shorten_backoff(&host.gates, &mut machine.failed, now);
         released.into_iter().for_each(|(grain, write)| self.acknowledge(at, grain, write));
     }

@@ -161,8 +161,18 @@ impl Sim {
                         ledger.push(at);
                     }
                 }
-                match machine.gates.admit(*grain, write, boot) {
-                    true => answered.push((index, *grain, write)),
+                let last = |id: &GrainId| {
+                    Some((
+                        *id,
+                        u32::try_from(self.judge.ledger.get(id)?.len()).ok()?.checked_sub(1)?,
+                    ))
+                };
+                let writes: Vec<_> =
+                    instance.volumes.iter().chain([grain]).filter_map(last).collect();
+                match machine.gates.admit(*grain, writes.clone(), boot) {
+                    true => {
+                        answered.extend(writes.into_iter().map(|(id, write)| (index, id, write)))
+                    }
                     false => machine.changed = true,
                 }
             }

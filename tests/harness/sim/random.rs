@@ -82,6 +82,8 @@ pub enum HistoryKind {
     Sync,
     /// The faults of the other kinds, with volumes and a device. Not part of [`HistoryKind::ALL`].
     Volumes,
+    /// The same with synchronous policies, also beside asynchronous ones.
+    SyncVolumes,
     /// Changes of the lease timeouts while nodes fail. Not part of [`HistoryKind::ALL`].
     Timing,
     /// Nodes whose cable flaps. Not part of [`HistoryKind::ALL`].
@@ -110,6 +112,7 @@ impl HistoryKind {
             Self::Updates => "updates",
             Self::Sync => "sync",
             Self::Volumes => "volumes",
+            Self::SyncVolumes => "sync-volumes",
             Self::Timing => "timing",
             Self::Cable => "cable",
             Self::Pair => "pair",
@@ -165,6 +168,9 @@ impl HistoryKind {
                     })
                     .boxed()
             }
+            Self::SyncVolumes => {
+                Self::Volumes.cases().prop_map(|case| Case { sync: true, ..case }).boxed()
+            }
             Self::Members => harder(fault::members(), 8..25, Just([0; 3]).boxed()),
         }
     }
@@ -180,6 +186,7 @@ impl std::str::FromStr for HistoryKind {
             Self::Updates,
             Self::Sync,
             Self::Volumes,
+            Self::SyncVolumes,
             Self::Timing,
             Self::Cable,
             Self::Pair,
@@ -324,6 +331,7 @@ impl Case {
         for (name, mode, copies, after, loss) in policies {
             let sync = match name {
                 _ if !self.sync || copies == 0 => "",
+                "patient" if self.shares && self.seed.is_multiple_of(3) => "",
                 "patient" => ", mode = \"sync\", withoutCopy = \"wait\"",
                 _ => ", mode = \"sync\"",
             };

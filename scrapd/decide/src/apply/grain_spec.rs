@@ -45,6 +45,10 @@ pub(super) fn update(
     sync::check_supported(change.cluster, &grain.name, spec, &new)?;
     let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
     let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
+    // Until the restart, the grain can still write to a volume that has become read-only.
+    let awaited = change.cluster.awaited_by(grain).filter(|it| it.id != id);
+    let awaited = awaited.filter(|it| spec.written_volumes().all(|name| *name != it.name));
+    let awaited: Vec<_> = awaited.map(|it| it.name.clone()).collect();
     let grain = change.grain_mut(id)?;
     allocation.write_to(grain);
     if shortens {
@@ -58,6 +62,7 @@ pub(super) fn update(
     let replaced = std::mem::replace(&mut grain.spec, spec.clone());
     grain.former_volumes.extend(replaced.volume_names().cloned());
     grain.former_volumes.retain(|name| spec.volume_names().all(|it| it != name));
+    grain.former_volumes.extend(awaited);
     grain.modified = index;
     grain.needs_restart |= restarts;
     let name = &grain.name;

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use scrap_schema::api::SyncStatus;
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::feature::Feature;
@@ -120,9 +119,9 @@ fn present_outage(cluster: &Cluster, grain: &Grain, now: Timestamp) -> Option<Ou
         }
         Some(Liveness::Online | Liveness::Joining) | None => (),
     }
-    if cluster.sync_status(grain) == Some(SyncStatus::Silent) {
+    if let Some(silent) = cluster.silenced_by(grain) {
         // The owner reports it in its first round after the timeout.
-        let waited = cluster.policy_of(grain).replicate.sync_timeout() + LONG_PAUSE;
+        let waited = cluster.policy_of(silent).replicate.sync_timeout() + LONG_PAUSE;
         return outage(now - waited, OutageCause::NoCopy);
     }
     match grain.stage {

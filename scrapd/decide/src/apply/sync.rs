@@ -3,6 +3,7 @@
 use scrap_schema::api::SyncStatus;
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::SyncStep;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::spec::{GrainSpec, Policy, Template};
@@ -91,28 +92,24 @@ pub(super) fn begin_epoch(
     Ok(())
 }
 
-/// Refuses a synchronous policy for a grain whose packets no node can hold.
+/// Refuses a spec or a policy with which answers would have to wait whose packets no node can hold.
 pub(super) fn check_supported(
     cluster: &Cluster,
     name: &Name,
     spec: &GrainSpec,
     policy: &Policy,
 ) -> Result<(), Refusal> {
+    if let Some(volume) = cluster.sync_volumes(spec).next() {
+        check_writer(cluster, name, spec, &volume.name)?;
+    }
     if !policy.replicate.is_sync() {
         return Ok(());
     }
-    let is_for_jails = |template: &Name| {
-        let mut all = cluster.templates.values();
-        all.any(|it| {
-            it.name == *template && Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of()
-        })
-    };
-    let reason = match &spec.template {
-        Template::Process => "a program of the template `process` shares the network of its node",
-        Template::Volume => "a volume sends no answers that could wait for a copy",
-        Template::Named(template) if is_for_jails(template) => "FreeBSD cannot do this for a jail",
-        Template::Named(_) | Template::Oci => return Ok(()),
-    };
+    if spec.is_volume() && cluster.all_run(Feature::SyncVolumes.since()) {
+        let mut writers = cluster.grains.values().filter(|it| it.writes_to(name));
+        return writers.try_for_each(|it| check_writer(cluster, &it.name, &it.spec, name));
+    }
+    let Some(reason) = why_unsupported(cluster, spec) else { return Ok(()) };
     Err(Refusal::Impossible {
         why: format!(
             "grain `{name}` cannot have policy `{}` with `replicate.mode: sync`: its node would have to hold its packets, and {reason}",
@@ -120,6 +117,42 @@ pub(super) fn check_supported(
         ),
         hint: "give the grain a policy without `mode: sync`, such as `standard`, or run the service in a Linux container".to_owned(),
     })
+}
+
+fn check_writer(
+    cluster: &Cluster,
+    name: &Name,
+    spec: &GrainSpec,
+    volume: &Name,
+) -> Result<(), Refusal> {
+    let Some(reason) = why_unsupported(cluster, spec) else { return Ok(()) };
+    Err(Refusal::Impossible {
+        why: format!(
+            "grain `{name}` cannot write to volume `{volume}` with `replicate.mode: sync`: its node would have to hold its packets, and {reason}"
+        ),
+        hint: "give the volume a policy without `mode: sync`, such as `standard`, or run the service in a Linux container".to_owned(),
+    })
+}
+
+/// Returns why no node can hold the packets of a grain.
+fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> {
+    let is_for_jails = |template: &Name| {
+        let mut all = cluster.templates.values();
+        all.any(|it| {
+            it.name == *template && Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of()
+        })
+    };
+    match &spec.template {
+        Template::Process => {
+            Some("a program of the template `process` shares the network of its node")
+        }
+        Template::Named(template) if is_for_jails(template) => {
+            Some("FreeBSD cannot do this for a jail")
+        }
+        // The state stores refusals, so this is the text of version 0.1.6.
+        Template::Volume => Some("a volume sends no answers that could wait for a copy"),
+        Template::Named(_) | Template::Oci => None,
+    }
 }
 
 /// Adds the built-in policy `lossless`, unless a user has taken its name.

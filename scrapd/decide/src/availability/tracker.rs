@@ -197,8 +197,7 @@ impl OutageTracker {
         for (id, watch) in &self.grains {
             let limit = cluster.grains.get(id).and_then(|grain| resolution(cluster, grain));
             // No packet of a synchronous grain leaves without the daemon.
-            let is_sync =
-                cluster.grains.get(id).is_some_and(|it| cluster.sync_status(it).is_some());
+            let is_sync = cluster.grains.get(id).is_some_and(|it| cluster.is_gated(it));
             let slack = if is_sync { LONG_PAUSE } else { UNOBSERVED_MAX };
             if limit.is_some_and(|limit| now.since(begin) > limit + slack) {
                 let (end, cause) = (Some(now), OutageCause::Unknown);

@@ -38,6 +38,12 @@ impl Grain {
     pub fn mounts(&self, volume: &Name) -> bool {
         self.spec.volume_names().any(|name| name == volume)
     }
+
+    /// Returns whether its processes can write to this volume, also those that were started with an earlier spec.
+    #[must_use]
+    pub fn writes_to(&self, volume: &Name) -> bool {
+        self.spec.written_volumes().chain(&self.former_volumes).any(|name| name == volume)
+    }
 }
 
 impl Cluster {
@@ -50,6 +56,16 @@ impl Cluster {
     /// Returns the volumes that a spec mounts.
     pub fn volumes_of<'a>(&'a self, spec: &'a GrainSpec) -> impl Iterator<Item = &'a Grain> {
         spec.volume_names().filter_map(|name| self.volume_named(name))
+    }
+
+    /// Returns the volumes to which a grain can write. A former volume counts until it has left the node.
+    pub(crate) fn written_volumes<'a>(
+        &'a self,
+        grain: &'a Grain,
+    ) -> impl Iterator<Item = &'a Grain> {
+        let former = grain.former_volumes.iter().filter_map(|name| self.volume_named(name));
+        let present = grain.spec.written_volumes().filter_map(|name| self.volume_named(name));
+        present.chain(former.filter(|it| it.owner == grain.owner))
     }
 
     /// Returns the grains whose processes can have a volume mounted. This includes those in the trash, and those that

@@ -1,11 +1,12 @@
 //! Derives the state of the synchronous replication of a grain from the log and from its policy.
 
 use scrap_schema::api::SyncStatus;
+use scrap_schema::spec::GrainSpec;
 
 use super::{Cluster, Grain};
 
 impl Cluster {
-    /// Returns the state of the synchronous replication; `None`: the answers of the grain wait for nothing. Only a log
+    /// Returns the state of the synchronous replication; `None`: no answer waits for this dataset. Only a log
     /// entry ends it, also after a change of the policy.
     #[must_use]
     pub fn sync_status(&self, grain: &Grain) -> Option<SyncStatus> {
@@ -22,25 +23,57 @@ impl Cluster {
         })
     }
 
+    /// Returns for whose copies the answers of a grain wait: the grain itself, and the volumes to which it writes.
+    pub fn awaited_by<'a>(&'a self, grain: &'a Grain) -> impl Iterator<Item = &'a Grain> {
+        // A stopped grain can be on another node than its volumes.
+        let counts =
+            |it: &&Grain| it.owner == grain.owner || grain.is_wanted() || grain.started.is_some();
+        let all = [grain].into_iter().chain(self.written_volumes(grain).filter(counts));
+        all.filter(|it| self.sync_status(it).is_some())
+    }
+
+    /// Returns whether the answers of a grain wait for any copy.
+    #[must_use]
+    pub fn is_gated(&self, grain: &Grain) -> bool {
+        self.awaited_by(grain).next().is_some()
+    }
+
+    /// Returns the grain or its volume, if the lack of a copy of it keeps the grain from answering.
+    #[must_use]
+    pub fn silenced_by<'a>(&'a self, grain: &'a Grain) -> Option<&'a Grain> {
+        self.awaited_by(grain).find(|it| self.sync_status(it) == Some(SyncStatus::Silent))
+    }
+
+    /// Returns the volumes with a synchronous policy to which a spec writes.
+    pub(crate) fn sync_volumes<'a>(
+        &'a self,
+        spec: &'a GrainSpec,
+    ) -> impl Iterator<Item = &'a Grain> {
+        let written = spec.written_volumes().filter_map(|name| self.volume_named(name));
+        written.filter(|it| self.policy_of(it).replicate.is_sync())
+    }
+
     /// Describes the synchronous replication of a grain in a sentence.
     pub(crate) fn describe_sync(&self, grain: &Grain) -> String {
-        let name = &grain.name;
+        let title = grain.title();
+        let who = if grain.is_volume() {
+            format!("a grain that writes to {title}")
+        } else {
+            title.clone()
+        };
         let why = grain.sync.interruption.as_ref().map_or("", |it| &it.why);
         match (self.sync_status(grain), grain.sync.copy) {
             (Some(SyncStatus::Active), Some(copy)) => {
-                format!(
-                    "grain {name} answers only when node {} has its writes",
-                    self.node_name(copy)
-                )
+                format!("{who} answers only when node {} has its writes", self.node_name(copy))
             }
             (Some(SyncStatus::Suspended), _) => format!(
-                "grain {name} answers without a synchronous copy, so a failover can lose acknowledged writes: {why}"
+                "{who} answers without a synchronous copy, so a failover can lose acknowledged writes: {why}"
             ),
             (Some(SyncStatus::Silent), _) => {
-                format!("grain {name} does not answer until another node has its writes: {why}")
+                format!("{who} does not answer until another node has its writes: {why}")
             }
             (Some(SyncStatus::Starting | SyncStatus::Active) | None, _) => {
-                format!("grain {name} has no synchronous copy yet")
+                format!("{title} has no synchronous copy yet")
             }
         }
     }

@@ -9,6 +9,7 @@ use super::copies::PromotableCopy;
 use crate::cluster::{EpochRejection, Grain};
 use crate::leader_plan::{BlockedReason, PlannerInput};
 use crate::place::{Loads, Unfit};
+use crate::rules::common_limit;
 
 /// The members that fail over, volumes first, each with its copy. All copies are on the same node.
 pub(crate) type Promotions<'a> = Vec<(&'a Grain, PromotableCopy)>;
@@ -31,11 +32,39 @@ pub(crate) fn choose_all<'a>(
             choose(view, member, *owner, loads).map_err(|it| explain((member, it)))?,
         ));
     }
-    if lost.len() == 1 {
-        return Ok(alone);
-    }
     let on = |member: &Grain, owner, node| choose_on(view, member, owner, Some(node), loads);
-    best_node(view, grain, &lost, loads, on).map_err(explain)
+    let all = if lost.len() == 1 {
+        alone
+    } else {
+        best_node(view, grain, &lost, loads, on).map_err(explain)?
+    };
+    Ok(all.iter().map(|(it, copy)| (*it, with_volumes(view, it, copy.clone(), &all))).collect())
+}
+
+/// Withdraws the claim that a grain keeps its acknowledged writes, if one of its volumes can lose some.
+fn with_volumes(
+    view: PlannerInput<'_>,
+    grain: &Grain,
+    mut copy: PromotableCopy,
+    all: &Promotions<'_>,
+) -> PromotableCopy {
+    if !copy.loss.keeps_acknowledged {
+        return copy;
+    }
+    for volume in view.cluster.written_volumes(grain) {
+        let planned = all.iter().find(|(it, _)| it.id == volume.id).map(|(_, it)| &it.loss);
+        // Each member has its own log entry, and those of the volumes come first.
+        let done = volume
+            .last_failover
+            .as_ref()
+            .filter(|it| it.epoch == volume.epoch && volume.owner != grain.owner);
+        if let Some(loss) =
+            planned.or_else(|| done?.loss.as_ref()).filter(|it| !it.keeps_acknowledged)
+        {
+            copy.loss = common_limit(&copy.loss, loss);
+        }
+    }
+    copy
 }
 
 /// Returns the copies that would be promoted if the loss were not limited.

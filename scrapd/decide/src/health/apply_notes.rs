@@ -38,7 +38,7 @@ pub fn apply_notes(
             ApplyItem::Grain { definition, .. } => {
                 policies.insert(&definition.spec.policy);
                 notes.extend(unknown_preferred_node(before, definition));
-                notes.extend(super::shared::apply_notes(before, definition));
+                notes.extend(super::shared::apply_notes(before, items, definition));
                 notes.extend(match action == ApplyAction::Created {
                     true => removed_data(before, &definition.name, exist),
                     false => lowered_memory(input, before, definition),

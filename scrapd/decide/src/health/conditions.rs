@@ -432,11 +432,15 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
     if let Some(data) = data_left_behind(input.cluster, grain) {
         return (Some(false), Reason::NotCopied, format!("{data} would be lost with the node"));
     }
+    let volumes = super::shared::losses_of_volumes(input, grain);
     let message = match is_sync {
+        true if !volumes.is_empty() => {
+            "of its own data, no acknowledged write would be lost".to_owned()
+        }
         true => "no acknowledged write would be lost".to_owned(),
         false => format!("at most the last {} of writes would be lost", lag.rounded_up()),
     };
-    let message = message + &super::shared::losses_of_volumes(input, grain);
+    let message = message + &volumes;
     if grain.sync.copy.is_some() && !is_sync {
         let message = format!(
             "{message}; a failover needs an operator, because its synchronous copy cannot take it over"

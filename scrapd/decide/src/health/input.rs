@@ -169,7 +169,9 @@ impl<'a> ViewInput<'a> {
     pub fn has_sync_copy(&self, grain: &Grain) -> bool {
         let can_take_over =
             |copy| self.is_online(copy) && crate::place::can_run(self.cluster, grain, copy);
+        let is_beside = |it: &&Grain| it.sync.copy.is_none() || it.sync.copy == grain.sync.copy;
         grain.sync.copy.is_some_and(can_take_over)
+            && self.cluster.group_of(grain).iter().all(is_beside)
     }
 
     /// Returns whether a node is a member whose lease is renewed.

@@ -2,15 +2,15 @@
 
 use scrap_schema::api::{GrainDeviceView, NodeDeviceView};
 use scrap_schema::codes::{Finding, FindingCode};
-use scrap_schema::command::GrainDefinition;
+use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::node::NodeDevice;
 use scrap_schema::spec::app::Version;
-use scrap_schema::spec::{GrainDevice, GrainSpec, VolumeMount};
+use scrap_schema::spec::{GrainDevice, GrainSpec, Policy, VolumeMount};
 
 use super::input::ViewInput;
 use super::text::about_grain;
 use crate::cluster::{Cluster, Grain, Node};
-use crate::rules::{NodeDevices, failover_obstacle};
+use crate::rules::{NodeDevices, failover_delay_note, failover_obstacle};
 
 /// Returns the devices of a grain, each with the reason why its node does not provide it.
 #[must_use]
@@ -74,11 +74,20 @@ pub(super) fn losses_of_volumes(input: &ViewInput<'_>, grain: &Grain) -> String 
         Some(lag) => format!("; of {}, the last {}", volume.title(), lag.rounded_up()),
         None => format!("; of {}, everything", volume.title()),
     };
-    input.cluster.volumes_of(&grain.spec).map(describe).collect()
+    input
+        .cluster
+        .volumes_of(&grain.spec)
+        .filter(|it| !input.has_sync_copy(it))
+        .map(describe)
+        .collect()
 }
 
 /// Returns the warnings about the volumes and devices in an applied manifest.
-pub(super) fn apply_notes(before: &Cluster, definition: &GrainDefinition) -> Vec<String> {
+pub(super) fn apply_notes(
+    before: &Cluster,
+    items: &[ApplyItem],
+    definition: &GrainDefinition,
+) -> Vec<String> {
     let GrainDefinition { name, spec, .. } = definition;
     let mut notes = Vec::new();
     for source in spec.devices.iter().map(|it| &it.source).filter(|it| !it.is_portable()) {
@@ -97,19 +106,40 @@ pub(super) fn apply_notes(before: &Cluster, definition: &GrainDefinition) -> Vec
             "grain {name} and its volumes are on different nodes: it starts after all have moved to that of the largest volume, and their other grains move along"
         ));
     }
-    let mut written =
-        spec.volumes.iter().filter(|it| !it.read_only).filter_map(|it| it.name.as_ref());
-    if let Some(volume) = written.next().filter(|_| before.policy_of_spec(spec).replicate.is_sync())
-    {
-        notes.push(format!(
-            "the answers of grain {name} do not wait for the copies of volume {volume}, so a failover can lose its last writes there"
-        ));
-    }
+    notes.extend(sync_notes(before, items, definition));
     let is_update = held.is_some_and(|it| Version::of(&it.spec).is_some_and(|it| !it.is_in(spec)));
     notes.extend(
         held.filter(|_| is_update)
             .and_then(|it| unchanged_volumes(&it.spec, "an update that is undone")),
     );
+    notes
+}
+
+/// Warns of volumes that limit the promise of a synchronous grain. `items` can define them and their policies.
+fn sync_notes(before: &Cluster, items: &[ApplyItem], grain: &GrainDefinition) -> Vec<String> {
+    let policy_of = |spec: &GrainSpec| {
+        let applied = items.iter().find_map(|item| {
+            let ApplyItem::Policy { name, policy, .. } = item else { return None };
+            (*name == spec.policy).then(|| Policy::clone(policy))
+        });
+        applied.unwrap_or_else(|| before.policy_of_spec(spec).into_owned())
+    };
+    let (own, mut notes) = (policy_of(&grain.spec), Vec::new());
+    for volume in grain.spec.volume_names().filter(|_| own.replicate.is_sync()) {
+        let applied = items.iter().find_map(|item| {
+            let ApplyItem::Grain { definition, .. } = item else { return None };
+            (definition.name == *volume).then_some(&definition.spec)
+        });
+        let spec = applied.or_else(|| Some(&before.volume_named(volume)?.spec));
+        let Some(policy) = spec.map(policy_of) else { continue };
+        if !policy.replicate.is_sync() && grain.spec.written_volumes().any(|it| it == volume) {
+            notes.push(format!(
+                "the answers of grain {} do not wait for the copies of volume {volume}, so a failover can lose its last writes there; set `policy: {}` with `scrapctl edit volume {volume}`",
+                grain.name, grain.spec.policy
+            ));
+        }
+        notes.extend(failover_delay_note(&own, volume, &policy));
+    }
     notes
 }
 

@@ -39,7 +39,7 @@ fn long_wait(input: &ViewInput<'_>, grain: &Grain) -> Option<Span> {
 
 /// Reports a grain that runs and cannot reach a synchronous copy, or only very slowly.
 pub(super) fn reason(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
-    let runs = grain.should_run() && state != GrainState::Lost;
+    let runs = input.cluster.is_needed(grain) && state != GrainState::Lost;
     if let Some(waited) =
         long_wait(input, grain).filter(|_| runs && grain.sync.interruption.is_none())
     {

@@ -22,6 +22,8 @@ pub struct GateFacts {
     pub stalled_since: Option<BootTime>,
     /// Since when the oldest answer waits.
     pub waiting_since: Option<BootTime>,
+    /// The ticket of the oldest answer that waits.
+    pub first_held: u64,
     /// Why this node cannot hold answers.
     pub problem: Option<String>,
 }

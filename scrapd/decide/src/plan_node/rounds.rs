@@ -31,7 +31,8 @@ pub(super) fn begin(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     let is_needed = tickets.copied().max().unwrap_or(0) < wanted;
     let is_received = end_of(context, node) == Some(newest.guid);
     // A grain that is being stopped may need the network to stop.
-    let is_stopping = context.run.is_some_and(|run| run.alive && run.stopping.is_some());
+    let mut runs = context.writers().filter_map(|it| host.runs.get(&it));
+    let is_stopping = runs.any(|run| run.alive && run.stopping.is_some());
     if is_needed && is_received && (is_stopping || !grain.stage.reserves_snapshots()) {
         let purpose =
             if is_regular_due(context, data) { Purpose::Replication } else { Purpose::Round };

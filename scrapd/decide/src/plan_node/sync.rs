@@ -1,89 +1,29 @@
-//! Decides which answers of a grain may leave its owner, and which copy they wait for (`docs/decisions/0047`).
-//!
-//! **Invariant:** an answer leaves only when every copy that the log names has its ticket. Without such a copy, it
-//! leaves only after the log contains the interruption.
+//! Decides which copy of a grain or a volume is the synchronous one (`docs/decisions/0047`).
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
-use scrap_schema::api::SyncStatus;
 use scrap_schema::command::{Command, SyncStep};
-use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::id::NodeId;
 use scrap_schema::snapshot::Guid;
-use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
-use crate::cluster::{Cluster, Grain};
-use crate::host::{ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, HostFacts};
+use super::gates::{SWITCH_AFTER, stalled_for, ticket_of};
+use crate::host::{ActionLock, DataFacts, GateFacts};
 use crate::mutant::{self, Mutant};
 use crate::place::can_run;
 
-/// When answers have waited this long without progress, the owner tries another copy.
-const SWITCH_AFTER: Span = Span::from_secs(2);
 /// A copy counts as unreachable after this many consecutive failures.
 const FAILURES_MAX: u32 = 3;
 
-/// Returns the grains whose answers must pass a gate on this node.
-pub fn gated_grains(me: NodeId, cluster: &Cluster) -> impl Iterator<Item = &Grain> {
-    let owned = cluster.grains.values().filter(move |grain| grain.owner == Some(me));
-    owned.filter(|grain| cluster.sync_status(grain).is_some())
-}
-
-/// Returns the highest ticket with which an answer may leave now.
-#[must_use]
-pub fn release_limit(cluster: &Cluster, host: &HostFacts, grain: GrainId, now: Now) -> u64 {
-    let (Some(gate), Some(grain)) = (host.gates.get(&grain), cluster.grains.get(&grain)) else {
-        return 0;
-    };
-    if mutant::is(Mutant::ReleasesUncopied) {
-        return gate.tickets.values().copied().max().unwrap_or(0);
-    }
-    let timeout = cluster.policy_of(grain).replicate.sync_timeout();
-    if mutant::is(Mutant::ReleasesBeforeLog) && stalled_for(gate, now) >= timeout {
-        return u64::MAX;
-    }
-    let copied = grain.sync.required().map(|node| ticket_of(host, gate, grain.id, node)).min();
-    copied.unwrap_or(match cluster.sync_status(grain) {
-        None | Some(SyncStatus::Suspended) => u64::MAX,
-        Some(SyncStatus::Starting | SyncStatus::Active | SyncStatus::Silent) => 0,
-    })
-}
-
-/// Shortens the pauses after the failed snapshots and streams of grains whose answers make no progress.
-pub fn shorten_backoff(
-    gates: &BTreeMap<GrainId, GateFacts>,
-    failed: &mut BTreeMap<ActionLock, ActionFailure>,
-    now: Now,
-) {
-    for (lock, failure) in failed {
-        if let ActionLock::Snapshots(grain) | ActionLock::Copy(grain, _) = lock
-            && gates.get(grain).is_some_and(|gate| stalled_for(gate, now) >= SWITCH_AFTER)
-        {
-            failure.retry_at = failure.retry_at.min(now.boot + SWITCH_AFTER);
-        }
-    }
-}
-
-/// Returns the ticket of the newest snapshot that a copy has confirmed.
-fn ticket_of(host: &HostFacts, gate: &GateFacts, grain: GrainId, node: NodeId) -> u64 {
-    let known = host.copies.get(&(grain, node)).and_then(CopyFacts::last_known);
-    let mut newest_first = known.unwrap_or_default().iter().rev();
-    newest_first.find_map(|guid| gate.tickets.get(guid)).copied().unwrap_or(0)
-}
-
-fn stalled_for(gate: &GateFacts, now: Now) -> Span {
-    gate.stalled_since.map_or(Span::ZERO, |since| now.boot.since(since))
-}
-
 /// Returns the change of the synchronous copy that is due.
 pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
-    let GrainContext { cluster, grain, host, .. } = context;
+    let GrainContext { cluster, grain, .. } = context;
     let step = match cluster.policy_of(grain).replicate.is_sync() {
         false => (!grain.sync.is_empty()).then_some(SyncStep::End)?,
         // An operation that stops the grain also stops its rounds.
         true if !context.holds_head() || grain.stage.reserves_snapshots() => return None,
-        true => Owner { context, gate: host.gates.get(&grain.id)?, data: context.data? }.step()?,
+        true => Owner::of(context)?.step()?,
     };
     Some(Command::AdvanceSync {
         grain: grain.id,
@@ -102,6 +42,14 @@ struct Owner<'a> {
 }
 
 impl<'a> Owner<'a> {
+    fn of(context: GrainContext<'a>) -> Option<Self> {
+        Some(Self {
+            context,
+            gate: context.host.gates.get(&context.grain.id)?,
+            data: context.data?,
+        })
+    }
+
     fn step(self) -> Option<SyncStep> {
         let GrainContext { cluster, grain, now, .. } = self.context;
         let (sync, policy) = (&grain.sync, cluster.policy_of(grain));
@@ -219,12 +167,40 @@ impl<'a> Owner<'a> {
         Some(best).filter(|_| !stays)
     }
 
-    /// Ranks a copy: its node can run the grain, stays in the cluster, and is in another zone.
-    fn rank(self, node: NodeId) -> (bool, bool, bool) {
+    /// Returns the node that the first synchronous member of the group has chosen, unless answers stall there. A group
+    /// fails over to one node, so the other members follow.
+    fn choice_of_group(self) -> Option<NodeId> {
+        let GrainContext { cluster, grain, now, .. } = self.context;
+        let first = cluster.group_of(grain).into_iter().find(|it| it.sync.copy.is_some())?;
+        let gate = Self::of(self.context.of(first))?.gate;
+        let works = first.sync.interruption.is_none() && stalled_for(gate, now) < SWITCH_AFTER;
+        first.sync.required().last().filter(|_| works && first.id != grain.id)
+    }
+
+    /// Returns whether the whole group could continue on a node.
+    fn suits_group(self, node: NodeId) -> bool {
+        let GrainContext { cluster, grain, .. } = self.context;
+        cluster.group_of(grain).into_iter().all(|member| {
+            let owner = Self::of(self.context.of(member));
+            can_run(cluster, member, node)
+                && member.standbys.contains(&node)
+                && owner.is_none_or(|it| it.obstacle(node).is_none())
+        })
+    }
+
+    /// Ranks a copy: its node suits the group, can run the grain, stays in the cluster, and is in another zone.
+    fn rank(self, node: NodeId) -> [bool; 5] {
         let GrainContext { me, cluster, grain, .. } = self.context;
         let policy = cluster.policy_of(grain);
         let zone = |node| cluster.nodes.get(&node)?.labels.get(policy.replicate.spread.as_ref()?);
         let stays = cluster.nodes.get(&node).is_some_and(|node| node.drain.is_none());
-        (can_run(cluster, grain, node), stays, zone(node) != zone(me))
+        let is_chosen = self.choice_of_group() == Some(node);
+        [
+            is_chosen,
+            self.suits_group(node),
+            can_run(cluster, grain, node),
+            stays,
+            zone(node) != zone(me),
+        ]
     }
 }

@@ -59,7 +59,7 @@ fn obstacle(cluster: &Cluster, grain: &Grain) -> Option<&'static str> {
     if grain.armed || cluster.needs_lease(grain) {
         return Some("it needs a lease");
     }
-    if cluster.sync_status(grain).is_some() {
+    if cluster.is_gated(grain) {
         return Some("its answers would wait for its synchronous copy");
     }
     let is_busy = cluster.group_of(grain).iter().any(|it| it.stage != Stage::Stable);

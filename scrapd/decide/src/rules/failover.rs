@@ -1,8 +1,9 @@
 //! Conditions of a failover that the leader checks before it decides, and `apply` before it changes the owner.
 
-use scrap_schema::id::{Epoch, NodeId};
+use scrap_schema::id::{Epoch, Name, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{Loss, Operation, Phase, Work};
+use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
 
 use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Liveness};
@@ -131,4 +132,16 @@ pub(crate) fn common_limit(one: &Loss, other: &Loss) -> Loss {
         last_known_bytes: None,
         keeps_acknowledged: one.keeps_acknowledged && other.keeps_acknowledged,
     }
+}
+
+/// Describes a volume whose policy waits longer for its node than that of a grain that mounts it.
+pub(crate) fn failover_delay_note(
+    of_grain: &Policy,
+    volume: &Name,
+    of_volume: &Policy,
+) -> Option<String> {
+    let after = of_volume.failover.after;
+    (after > of_grain.failover.after).then(|| {
+        format!("the failover waits for `failover.after: {after}` in the policy of volume {volume}")
+    })
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::StreamExt as _;
-use scrap_schema::api::SyncStatus;
 use scrap_schema::id::GrainId;
 
 use super::exec_stream::{end_frame, is_end_frame};
@@ -21,8 +20,12 @@ const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// # Errors
 /// Returns an error if the grain is silent or has stopped.
 pub(super) async fn wait_for_copy(api: &Api, grain: GrainId, all_writes: bool) -> ApiResult<()> {
-    let status = || api.read(|cluster| cluster.sync_status(cluster.grains.get(&grain)?));
-    if status().is_none() {
+    let is_gated =
+        || api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| cluster.is_gated(it)));
+    let silent = || {
+        api.read(|cluster| Some(cluster.silenced_by(cluster.grains.get(&grain)?)?.name.to_string()))
+    };
+    if !is_gated() {
         return Ok(());
     }
     let gates = api.daemon.agent.gates();
@@ -30,7 +33,7 @@ pub(super) async fn wait_for_copy(api: &Api, grain: GrainId, all_writes: bool) -
     api.daemon.agent.wake();
     let is_silent = async {
         tokio::time::sleep(CHECK_EVERY).await;
-        while status() != Some(SyncStatus::Silent) {
+        while silent().is_none() {
             tokio::time::sleep(CHECK_EVERY).await;
         }
     };
@@ -39,12 +42,13 @@ pub(super) async fn wait_for_copy(api: &Api, grain: GrainId, all_writes: bool) -
         released = async { held.ok()?.await.ok() } => released.is_some(),
         () = is_silent => false,
     };
-    if is_released || status().is_none() {
+    if is_released || !is_gated() {
         return Ok(());
     }
     let name = api.read(|cluster| cluster.grain_name(grain));
     let detail =
         format!("what grain `{name}` has written is on its node, but not on its synchronous copy");
+    let name = silent().unwrap_or(name);
     Err(ApiError::unavailable(detail).hint(format!("`scrapctl info {name}` shows its copies")))
 }
 
