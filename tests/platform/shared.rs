@@ -112,13 +112,59 @@ async fn group_shares_a_volume_through_a_move_and_a_power_cut() -> anyhow::Resul
     lab.end().await
 }
 
-/// Restores a backup of the volume in place, and as a new volume.
-async fn restore_backup(lab: &Lab, node: &str) -> anyhow::Result<()> {
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn rows_have_their_files_after_a_restore_and_a_power_cut() -> anyhow::Result<()> {
+    let lab = start_lab().await?;
+    let saved = policy(2) + "  backup: {targets: [box], every: 365d, testEvery: 0s}\n";
+    let rarely = saved.replace("name: test", "name: rarely").replace("every: 1s", "every: 20m");
+    lab.apply(&format!("{}\n---\n{saved}---\n{rarely}", target(&lab, "ada"))).await?;
+    ctl(&lab, "volume create photos --policy rarely").await?;
+    ctl(&lab, "launch busybox album --policy test --volume photos:/photos").await?;
+    let add = async |name: &str| {
+        sh(&lab, "album", &format!("echo {name} >/photos/{name}; echo {name} >>/rows")).await
+    };
+    let read = async || sh(&lab, "album", "cd /photos; xargs cat </rows").await;
+    ctl(&lab, "backup now photos").await?;
+
+    add("saved").await?;
+    ctl(&lab, "backup now album").await?;
+    sh(&lab, "album", "rm /rows /photos/saved").await?;
+    wait_for(SOON, "the last backups of both are from one moment", async || {
+        let last = async |name| {
+            ctl(&lab, &format!("backup ls {name} -o csv --columns time"))
+                .await
+                .map(|it| it.lines().skip(1).max().map(str::to_owned))
+        };
+        Ok((last("album").await? == last("photos").await?).then_some(()))
+    })
+    .await?;
+    ctl(&lab, "backup restore photos --yes").await?;
+    ctl(&lab, "backup restore album --yes").await?;
+    assert_eq!(read().await?, "saved\n");
+
+    add("copied").await?;
+    let (written, owner) = (std::time::Instant::now(), lab.owner("album").await?);
+    lab.wait_for_grain("album", "has copied the row", |it| {
+        it.status.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
+    })
+    .await?;
+    lab.run_command(&["kill", &owner]).await?;
+    wait_until_it_has_left(&lab, "album", &owner).await?;
+    assert_eq!(read().await?, "saved\ncopied\n");
+    lab.end().await
+}
+
+/// Returns the manifest of the backup target `box`.
+fn target(lab: &Lab, node: &str) -> String {
     let restic =
         format!("{{node: {node}, restic: {{repository: {}/repository}}}}", lab.dir.display());
-    let target = format!(
-        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {restic}"
-    );
+    format!("apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {restic}")
+}
+
+/// Restores a backup of the volume in place, and as a new volume.
+async fn restore_backup(lab: &Lab, node: &str) -> anyhow::Result<()> {
+    let target = target(lab, node);
     let volume =
         "apiVersion: scrap/v1\nkind: Volume\nmetadata: {name: photos}\nspec: {policy: saved}";
     let saved = policy(1).replace("name: test", "name: saved");

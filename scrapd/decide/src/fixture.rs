@@ -12,7 +12,9 @@ use scrap_schema::node::{
 };
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
-use scrap_schema::spec::{Egress, GrainSpec, Labels, Placement, Resources, Stop, Template};
+use scrap_schema::spec::{
+    Egress, GrainSpec, Labels, Placement, Resources, Stop, Template, VolumeMount,
+};
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -26,6 +28,7 @@ use crate::refusal::Refusal;
 
 /// The grain that most tests use.
 pub(crate) const WEB: GrainId = GrainId(1);
+pub(crate) const PHOTOS: GrainId = GrainId(2);
 
 /// A cluster with the reports and the clocks of its leader.
 #[derive(Debug, Clone)]
@@ -38,6 +41,19 @@ pub(crate) struct TestCluster {
 }
 
 impl TestCluster {
+    /// Adds the volume [`PHOTOS`], which [`WEB`] mounts, with the same owner, copies and policy.
+    pub(crate) fn mount_photos(&mut self) {
+        let web = self.cluster.grains.get_mut(&WEB).unwrap();
+        let mut photos = web.clone();
+        (photos.id, photos.name) = (PHOTOS, "photos".parse().unwrap());
+        (photos.spec.template, photos.spec.running) = (Template::Volume, false);
+        web.spec
+            .volumes
+            .push(VolumeMount { name: Some(photos.name.clone()), ..VolumeMount::default() });
+        self.cluster.names.insert(photos.name.clone(), PHOTOS);
+        self.cluster.grains.insert(PHOTOS, photos);
+    }
+
     /// Creates a cluster of online data nodes with the names n1, n2, …
     pub(crate) fn nodes(count: u64) -> Self {
         let mut world = Self {

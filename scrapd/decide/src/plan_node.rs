@@ -19,6 +19,7 @@ mod gates;
 mod health;
 mod holds;
 mod leave;
+mod moments;
 mod orphans;
 mod prefetch;
 mod reports;
@@ -91,7 +92,8 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
     data::keep_unknown(cluster, host, &mut actions);
     orphans::decide(me, cluster, host, &mut actions);
     templates::decide(me, cluster, host, &mut actions);
-    let actions = startable_actions(host, now, actions);
+    let mut actions = startable_actions(host, now, actions);
+    moments::add_snapshots(me, cluster, host, now, &mut actions);
     actions
 }
 

@@ -29,7 +29,19 @@ pub fn unsaved(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Timestamp) 
     let lacks = |(grain, data): &(&Grain, &DataFacts)| {
         let newest = data.snapshots.last().map(|snapshot| snapshot.guid);
         let online = grain.receivers().into_iter().filter(|node| cluster.is_online(*node));
+        let is_given_up = |copy: &CopyFacts| {
+            copy.snapshots.is_none()
+                && copy.missed.is_some_and(|since| now.since(since) >= GIVEN_UP_AFTER)
+        };
+        // The streams of its volumes go first.
+        let takes_volumes = |node: &NodeId| {
+            !cluster
+                .volumes_of(&grain.spec)
+                .filter_map(|it| host.copies.get(&(it.id, *node)))
+                .any(is_given_up)
+        };
         let copies: Vec<CopyFacts> = online
+            .filter(takes_volumes)
             .map(|node| host.copies.get(&(grain.id, node)).cloned().unwrap_or_default())
             .collect();
         let has_newest = |copy: &CopyFacts| {
@@ -38,7 +50,7 @@ pub fn unsaved(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Timestamp) 
         };
         let could_take = |copy: &CopyFacts| match &copy.snapshots {
             Some(guids) => !guids.is_empty(),
-            None => copy.missed.is_none_or(|since| now.since(since) < GIVEN_UP_AFTER),
+            None => !is_given_up(copy),
         };
         copies.iter().any(could_take) && !copies.iter().any(has_newest)
     };

@@ -9,7 +9,7 @@ use super::context::GrainContext;
 use super::holds::{
     MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, maintain_holds, prune, release,
 };
-use super::rounds;
+use super::{moments, rounds};
 use crate::cluster::{Cluster, Grain, Stage};
 use crate::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::replicate::{SendPlan, route};
@@ -220,7 +220,10 @@ fn increment(
 ) {
     let grain = context.grain.id;
     hold_base(context, data, node, from, actions);
-    actions.push(HostAction::Send { grain, node, from: Some(from), to });
+    let snapshot = data.snapshots.iter().rfind(|it| it.guid == to);
+    if !snapshot.is_some_and(|it| moments::awaits_volume(context, node, it)) {
+        actions.push(HostAction::Send { grain, node, from: Some(from), to });
+    }
 }
 
 /// The base of a stream to a copy.
@@ -296,7 +299,7 @@ fn migration_target(context: GrainContext<'_>) -> Option<NodeId> {
 
 /// Returns whether even the best copy lacks too many snapshots. Copies whose streams fail do not count. During a
 /// migration only the target counts.
-fn replication_is_behind(
+pub(super) fn replication_is_behind(
     context: GrainContext<'_>,
     data: &DataFacts,
     receivers: &[NodeId],

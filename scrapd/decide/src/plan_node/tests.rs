@@ -21,6 +21,7 @@ mod data;
 mod health;
 mod holds;
 mod leave;
+mod moments;
 mod orphans;
 mod prefetch;
 mod recovered;
