@@ -1,6 +1,7 @@
 //! The replication loop of an owner for each copy: check for writes, take a snapshot, send the increment, hold,
 //! release, prune. Also the maintenance of a copy by its own node.
 
+use scrap_schema::api::SyncStatus;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::unit::Span;
@@ -141,10 +142,16 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
             let copy = context.host.copies.get(&(grain, node)).cloned().unwrap_or_default();
             let is_due = |last_answer| context.now.boot.since(last_answer) >= QUERY_INTERVAL;
             hold_base(context, data, node, common, actions);
+            // A former synchronous copy can end at a round that the new owner has never received.
+            let is_awaited = matches!(
+                context.cluster.sync_status(context.grain),
+                Some(SyncStatus::Starting | SyncStatus::Silent)
+            );
+            let enough = if is_awaited { 1 } else { MAX_UNANSWERED_QUERIES };
             match to {
                 // By now the node has preserved everything that a later epoch abandoned. The other snapshots belong to
                 // the grain, but do not exist here any more. Only this stream shows that to the node.
-                Some(to) if copy.identical_answers >= MAX_UNANSWERED_QUERIES => {
+                Some(to) if copy.identical_answers >= enough => {
                     increment(context, data, node, (common, to), actions)
                 }
                 Some(_) | None if copy.last_answer.is_none_or(is_due) => {

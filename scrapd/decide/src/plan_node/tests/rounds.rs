@@ -57,3 +57,24 @@ fn owner_that_cannot_take_a_snapshot_does_not_blame_its_copies() {
     let plan = format!("{:?}", plan_node(NodeId(1), &world.cluster, &host, world.now));
     assert!(plan.contains("its own node n1 has an error: no space"), "{plan}");
 }
+
+#[test]
+fn diverged_copy_gets_its_stream_soon_if_answers_wait_for_it() {
+    for (policy, is_sent) in [(Policy::lossless().1, true), (Policy::standard(), false)] {
+        let mut world = TestCluster::web(&[2]);
+        world.cluster.policies.get_mut(&world.cluster.grains[&WEB].spec.policy).unwrap().policy =
+            policy;
+        let mut host = host(&world, 1_000);
+        host.runs.insert(WEB, running(1, true));
+        host.data.insert(WEB, DataFacts { held: held(2, "1.4"), ..head("1.4 1.6", 1) });
+        let snapshots = Some(vec![snapshot("1.4").guid, snapshot("1.5").guid]);
+        let copy = CopyFacts { snapshots, identical_answers: 1, ..CopyFacts::default() };
+        host.copies.insert((WEB, NodeId(2)), copy);
+        let orders = orders(&world, 1, &host);
+        assert_eq!(
+            orders.iter().any(|it| it == "send increment of web to node 2"),
+            is_sent,
+            "{orders:?}"
+        );
+    }
+}
