@@ -7,7 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use scrap_decide::plan_node::GateFacts;
 use scrap_host::net::{PacketQueue, QueuedPacket, host_name};
@@ -21,6 +22,8 @@ use tokio::sync::{Notify, oneshot};
 
 /// A gate drops packets beyond this number. TCP repeats them.
 const HELD_MAX: usize = 2048;
+/// A round waits at most this long for the clients of the last one.
+const GATHER_MAX: Span = Span::from_ms(30);
 /// The reports cover this time.
 const REPORTED: Span = Span::from_secs(60);
 
@@ -32,6 +35,8 @@ pub(crate) type SharedWatch = Arc<Mutex<BTreeMap<GrainId, WriteWatch>>>;
 pub(crate) struct Gates {
     state: Mutex<State>,
     queue: OnceLock<PacketQueue>,
+    /// Notified when a gate holds the answers that it expects.
+    gathered: Condvar,
 }
 
 #[derive(Default)]
@@ -52,6 +57,8 @@ struct Gate {
     awaited: u64,
     released: Option<u64>,
     held: VecDeque<(u64, BootTime, Answer)>,
+    /// How many answers the next round expects, and until when it waits for them.
+    expected: (usize, BootTime),
     /// The bytes of the streams to its copy, and when they have last changed.
     progress: (u64, BootTime),
     /// When answers were released, and the longest wait among them.
@@ -182,6 +189,9 @@ impl Gates {
                     }
                 }
             }
+            if gate.held.len() >= gate.expected.0 {
+                self.gathered.notify_all();
+            }
             wakes
         })
     }
@@ -211,11 +221,25 @@ impl Gates {
     /// Returns the ticket of the snapshots that begin after this call. Can block for a moment.
     pub(crate) fn begin_snapshots(&self, datasets: &[GrainId]) -> u64 {
         for grain in self.linked_to(datasets) {
+            self.gather(grain);
             self.after_check(grain, false, |_| ());
         }
         let mut state = lock(&self.state);
         state.begun += 1;
         state.begun
+    }
+
+    /// Waits a moment for the next writes of the clients that have just got their answers. Otherwise they would miss
+    /// this round, and two halves of the clients would take turns.
+    fn gather(&self, grain: GrainId) {
+        let state = lock(&self.state);
+        let Some((count, until)) = state.gates.get(&grain).map(|gate| gate.expected) else {
+            return;
+        };
+        let limit = Duration::from_millis(until.since(clock::boot_time()).ms());
+        let lacks =
+            |state: &mut State| state.gates.get(&grain).is_some_and(|it| it.held.len() < count);
+        drop(self.gathered.wait_timeout_while(state, limit, lacks));
     }
 
     fn linked_to(&self, datasets: &[GrainId]) -> Vec<GrainId> {
@@ -298,6 +322,8 @@ impl Gates {
         if let Some((first, last)) = gate.held.front().zip(gate.held.range(..count).next_back()) {
             gate.released = gate.released.map(|released| released.max(last.0));
             gate.rounds.push_back((now, now.since(first.1)));
+            let pause = Span::from_ms(now.since(last.1).ms() / 3).min(GATHER_MAX);
+            gate.expected = (gate.held.len(), now + pause);
             gate.progress.1 = now;
             self.answer(gate.held.drain(..count).map(|(.., answer)| answer), true);
         }

@@ -40,12 +40,12 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
         with.commit_ms, without.commit_ms
     );
     println!(
-        "   plain snapshot + send  {plain_ms:.1} ms; ratio of the added time {:.2} (target: at most 1.5)",
+        "   plain snapshot + send  {plain_ms:.1} ms; ratio of the added time {:.2} (target: at most 0.7)",
         added / plain_ms
     );
     let [one, many] = with.rates;
     println!(
-        "   commits a second       {one:.1} with 1 client, {many:.1} with 16; ratio {:.1} (target: at least 6)",
+        "   commits a second       {one:.1} with 1 client, {many:.1} with 16; ratio {:.1} (target: at least 12)",
         many / one
     );
     let (request, before) = (with.request_ms, without.request_ms);
@@ -54,7 +54,7 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
     );
     let (rate, before) = (with.download_mib, without.download_mib);
     println!(
-        "   download               {rate:.0} MiB/s, without sync {before:.0} MiB/s; ratio {:.2} (target: at least 0.8)",
+        "   download               {rate:.0} MiB/s, without sync {before:.0} MiB/s; ratio {:.2} (target: at least 0.9)",
         rate / before
     );
     println!("   idle for {SERIES:?}           {idle} snapshots (target: none)");
