@@ -191,6 +191,8 @@ fn quorum_report_shows_different_versions() {
             `stop` and `start` of single services
             `auto` for the CPU, the memory and the disk of applications
             `cluster timing`
+            `replicate.mode: sync` for volumes
+            backups of a grain and its volumes from one moment
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }
