@@ -43,9 +43,9 @@ fn node_with(last: Option<OperationState>) -> FakeNode {
 #[test]
 fn apply_succeeds_only_if_each_of_many_operations_is_known_to_have_succeeded() {
     for (last, status, message, requests) in [
-        (Some(OperationState::Succeeded), 0, "", 3),
-        (Some(OperationState::Failed), 8, "failed", 3),
-        (None, 1, "is unknown", 4),
+        (Some(OperationState::Succeeded), 0, "", 2),
+        (Some(OperationState::Failed), 8, "failed", 2),
+        (None, 1, "is unknown", 3),
     ] {
         let node = node_with(last);
         let args = ["--quiet", "-o", "json", "apply", "-f", "-"];
@@ -54,6 +54,8 @@ fn apply_succeeds_only_if_each_of_many_operations_is_known_to_have_succeeded() {
         assert!(ran.stderr.contains(message), "{last:?}: {}", ran.stderr);
         // Ansible reports the changes from this document, also after a failure.
         assert!(ran.stdout.contains("\"changed\": true"), "{last:?}");
-        assert_eq!(node.lines().len(), requests, "{last:?}");
+        // One listing serves all operations. How often it is repeated depends on the speed of the node.
+        let distinct = std::collections::BTreeSet::from_iter(node.lines());
+        assert_eq!(distinct.len(), requests, "{distinct:?}");
     }
 }
