@@ -343,7 +343,9 @@ impl Gates {
         let state = lock(&self.state);
         let gate = state.gates.get(&grain)?;
         let waiting = gate.held.front().map(|(_, since, _)| clock::boot_time().since(*since));
-        let mut waits: Vec<Span> = gate.rounds.iter().map(|it| it.1).collect();
+        // The answers that wait for a volume are at the gates of its writers.
+        let linked = state.gates.values().filter(|it| it.links.contains(&grain));
+        let mut waits: Vec<Span> = linked.flat_map(|it| &it.rounds).map(|it| it.1).collect();
         waits.sort_unstable();
         Some(SyncReport {
             after_stop: None,
