@@ -35,3 +35,31 @@ must() { "$@" || failed "this command failed: $*"; }
 online() { ctl -o csv node ls --no-headers --columns name,state; }
 all_online() { [ "$(online | grep -c ',online$')" = 3 ]; }
 is_online() { online | grep -qx "node$1,online"; }
+
+# inside GRAIN USER SCRIPT: runs a script in a grain. The group has the number of the user.
+inside() { ctl exec "$1" --wait 3m --user "$2:$2" -- sh -ec "$3" </dev/null; }
+# prints TEXT COMMAND...: succeeds if a command succeeds and prints exactly this text.
+prints() {
+  local output
+  output=$("${@:2}") && diff <(echo "$1") <(echo "$output")
+}
+# fails_with PATTERN COMMAND...: succeeds if a command fails, and its output matches.
+fails_with() {
+  local output
+  ! output=$("${@:2}" 2>&1) && grep -q -- "$1" <<<"$output" && return
+  echo "$output"
+  return 1
+}
+# has PATTERN COMMAND...: succeeds if the output of a command matches.
+has() {
+  local output
+  output=$("${@:2}") || true
+  grep -- "$1" <<<"$output" || { echo "$output" >&2 && return 1; }
+}
+# runs_on NODE GRAIN...: succeeds if these grains run on the node.
+runs_on() {
+  local grain all
+  all=$(ctl -o csv ls --no-headers --columns name,state,node) || return 1
+  echo "$all"
+  for grain in "${@:2}"; do grep -qx "$grain,running,node$1" <<<"$all" || return 1; done
+}
