@@ -13,17 +13,17 @@ use crate::cluster::Cluster;
 use crate::host::{ActionLock, CopyFacts, HostAction, HostFacts};
 
 /// Returns whether the data is here, and no stopped grain waits for its streams.
-fn stays(context: GrainContext<'_>) -> bool {
+fn is_owned_here(context: GrainContext<'_>) -> bool {
     context.holds_head() && !is_handed_over(context)
 }
 
 /// Returns whether, in addition, no operation decides about its snapshots.
 fn is_replicating(context: GrainContext<'_>) -> bool {
-    stays(context) && !context.grain.stage.reserves_snapshots()
+    is_owned_here(context) && !context.grain.stage.reserves_snapshots()
 }
 
 /// Returns whether answers of a grain wait for the copy of a volume on a node.
-fn awaits(grain: GrainContext<'_>, volume: GrainContext<'_>, node: NodeId) -> bool {
+fn is_sync_copy(grain: GrainContext<'_>, volume: GrainContext<'_>, node: NodeId) -> bool {
     volume.grain.sync.requires(node) && grain.grain.writes_to(&volume.grain.name)
 }
 
@@ -41,7 +41,7 @@ pub(super) fn awaits_volume(context: GrainContext<'_>, node: NodeId, snapshot: &
         Some(SyncStatus::Active) if !snapshot.is_round() && !grain.sync.requires(node) => {
             cluster.awaited_by(grain).any(|it| it.id == volume.grain.id)
         }
-        Some(_) => awaits(context, volume, node),
+        Some(_) => is_sync_copy(context, volume, node),
     };
     let is_older = |volume: GrainContext<'_>| {
         let Some(known) = host.copies.get(&(volume.grain.id, node)).and_then(CopyFacts::last_known)
@@ -60,7 +60,7 @@ pub(super) fn awaits_volume(context: GrainContext<'_>, node: NodeId, snapshot: &
             .is_some_and(|it| it.created < snapshot.created)
     };
     let mut volumes = cluster.volumes_of(&grain.spec).map(|it| context.of(it));
-    stays(context)
+    is_owned_here(context)
         && has_counterpart(context, snapshot)
         && volumes.any(|volume| {
             is_replicating(volume)
@@ -83,7 +83,7 @@ pub(super) fn add_snapshots(
         let context = GrainContext::new(me, cluster, host, now, volume);
         let Some(data) = context.data.filter(|_| is_replicating(context)) else { continue };
         let users = cluster.users_of(volume).map(|it| context.of(it));
-        let users: Vec<_> = users.filter(|it| stays(*it)).collect();
+        let users: Vec<_> = users.filter(|it| is_owned_here(*it)).collect();
         let lock = ActionLock::Snapshots(volume.id);
         let own = actions.iter().position(|it| purpose_of(it, volume.id).is_some());
         let own = own.map(|at| actions.remove(at));
@@ -126,11 +126,12 @@ fn due_purpose(
     };
     let receivers: Vec<NodeId> =
         volume.grain.each_receiver().filter(|it| volume.cluster.is_online(*it)).collect();
-    let has_room = !receivers.is_empty() && !replication_is_behind(volume, data, &receivers, None);
-    if has_room && users.iter().any(|user| is_newer(user, false)) {
+    let can_send = !receivers.is_empty() && !replication_is_behind(volume, data, &receivers, None);
+    if can_send && users.iter().any(|user| is_newer(user, false)) {
         return Some(Purpose::Replication);
     }
-    let mut waiting =
-        users.iter().filter(|user| receivers.iter().any(|node| awaits(**user, volume, *node)));
+    let mut waiting = users
+        .iter()
+        .filter(|user| receivers.iter().any(|node| is_sync_copy(**user, volume, *node)));
     waiting.any(|user| is_newer(user, true)).then_some(Purpose::Round)
 }
