@@ -9,11 +9,13 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{BackupCommand, Command, Proposal, SyncStep, UpdateStep};
+use scrap_schema::command::{ApplyItem, BackupCommand, Command, Proposal, SyncStep, UpdateStep};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::time::Timestamp;
 
@@ -50,9 +52,25 @@ pub fn is_on_behalf_of_user(command: &Command) -> bool {
 /// # Errors
 /// Returns a refusal with the name of a node whose daemon is too old.
 pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
-    match command.needs().and_then(|feature| cluster.outdated_member(feature.since())) {
+    let sync = has_sync_volume(cluster, command).then_some(Feature::SyncVolumes);
+    match command.needs().max(sync).and_then(|feature| cluster.outdated_member(feature.since())) {
         None => Ok(()),
         Some(node) => Err(Refusal::node_unfit(&node.name, IS_OUTDATED)),
+    }
+}
+
+/// `apply` refuses such a volume in a mixed cluster, too, but in the words of the older version.
+#[expect(clippy::wildcard_enum_match_arm, reason = "other commands choose no policy")]
+fn has_sync_volume(cluster: &Cluster, command: &Command) -> bool {
+    let is_sync =
+        |spec: &GrainSpec| spec.is_volume() && cluster.policy_of_spec(spec).replicate.is_sync();
+    match command {
+        Command::CreateGrain { definition, .. } => is_sync(&definition.spec),
+        Command::UpdateGrain { spec, .. } => is_sync(spec),
+        Command::Apply { items, .. } => items.iter().any(
+            |it| matches!(it, ApplyItem::Grain { definition, .. } if is_sync(&definition.spec)),
+        ),
+        _ => false,
     }
 }
 
@@ -373,6 +391,26 @@ mod tests {
                 BackupCommand::PutTarget { name: "nas".parse().unwrap(), if_index: None, spec };
             assert_eq!(require_versions(&world.cluster, &put.into()).is_err(), is_new, "{restic}");
         }
+    }
+
+    #[test]
+    fn synchronous_volume_names_the_node_to_upgrade() {
+        let mut cluster = TestCluster::nodes(2).cluster;
+        for policy in cluster.policies.values_mut() {
+            policy.policy.replicate = serde_json::from_str(r#"{"mode": "sync"}"#).unwrap();
+        }
+        let spec: scrap_schema::spec::VolumeSpec = serde_json::from_str("{}").unwrap();
+        let mut definition = crate::fixture::text("photos");
+        definition.spec = spec.into();
+        let create = Command::CreateGrain {
+            grain: WEB,
+            operation: scrap_schema::id::OperationId(1),
+            definition,
+        };
+        cluster.nodes.values_mut().for_each(|it| it.facts.version = "0.1.7".to_owned());
+        assert_eq!(require_versions(&cluster, &create), Ok(()));
+        cluster.nodes.get_mut(&NodeId(2)).unwrap().facts.version = "0.1.6".to_owned();
+        assert!(require_versions(&cluster, &create).unwrap_err().to_string().contains("n2"));
     }
 
     #[test]
