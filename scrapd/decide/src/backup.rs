@@ -22,7 +22,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::{Purpose, SnapshotName};
 use scrap_schema::time::Now;
 
-use crate::cluster::{Cluster, Grain, Stage};
+use crate::cluster::{Cluster, Stage};
 use crate::host::{DatasetRole, HostFacts};
 use crate::rules::policy_for;
 
@@ -37,21 +37,28 @@ pub use pools::{FoundData, newest_data};
 pub use retention::{SimulationTooLong, kept, simulate};
 pub(crate) use schedule::{next_job, next_slot};
 
-/// Returns a grain with the members of its group that are backed up from the same moment. Volumes come last, for a
-/// backend that takes one snapshot after the other.
+/// Returns a grain with the members of its group that are backed up from the same moment, and those that should be but
+/// are busy or elsewhere. Volumes come last, for a backend that takes one snapshot after the other.
 #[must_use]
-pub fn backed_up_with(cluster: &Cluster, target: &Name, id: GrainId) -> Vec<GrainId> {
+pub fn backed_up_with(
+    cluster: &Cluster,
+    target: &Name,
+    id: GrainId,
+) -> (Vec<GrainId>, Vec<GrainId>) {
     let grain = cluster.grains.get(&id).filter(|_| cluster.all_run(Feature::GroupBackups.since()));
-    let Some(grain) = grain else { return vec![id] };
-    let is_ready = |it: &Grain| {
-        it.owner == grain.owner
-            && it.has_dataset
-            && it.is_free()
-            && it.spec.incoming().is_none()
-            && policy_for(cluster, it, target).is_some()
-    };
-    let group = cluster.group_of(grain).into_iter().rev();
-    group.filter(|it| it.id == id || is_ready(it)).map(|it| it.id).collect()
+    let Some(grain) = grain else { return (vec![id], Vec::new()) };
+    let (mut ready, mut left_out) = (Vec::new(), Vec::new());
+    for member in cluster.group_of(grain).into_iter().rev() {
+        let is_due = member.has_dataset && policy_for(cluster, member, target).is_some();
+        let is_ready =
+            member.owner == grain.owner && member.is_free() && member.spec.incoming().is_none();
+        if member.id == id || is_due && is_ready {
+            ready.push(member.id);
+        } else if is_due {
+            left_out.push(member.id);
+        }
+    }
+    (ready, left_out)
 }
 
 /// Returns the name of the snapshot for a backup, or `None` if this node must not take a snapshot of the grain now.

@@ -43,7 +43,8 @@ pub(super) async fn take_snapshot(
     target: &Name,
     grain: GrainId,
 ) -> Result<JobResult, BackupError> {
-    let members = local.consensus.read(|cluster| backed_up_with(cluster, target, grain));
+    let (members, left_out) =
+        local.consensus.read(|cluster| backed_up_with(cluster, target, grain));
     let warnings = join_all(members.iter().map(|it| prepare(local, *it))).await;
     let reserve = |member: &GrainId| {
         let lock = local.agent.reserve(ActionLock::Snapshots(*member))?;
@@ -84,7 +85,9 @@ pub(super) async fn take_snapshot(
     let own = taken.remove(&grain).ok_or_else(|| BackupError::new("the grain has no snapshot"))?;
     let (snapshot, mut notes, mut group) =
         (own.map_err(local_error)?.snapshot, Vec::new(), Vec::new());
-    for (member, warning) in members.into_iter().zip(warnings) {
+    for (member, warning) in
+        members.into_iter().zip(warnings).chain(left_out.into_iter().map(|it| (it, None)))
+    {
         match taken.remove(&member) {
             _ if member == grain => notes.extend(warning),
             Some(Ok(taken)) => group.push((member, taken.snapshot, warning)),
