@@ -117,18 +117,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
             (true, None) => waits(starting(view, grain, owner)),
             (false, _) => waits(BlockedReason::Stopping { owner }),
         },
-        Work::Restore { snapshot, .. } => {
-            match (grain.stage == Stage::Stable, grain.started.is_some() == grain.should_run()) {
-                (true, true) => {
-                    let source = restored_state(grain, *snapshot);
-                    succeeded(format!("grain {} has the data of {source}", grain.name))
-                }
-                (true, false) => waits(starting(view, grain, owner)),
-                (false, _) => waits(
-                    loading_backup(view, grain, &owner).unwrap_or(BlockedReason::Working { owner }),
-                ),
-            }
-        }
+        Work::Restore { snapshot, .. } => restore_end(view, operation, grain, *snapshot, owner),
         Work::Failover { .. } => failover_end(view, operation, grain, owner),
         Work::Snapshot { .. } => waits(BlockedReason::Working { owner }),
         Work::Migrate { .. }
@@ -137,6 +126,49 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
         | Work::Discard { .. }
         | Work::Update { .. } => End::Waits(None),
     }
+}
+
+fn restore_end(
+    view: PlannerInput<'_>,
+    operation: &Operation,
+    grain: &Grain,
+    snapshot: Guid,
+    owner: String,
+) -> End {
+    let waits = |reason| End::Waits(Some(reason));
+    match (grain.stage == Stage::Stable, grain.started.is_some() == grain.should_run()) {
+        (true, true) => {
+            let source = restored_state(grain, snapshot);
+            let text = format!("grain {} has the data of {source}", grain.name);
+            match is_restore_copied(view, operation, grain) {
+                None => waits(BlockedReason::Working { owner }),
+                Some(true) => succeeded(text),
+                Some(false) => succeeded(format!(
+                    "{text}, but no synchronous copy has them yet, so a failover would undo this"
+                )),
+            }
+        }
+        (true, false) => waits(starting(view, grain, owner)),
+        (false, _) => {
+            waits(loading_backup(view, grain, &owner).unwrap_or(BlockedReason::Working { owner }))
+        }
+    }
+}
+
+/// Returns whether a restore has reached the synchronous copy, if the policy has one; `None`: it is on its way.
+fn is_restore_copied(view: PlannerInput<'_>, restore: &Operation, grain: &Grain) -> Option<bool> {
+    let before = grain.snapshots.iter().rfind(|it| it.name.purpose == Purpose::Final(restore.id));
+    // An older owner takes no snapshot for this.
+    let is_promised =
+        view.cluster.sync_status(grain).is_some() && view.cluster.all_run(DaemonVersion::V0_1_7);
+    let Some(before) = before.filter(|_| is_promised) else { return Some(true) };
+    let Some(copy) = grain.sync.copy.filter(|it| view.is_online(*it)) else { return Some(false) };
+    let head = view.observed.data(copy, grain.id).and_then(|it| it.head.as_ref());
+    if head.is_some_and(|it| (it.name.epoch, it.name.seq) > (before.name.epoch, before.name.seq)) {
+        return Some(true);
+    }
+    let own = view.observed.report(grain.owner?, grain.id)?;
+    (own.problem.is_some() || own.copies.get(&copy)?.problem.is_some()).then_some(false)
 }
 
 fn start_text(grain: &Grain, owner: &str) -> String {

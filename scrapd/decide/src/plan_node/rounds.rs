@@ -28,14 +28,21 @@ pub(super) fn begin(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     let wanted = gate.awaited.max(grain.sync.next.and(gate.released).unwrap_or(0));
     // The promotion of an orphan replaces the snapshots, but not the gate.
     let tickets = data.snapshots.iter().filter_map(|it| gate.tickets.get(&it.guid));
-    let is_needed = tickets.copied().max().unwrap_or(0) < wanted;
+    // The end of a restore waits like an answer.
+    let is_restored = context.operation().is_some_and(|it| {
+        data.restored == Some(it.id) && newest.name.purpose == Purpose::Final(it.id)
+    });
+    let is_needed = is_restored || tickets.copied().max().unwrap_or(0) < wanted;
     let is_received = end_of(context, node) == Some(newest.guid);
     // A grain that is being stopped may need the network to stop.
     let mut runs = context.writers().filter_map(|it| host.runs.get(&it));
     let is_stopping = runs.any(|run| run.alive && run.stopping.is_some());
     if is_needed && is_received && (is_stopping || !grain.stage.reserves_snapshots()) {
-        let purpose =
-            if is_regular_due(context, data) { Purpose::Replication } else { Purpose::Round };
+        let purpose = if is_restored || is_regular_due(context, data) {
+            Purpose::Replication
+        } else {
+            Purpose::Round
+        };
         let name = data.next_name(grain.epoch, purpose);
         actions.push(HostAction::Snapshot { grain: grain.id, name });
     }
