@@ -431,6 +431,8 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         datasets: Option<ChildDatasets>,
     },
+    /// Creates volumes for the children of a dataset that is about to be adopted.
+    AdoptChildren { grain: GrainId, children: Vec<crate::spec::FoundChild> },
     /// Reports the devices and directories that a node offers now.
     OfferChanged { node: NodeId, offer: crate::node::NodeOffer },
     /// Changes the synchronous copy of a grain. `after` is the log index of the change before it. The command is

@@ -81,6 +81,7 @@ features! {
         TimingChange: "`cluster timing`",
         SyncVolumes: "`replicate.mode: sync` for volumes",
         GroupBackups: "backups of a grain and its volumes from one moment",
+        ChildVolumes: "copies and backups of the children of an adopted dataset",
     }
 }
 

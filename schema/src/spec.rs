@@ -52,7 +52,7 @@ pub use target::{
 };
 pub use template::{PROCESS, Template};
 pub use updates::UpdateWindow;
-pub use volume::{Adoption, VolumeMount, VolumeSpec};
+pub use volume::{Adoption, CHILDREN_MAX, ChildVolume, FoundChild, VolumeMount, VolumeSpec};
 
 /// Labels: short texts by which objects are selected.
 pub type Labels = BTreeMap<String, String>;

@@ -61,6 +61,7 @@ kinds! {
     Disarm "disarm"
     Arm "arm"
     ReportPower "report-power"
+    AdoptChildren "adopt-children"
     OfferChanged "offer-changed"
     SuspendGrain "suspend-grain"
     ResumeGrain "resume-grain"
@@ -139,6 +140,13 @@ fn samples() -> Vec<Proposal> {
             offer(),
             Command::ChangeTiming { timing: Timing::default() },
             Command::FinishTimingChange { began: 17 },
+            Command::AdoptChildren {
+                grain: scrap_schema::id::GrainId(7),
+                children: vec![scrap_schema::spec::FoundChild {
+                    dataset: "kids".to_owned(),
+                    path: Some("kids".to_owned()),
+                }],
+            },
         ])
         .enumerate()
         .map(|(at, command)| Proposal {

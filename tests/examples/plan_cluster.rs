@@ -193,6 +193,7 @@ fn member(id: u64) -> Node {
 fn grain(id: u64, owner: u64, standbys: &[u64]) -> Grain {
     Grain {
         former_volumes: Default::default(),
+        children: Vec::new(),
         moves_with: None,
         app: Default::default(),
         backups: Default::default(),

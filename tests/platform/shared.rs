@@ -260,10 +260,12 @@ async fn grain_waits_for_its_device_and_follows_it() -> anyhow::Result<()> {
 const DATASET: &str =
     "zfs create -o mountpoint=$AT -o compression=gzip -o com.example:note=mine -o quota=1G $NAME
 echo one >$AT/a && zfs snapshot $NAME@old && zfs hold keep $NAME@old
-zfs create $NAME/kids && echo two >$AT/kids/b && zfs snapshot -r $NAME@both && echo three >$AT/c";
+zfs create $NAME/kids && zfs create -o atime=off \"$NAME/kids/Old ones\" && zfs create -o canmount=off $NAME/shelf
+echo two >$AT/kids/b && zfs snapshot -r $NAME@both && echo three >$AT/c";
+/// ZFS removes and creates mount points, which changes the times of their folders.
 const DESCRIBE: &str = "zfs get -rH -s local,received all $NAME | sort
 zfs get -rH guid,mounted,mountpoint,userrefs,readonly,canmount $NAME
-find $AT -printf '%p %u %m %T@\\n' | sort; grep -r . $AT | sort";
+find $AT -printf '%p %u %m\\n' -type f -printf '%p %T@\\n' | sort; grep -r . $AT | sort";
 
 #[tokio::test]
 #[ignore = "needs lab"]
@@ -294,6 +296,7 @@ async fn adopted_dataset_returns_unchanged_and_jails_write_to_volumes() -> anyho
     ctl(&lab, "rm player writer --purge --yes").await?;
     ctl(&lab, "volume release films --yes").await?;
     assert_eq!(on_ada(DESCRIBE).await?, before);
+    protect_children(&lab, &name).await?;
 
     lab.sh("client", &format!("cd '{dir}'{PACK_JAIL}")).await?;
     ctl(&lab, &format!("template import freebsd {dir}/mail.tgz")).await?;
@@ -309,4 +312,51 @@ async fn adopted_dataset_returns_unchanged_and_jails_write_to_volumes() -> anyho
     let read = "read line </notes/a; echo $line; (echo >/notes/a) || echo kept";
     assert_eq!(sh(&lab, "viewer", read).await?, "note\nkept\n");
     lab.end().await
+}
+
+/// Checks that the files of child datasets survive a move, the restore of a backup and a power cut.
+async fn protect_children(lab: &Lab, dataset: &str) -> anyhow::Result<()> {
+    let saved = policy(1).replace("name: test", "name: saved")
+        + "  backup: {targets: [box], every: 365d, testEvery: 0s}\n";
+    lab.apply(&format!("{}\n---\n{saved}", target(lab, "ben"))).await?;
+    ctl(lab, &format!("volume adopt {dataset} --node ada --policy test")).await?;
+    ctl(lab, "launch busybox player --policy test --volume films:/films:ro").await?;
+    lab.apply("apiVersion: scrap/v1\nkind: Volume\nmetadata: {name: films}\nspec: {policy: saved}")
+        .await?;
+    assert!(refusal(lab, "volume rm films-kids").await?.contains("a part of volume `films`"));
+    let write = async |text: &str| {
+        lab.run_command(&[
+            "exec",
+            "ada",
+            "--",
+            "sh",
+            "-c",
+            &format!("echo {text} | scrapctl push - 'films:/kids/Old ones/d'"),
+        ])
+        .await
+    };
+    let read =
+        ["exec", "player", "--", "cat", "/films/a", "/films/kids/b", "/films/kids/Old ones/d"];
+
+    write("saved").await?;
+    ctl(lab, "migrate player --to ben").await?;
+    assert_eq!(lab.ctl(&read).await?, "one\ntwo\nsaved\n");
+    ctl(lab, "backup now films").await?;
+    lab.wait_for_output(&["backup", "ls", "films-kids-old-ones", "-o", "csv"], "box").await?;
+    write("broken").await?;
+    assert_eq!(lab.ctl(&["pull", "films-kids:/Old ones/d", "-"]).await?, "broken\n");
+    assert!(refusal(lab, "backup restore films /kids/b").await?.contains("is volume films-kids"));
+    ctl(lab, "backup restore films-kids-old-ones --yes").await?;
+    lab.wait_for_output(&read, "one\ntwo\nsaved\n").await?;
+
+    write("copied").await?;
+    let written = std::time::Instant::now();
+    lab.wait_for_grain("films-kids-old-ones", "has copied the file", |it| {
+        it.status.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
+    })
+    .await?;
+    lab.run_command(&["kill", "ben"]).await?;
+    wait_until_it_has_left(lab, "player", "ben").await?;
+    assert_eq!(lab.ctl(&read).await?, "one\ntwo\ncopied\n");
+    Ok(())
 }

@@ -141,6 +141,9 @@ pub struct GrainStatus {
     /// For a volume: the grains that mount it.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub used_by: Vec<super::VolumeUser>,
+    /// For a volume: the volumes that were made of its child datasets.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub children: Vec<crate::spec::ChildVolume>,
     /// The other grains and the volumes that move and fail over with it.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub group: Vec<Name>,

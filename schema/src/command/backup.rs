@@ -142,6 +142,9 @@ pub struct SeriesRecord {
     pub definition: GrainDefinition,
     /// Its networks at that time, with the addresses that it had.
     pub networks: Vec<GrainNetwork>,
+    /// The children of a volume at that time. Each has a series of its own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub children: Vec<crate::spec::ChildVolume>,
     /// The backups, oldest first.
     pub backups: Vec<Backup>,
 }

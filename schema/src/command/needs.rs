@@ -42,6 +42,7 @@ impl Needs for Command {
             Self::ResizeGrain { grain, epoch, reserved, disk_limit } => Some(Feature::AutoSizes),
             Self::OfferChanged { node, offer } => Some(Feature::Devices),
             Self::RecordOutages { node, outages } => Some(Feature::Availability),
+            Self::AdoptChildren { grain, children } => Some(Feature::ChildVolumes),
             Self::ChangeTiming { timing } => Some(Feature::TimingChange),
             Self::FinishTimingChange { began } => Some(Feature::TimingChange),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
@@ -118,9 +119,13 @@ impl Needs for Command {
 impl Needs for BackupCommand {
     /// The leader begins a verification, and a node reports new fields, only if all members support this.
     fn needs(&self) -> Option<Feature> {
+        let children =
+            |it: &super::SeriesRecord| (!it.children.is_empty()).then_some(Feature::ChildVolumes);
         let later = match self {
             Self::PutTarget { name, if_index, spec } => spec.needs(),
-            Self::ImportTarget { name, spec, series } => spec.needs(),
+            Self::ImportTarget { name, spec, series } => {
+                spec.needs().max(series.iter().find_map(children))
+            }
             Self::Request { grains, target, test, keep } => keep.and(Some(Feature::KeptBackups)),
             Self::Keep { backups, keep } => Some(Feature::KeptBackups),
             Self::Verify { target } => Some(Feature::Verification),
@@ -132,7 +137,7 @@ impl Needs for BackupCommand {
             Self::SetRecoveryKey { sealed } => None,
             Self::Unlock { target } => None,
             Self::Discard { backups } => None,
-            Self::Adopt { operation, grain, record, node, epoch, base } => None,
+            Self::Adopt { operation, grain, record, node, epoch, base } => children(record),
             Self::BeginJob { target, job } => None,
             Self::AssignJob { target, job, node } => None,
             Self::EndJob { target, job, error } => None,

@@ -186,6 +186,7 @@ impl fmt::Display for Command {
             Self::ChildDatasetsFound { grain, node, datasets: None } => {
                 write!(f, "node {node} has no other datasets of grain {grain} any more")
             }
+            Self::AdoptChildren { grain, .. } => write!(f, "adopt the children of volume {grain}"),
             Self::OfferChanged { node, offer } => {
                 write!(f, "node {node} has {} devices", offer.devices.len())
             }

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Egress, GrainSpec, Placement, Resources, Stop, Template, default_policy};
-use crate::id::Name;
+use crate::id::{GrainId, Name};
 use crate::unit::{Bytes, MilliCpu};
 
 /// Desired state of a volume.
@@ -35,6 +35,31 @@ pub struct Adoption {
     pub node: Name,
     /// Name of the dataset, such as `tank/photos`. It must be in the pool that the node uses for grains.
     pub dataset: String,
+}
+
+/// Maximum number of the child datasets that are adopted with a dataset.
+pub const CHILDREN_MAX: usize = 64;
+
+/// A dataset at any depth below one that is about to be adopted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundChild {
+    /// Its name below the adopted dataset, such as `kids/old`.
+    pub dataset: String,
+    /// As in [`ChildVolume`].
+    pub path: Option<String>,
+}
+
+/// A volume that was made of a child dataset. Grains get it with its parent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ChildVolume {
+    /// Name of the volume.
+    pub name: Name,
+    /// The id that it had at first, which its backups keep.
+    #[schema(value_type = String)]
+    pub series: GrainId,
+    /// Its relative path in the parent. Absent if the dataset was not mounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
 }
 
 /// A volume, or a directory of the node, in a grain.

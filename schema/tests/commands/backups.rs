@@ -43,6 +43,7 @@ fn requests() -> Vec<BackupCommand> {
         id: GRAIN,
         definition: text(),
         networks: Vec::new(),
+        children: Vec::new(),
         backups: vec![backup()],
     };
     let [restic, removable, zfs] = targets();
@@ -106,8 +107,13 @@ fn of_0_1_6() -> Vec<BackupCommand> {
     let (target, keep, error) =
         (|| name("nas"), Some(Keep::Forever), BackupError::new("it differs"));
     let backups = vec![Backup { sorts_as: Some(AT), keep, inherited: true, ..backup() }];
-    let series =
-        vec![SeriesRecord { id: GRAIN, definition: text(), networks: Vec::new(), backups }];
+    let series = vec![SeriesRecord {
+        id: GRAIN,
+        definition: text(),
+        networks: Vec::new(),
+        children: Vec::new(),
+        backups,
+    }];
     let changes = CatalogChanges { series, ..CatalogChanges::default() };
     let spec = json!({"restic": {"repository": "rest:https://nas"}, "appendOnly": true, "readOnly": true, "verifyEvery": "1d"});
     let origin = |relation| Origin { cluster: ClusterId(3), at: AT, relation, is_complete: true };

@@ -100,7 +100,11 @@ async fn adopt(
         None => only_node(ctx).await?,
     };
     create(ctx, &name, Some(Adoption { node, dataset }), new).await?;
-    ctx.print.note("if it has child datasets, they are neither copied nor backed up (docs/volumes.md#adopt-a-zfs-dataset)");
+    let view: VolumeView = ctx.read_object(VOLUME, &name, &[]).await?;
+    for child in &view.status.children {
+        ctx.print.note(&format!("a child dataset is now volume {}", volumes::child(child)));
+    }
+    ctx.print.note("`scrapctl status` warns of child datasets that are not copied (docs/volumes.md#child-datasets)");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! Formats volumes as a table, and what a grain shares with others.
 
 use scrap_schema::api::{GrainView, VolumeUser, VolumeView};
+use scrap_schema::spec::ChildVolume;
 
 use super::grains;
 use super::grid::{Cell, Column, Grid};
@@ -54,6 +55,12 @@ fn users(all: &[VolumeUser]) -> String {
     all.iter().map(user).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the name of a child with its place in the parent.
+pub(crate) fn child(ChildVolume { name, path, .. }: &ChildVolume) -> String {
+    path.as_ref()
+        .map_or_else(|| format!("{name}, not mounted"), |it| format!("{name} at /{}", clean(it)))
+}
+
 /// Adds the volumes and devices of a grain, the users of a volume, and their group.
 pub(super) fn shared_facts(
     field: &mut impl FnMut(&str, &str),
@@ -62,6 +69,7 @@ pub(super) fn shared_facts(
     if let Some(adopt) = &spec.adopt {
         field("adopted", &format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
     }
+    status.children.iter().for_each(|it| field("child", &child(it)));
     if spec.is_volume() {
         field(
             "mounted by",

@@ -79,6 +79,7 @@ pub(crate) fn grain(of: &str) -> GrainView {
     let spec = grain_spec();
     let status = GrainStatus {
         used_by: Vec::new(),
+        children: Vec::new(),
         group: Vec::new(),
         devices: Vec::new(),
         backups: Vec::new(),

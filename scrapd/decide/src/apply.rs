@@ -16,6 +16,7 @@ mod backups;
 mod battery;
 mod change;
 mod child_datasets;
+mod child_volumes;
 mod facts;
 mod grain_spec;
 mod grains;
@@ -52,6 +53,7 @@ use scrap_schema::command::{Command, IdempotencyKey, Proposal};
 use scrap_schema::event::Event;
 
 use self::change::StateChange;
+use self::child_volumes::with_children;
 use crate::cluster::{Cluster, IdempotentResponse, Key, Outcome};
 use crate::refusal::Refusal;
 
@@ -61,7 +63,7 @@ pub use crate::rules::{
 };
 pub use change::EVENTS_MAX;
 pub use nodes::removal_refusals;
-pub use shared::{require_program, require_unused};
+pub use shared::{require_no_parent, require_program, require_unused};
 
 /// The result of an applied entry.
 #[derive(Debug, Clone, PartialEq)]
@@ -155,6 +157,9 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::ReportHostAlert { node, boot, what, harmless, crash } => {
             nodes::report_host_alert(change, *node, *boot, what, *harmless, crash.as_ref())
         }
+        Command::AdoptChildren { grain, children } => {
+            child_volumes::create(change, *grain, children)
+        }
         Command::OfferChanged { node, offer } => shared::record_offer(change, *node, offer),
         Command::SetCordon { node, cordoned } => nodes::cordon(change, *node, *cordoned),
         Command::UpdateNode { node, if_index, labels, spec } => {
@@ -210,10 +215,16 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
             grain_spec::update(change, (*grain, operation), *if_index, labels, annotations, spec)
         }
         Command::TrashGrain { grain, if_index, keep_until } => {
-            grains::trash(change, *grain, *if_index, *keep_until)
+            with_children(change, (*grain, *if_index), |change, id, if_index| {
+                grains::trash(change, id, if_index, *keep_until)
+            })
         }
-        Command::UndeleteGrain { grain } => grains::undelete(change, *grain),
-        Command::PurgeGrain { grain, if_index } => grains::purge(change, *grain, *if_index),
+        Command::UndeleteGrain { grain } => {
+            with_children(change, (*grain, None), |change, id, _| grains::undelete(change, id))
+        }
+        Command::PurgeGrain { grain, if_index } => {
+            with_children(change, (*grain, *if_index), grains::purge)
+        }
         Command::RenameGrain { grain, from, to } => names::rename_grain(change, *grain, from, to),
         Command::RenameNode { node, from, to } => names::rename_node(change, *node, from, to),
         Command::RemoveSnapshot { grain, snapshot } => snapshots::remove(change, *grain, *snapshot),

@@ -46,7 +46,7 @@ pub use limits::limits_error;
 pub use node::node_state;
 pub use quorum::{QuorumStatus, notices, quorum_status};
 pub use routes::route_views;
-pub use shared::{device_views, node_device_views, unchanged_volumes};
+pub use shared::{device_views, node_device_views, unchanged_volumes, unrestored_children};
 pub use sync::{sync_refusal, sync_view};
 
 #[cfg(test)]

@@ -93,7 +93,7 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
         Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. } => {
             match (grain.should_run(), grain.started) {
                 (true, Some(_)) => succeeded(start_text(grain, &owner) + &unchecked(grain)),
-                (false, _) if grain.has_dataset => {
+                (false, _) if grain.has_dataset && !adopts_children(view, grain) => {
                     let state = if grain.is_volume() { "" } else { ", stopped" };
                     succeeded(format!("grain {} is on node {owner}{state}", grain.name))
                 }
@@ -422,6 +422,10 @@ fn failover_end(
         // `fail_over` reports the reason.
         None => End::Waits(None),
     }
+}
+
+fn adopts_children(view: PlannerInput<'_>, volume: &Grain) -> bool {
+    view.cluster.children_of(volume).any(|it| it.spec.adopt.is_some() && it.operation.is_some())
 }
 
 #[cfg(test)]

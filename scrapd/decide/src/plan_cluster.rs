@@ -128,7 +128,10 @@ fn is_held_back(view: PlannerInput<'_>, grain: &Grain, owner: NodeId) -> bool {
 
 /// Purges the grain when its time in the trash is over.
 fn empty_trash(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPlan) {
-    if grain.operation.is_none() && !may_run(view.cluster, grain) {
+    if grain.operation.is_none()
+        && !may_run(view.cluster, grain)
+        && view.cluster.parent_of(grain).is_none()
+    {
         plan.commands.push(Command::PurgeGrain { grain: grain.id, if_index: None });
     }
 }

@@ -154,6 +154,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::TemplateReplicaAdded { node: of, .. }
         | Command::TemplateReplicaRemoved { node: of, .. } => *of == node,
         Command::DatasetCreated { grain, .. }
+        | Command::AdoptChildren { grain, .. }
         | Command::GrainLeaseEnabled { grain, .. }
         | Command::GrainStarted { grain, .. }
         | Command::GrainStopped { grain, .. }

@@ -4,13 +4,45 @@ use std::collections::BTreeMap;
 
 use scrap_decide::host_alerts::child_dataset_reports;
 use scrap_host::os::clock;
-use scrap_host::storage::datasets::{DatasetError, Datasets as _};
-use scrap_schema::command::Proposal;
-use scrap_schema::id::GrainId;
+use scrap_host::storage::datasets::{DatasetError, DatasetOptions, Datasets as _};
+use scrap_schema::command::{Command, Proposal};
+use scrap_schema::feature::Feature;
+use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::node::ChildDatasets;
 use tracing::warn;
 
 use crate::local::LocalNode;
+use crate::logging::BoxError;
+
+/// Adopts a dataset. Its children get their volumes first, so that no grain starts without them.
+pub(super) async fn adopt(
+    local: &LocalNode,
+    grain: GrainId,
+    epoch: Epoch,
+    dataset: &str,
+    options: DatasetOptions,
+) -> Result<(), BoxError> {
+    let (above, takes_children) = local.consensus.read(|cluster| {
+        let above = cluster.grains.get(&grain).and_then(|it| cluster.adopted_above(it));
+        (above.map(|it| it.id), above.is_none() && cluster.all_run(Feature::ChildVolumes.since()))
+    });
+    let children = match takes_children {
+        true => local.host.datasets.adoptable_children(grain, dataset).await?,
+        false => Vec::new(),
+    };
+    if !children.is_empty() {
+        let proposal = Proposal::own(clock::wall(), Command::AdoptChildren { grain, children });
+        let committed = local.consensus.propose(proposal).await?;
+        committed.outcome?;
+        local.wait_applied(committed.index).await;
+    }
+    local.host.datasets.adopt(grain, epoch, dataset, above, options).await?;
+    // A migration must not begin before the cluster knows what it would leave behind.
+    if let Err(error) = refresh_child_datasets(local).await {
+        warn!(%error, "cannot list the children of an adopted dataset");
+    }
+    Ok(())
+}
 
 /// Reports the child datasets on this node now. A request that would leave them behind does this first, because the
 /// last scan can be half a minute old.

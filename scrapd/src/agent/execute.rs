@@ -197,11 +197,7 @@ async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Acti
     let (datasets, options) = (&local.host.datasets, grain_dataset_options(local, grain));
     match local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.adopt.clone()) {
         Some(adopt) => {
-            datasets.adopt(grain, epoch, &adopt.dataset, options).await?;
-            // A migration must not begin before the cluster knows what it would leave behind.
-            if let Err(error) = super::child_datasets::refresh_child_datasets(local).await {
-                tracing::warn!(%error, "cannot list the children of an adopted dataset");
-            }
+            super::child_datasets::adopt(local, grain, epoch, &adopt.dataset, options).await?
         }
         None => {
             datasets.create(grain, epoch, options).await?;

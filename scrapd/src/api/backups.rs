@@ -10,7 +10,7 @@ use axum::response::IntoResponse;
 use scrap_decide::backup::{CatalogEntry, backup_policy, find_backup, grain_of_series, simulate};
 use scrap_decide::cluster::Cluster;
 use scrap_decide::health::backup_series;
-use scrap_decide::health::unchanged_volumes;
+use scrap_decide::health::{unchanged_volumes, unrestored_children};
 use scrap_decide::preview::state_after;
 use scrap_decide::proposal_policy::require_platform;
 use scrap_host::os::clock;
@@ -185,6 +185,7 @@ fn plan_restore(
         steps.extend(grain.spec.app.as_ref().map(|_| version.to_owned()));
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
         steps.extend(unchanged_volumes(&grain.spec, "this"));
+        steps.extend(unrestored_children(&grain.children));
         return (
             BackupCommand::Restore { operation, backup, grain: grain.id, definition: None },
             steps,
@@ -207,6 +208,7 @@ fn plan_restore(
     let last = if new.spec.running { "start it" } else { "leave it stopped" };
     steps.extend((!new.spec.is_volume()).then(|| last.to_owned()));
     steps.extend(unchanged_volumes(&new.spec, "this"));
+    steps.extend(unrestored_children(&series.record.children));
     let command = BackupCommand::Restore {
         operation,
         backup,

@@ -18,7 +18,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use scrap_decide::apply::{adopting_node, require_unused};
+use scrap_decide::apply::{adopting_node, require_no_parent, require_unused};
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::health::unchanged_volumes;
 use scrap_decide::preview::data_missing_in_grain;
@@ -447,11 +447,18 @@ pub(super) fn removal_plan(
         // Several grains in the trash can have the name.
         steps.push(format!("until then, `scrapctl undelete {}` restores it", grain.id));
     }
+    steps.extend(
+        grain
+            .children
+            .iter()
+            .map(|it| format!("do the same with its child {}, whose orphans stay", it.name)),
+    );
     steps.extend(unchanged_volumes(&grain.spec, "this"));
     let refused = grain
         .operation
         .map(|operation| format!("{} is busy: operation {operation} works on it", grain.title()));
-    let in_use = require_unused(input.cluster, grain).err().map(|it| ApiError::from(it).problem);
+    let in_use = require_no_parent(input.cluster, grain).and(require_unused(input.cluster, grain));
+    let in_use = in_use.err().map(|it| ApiError::from(it).problem);
     let (in_use, hint) = in_use.map(|it| (it.detail, it.hint)).unzip();
     DryRun { steps, refused: in_use.or(refused), hint: hint.flatten(), ..DryRun::default() }
 }

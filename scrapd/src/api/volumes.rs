@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use scrap_decide::apply::adopting_node;
+use scrap_decide::apply::{adopting_node, require_no_parent};
 use scrap_decide::cluster::{Cluster, Grain};
 use scrap_decide::refusal::Refusal;
 use scrap_host::os::clock;
@@ -126,9 +126,13 @@ pub(super) async fn release(api: Api, Named(name): Named, request: ApiRequest) -
     let is_dry = request.query(&["dryRun"])?.flag("dryRun")?;
     request.expect_no_body()?;
     api.ensure_linearizable().await?;
-    let (volume, node) = api.read(|cluster| {
+    let (volume, node, children) = api.read(|cluster| {
         let volume = find_volume(cluster, &name)?;
-        Ok::<_, ApiError>((volume.clone(), releasing_node(cluster, volume)?))
+        require_no_parent(cluster, volume)?;
+        let node = releasing_node(cluster, volume)?;
+        let children =
+            cluster.children_of(volume).map(|it| releasing_node(cluster, it).map(|_| it.id));
+        Ok::<_, ApiError>((volume.clone(), node, children.collect::<Result<Vec<_>, _>>()?))
     })?;
     let (grain, if_index, keep_until) = (volume.id, Some(volume.modified), clock::wall());
     let trash = Command::TrashGrain { grain, if_index, keep_until };
@@ -139,7 +143,7 @@ pub(super) async fn release(api: Api, Named(name): Named, request: ApiRequest) -
     if !is_dry {
         // The leader purges it at once.
         api.propose(&request, trash).await?;
-        wait_until_released(&api, grain, node).await?;
+        wait_until_released(&api, grain, &children, node).await?;
     }
     Ok(api.json(DryRun { steps, ..DryRun::default() }))
 }
@@ -168,8 +172,11 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
     let is_above = |it: &Adoption| {
         it.node == adopt.node && adopt.dataset.starts_with(&format!("{}/", it.dataset))
     };
-    if let Some(above) =
-        cluster.grains.values().find(|it| it.spec.adopt.as_ref().is_some_and(is_above))
+    if let Some(above) = cluster
+        .grains
+        .values()
+        .find(|it| it.spec.adopt.as_ref().is_some_and(is_above))
+        .filter(|_| cluster.parent_of(volume).is_none())
     {
         let why = format!("the parent of dataset {} is volume `{}`", adopt.dataset, above.name);
         return refuse(why, format!("release it first: scrapctl volume release {}", above.name));
@@ -184,13 +191,26 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
     Ok(node)
 }
 
-async fn wait_until_released(api: &Api, volume: GrainId, node: NodeId) -> ApiResult<()> {
+async fn wait_until_released(
+    api: &Api,
+    volume: GrainId,
+    children: &[GrainId],
+    node: NodeId,
+) -> ApiResult<()> {
     let (limit, pause) = RELEASED_WITHIN;
     let until = tokio::time::Instant::now() + limit;
     loop {
         let (is_known, left) = api.with_view_input(|input| {
-            let left = input.observed.report(node, volume).filter(|it| it.data.is_some());
-            (input.observed.has_full_report(node), left.map(|it| it.problem.clone()))
+            let left =
+                |id: &GrainId| input.observed.report(node, *id).filter(|it| it.data.is_some());
+            // A child fails until its parent has returned.
+            let is_late = tokio::time::Instant::now() >= until;
+            let child =
+                children.iter().find_map(left).map(|it| it.problem.clone().filter(|_| is_late));
+            (
+                input.observed.has_full_report(node),
+                left(&volume).map(|it| it.problem.clone()).or(child),
+            )
         });
         let why = match left {
             None if is_known => return Ok(()),

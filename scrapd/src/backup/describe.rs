@@ -96,8 +96,13 @@ fn read(grain: GrainId, dataset: &Dataset) -> Option<DatasetDescription> {
         );
         let definition =
             GrainDefinition { name, labels: Labels::new(), annotations: Labels::new(), spec };
-        let record =
-            SeriesRecord { id: grain, definition, networks: Vec::new(), backups: Vec::new() };
+        let record = SeriesRecord {
+            id: grain,
+            definition,
+            networks: Vec::new(),
+            children: Vec::new(),
+            backups: Vec::new(),
+        };
         Some(DatasetDescription {
             record,
             policy: None,

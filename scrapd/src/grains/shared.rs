@@ -91,8 +91,24 @@ async fn source_of(
             .with(|state| may_mount_volumes(local.me, cluster, &state.facts, clock::now(), grain));
         cluster.volume_named(mount.name.as_ref()?).filter(|_| is_here).map(|it| it.id)
     });
-    let volume = volume.ok_or_else(missing)?;
+    mount_volume(local, volume.ok_or_else(missing)?).await
+}
+
+/// Mounts a volume on this node with its children in it, and returns its path.
+pub(crate) async fn mount_volume(local: &LocalNode, volume: GrainId) -> Result<PathBuf, BoxError> {
     local.host.datasets.ensure_head_mounted(volume).await?;
+    for (path, child) in local
+        .consensus
+        .read(|cluster| Some(cluster.grains.get(&volume)?.mounted_children()))
+        .unwrap_or_default()
+    {
+        let is_here = |it: &&Grain| it.owner == Some(local.me) && it.has_dataset;
+        let id = local
+            .consensus
+            .read(|cluster| cluster.volume_named(&child).filter(is_here).map(|it| it.id));
+        let id = id.ok_or_else(|| format!("volume {child}, which has the folder `{path}`, is not on this node; restore it, or move it here"))?;
+        local.host.datasets.mount_in(id, volume, &path).await?;
+    }
     Ok(local.host.datasets.path(volume))
 }
 

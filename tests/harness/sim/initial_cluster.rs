@@ -12,8 +12,8 @@ use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, Te
 use scrap_schema::node::{NodeFacts, NodeRole, PoolState, RuntimeKind};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{
-    Check, Egress, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec, Placement,
-    Policy, Resources, Stop, TcpCheck, Template, VolumeSpec,
+    Adoption, Check, Egress, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec,
+    Placement, Policy, Resources, Stop, TcpCheck, Template, VolumeSpec,
 };
 use scrap_schema::time::BootTime;
 use scrap_schema::timing::Timing;
@@ -116,6 +116,8 @@ pub struct GrainSetting {
     pub grace: Span,
     /// Whether it is a volume.
     pub volume: bool,
+    /// Whether the volume adopts a dataset of its home that has a child.
+    pub child: bool,
     /// The volumes that it writes to.
     pub mounts: Vec<Name>,
     /// Whether it needs the USB device, which is plugged into its home node at the beginning.
@@ -140,6 +142,7 @@ impl Default for GrainSetting {
             second_network: None,
             grace: Span::ZERO,
             volume: false,
+            child: false,
             mounts: Vec::new(),
             stick: false,
         }
@@ -192,7 +195,12 @@ impl GrainSetting {
             labels: self.labels.clone(),
             annotations: Labels::new(),
             spec: if self.volume {
-                VolumeSpec { size: None, ..VolumeSpec::from(&spec) }.into()
+                let adopt = self
+                    .home
+                    .clone()
+                    .filter(|_| self.child)
+                    .map(|node| Adoption { node, dataset: format!("tank/{name}") });
+                VolumeSpec { size: None, adopt, ..VolumeSpec::from(&spec) }.into()
             } else {
                 spec
             },
@@ -342,6 +350,9 @@ impl InitialCluster {
         let (volumes, grains): (Vec<_>, Vec<_>) = self.grain.iter().partition(|(_, it)| it.volume);
         for (name, setting) in volumes.into_iter().chain(grains) {
             sim.create(name, setting);
+            if setting.child {
+                sim.adopt_child(name)?;
+            }
         }
         self.come_to_rest(&mut sim)?;
         sim.begin_log();

@@ -377,7 +377,9 @@ impl Case {
             let mounts: Vec<_> =
                 volumes.iter().filter(is_mounted).map(|it| format!("g{}", it + 1)).collect();
             let (home, rest) = match self.grains.first() {
-                Some((_, home)) if volumes.contains(&at) => (home, "\nvolume = true".to_owned()),
+                Some((_, home)) if volumes.contains(&at) => {
+                    (home, format!("\nvolume = true\nchild = {}", (self.seed >> 33) % 4 == 1))
+                }
                 Some((_, first)) if self.shares => {
                     let stick = at == 1 && (self.seed >> 30).is_multiple_of(3);
                     (

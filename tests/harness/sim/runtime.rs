@@ -126,9 +126,9 @@ impl Sim {
         let machine = &mut self.machines[at];
         let known = machine.cluster.grains.get(&grain);
         let version = known.map(|it| SimVersion::of(&it.spec)).unwrap_or_default();
-        let names = known.into_iter().flat_map(|it| it.spec.volume_names());
-        let volumes: Vec<_> =
-            names.filter_map(|name| Some(machine.cluster.grain_named(name)?.id)).collect();
+        let volumes =
+            known.into_iter().flat_map(|it| super::volumes::mounted(&machine.cluster, it));
+        let volumes: Vec<_> = volumes.map(|it| it.id).collect();
         machine.instances.insert(
             grain,
             SimInstance { epoch, deadline, started: now.wall, version, volumes, is_paused: false },

@@ -1,14 +1,14 @@
 //! Simulates shared volumes and a USB device, and checks that no volume has writers on two nodes. Does not use the code
 //! that forms groups.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use scrap_decide::cluster::{Cluster, Grain, Stage};
 use scrap_decide::plan_node::{DatasetRole, HostAction};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
 use scrap_schema::operation::Work;
-use scrap_schema::spec::{DeviceSource, GrainDevice, Template, UsbId, VolumeMount};
+use scrap_schema::spec::{DeviceSource, FoundChild, GrainDevice, Template, UsbId, VolumeMount};
 
 use super::Sim;
 use super::machine::SimMachine;
@@ -21,6 +21,17 @@ pub(super) fn mount(volume: &Name, template: &Template) -> VolumeMount {
         path: template.is_isolated().then(|| format!("/{volume}")),
         ..VolumeMount::default()
     }
+}
+
+/// Returns the volumes that a grain gets at its start.
+pub(super) fn mounted<'a>(
+    cluster: &'a Cluster,
+    grain: &'a Grain,
+) -> impl Iterator<Item = &'a Grain> {
+    let named = grain.spec.volume_names().filter_map(|name| cluster.grain_named(name));
+    named.flat_map(|it| {
+        it.children.iter().filter_map(|it| cluster.grain_named(&it.name)).chain([it])
+    })
 }
 
 pub(super) fn stick() -> GrainDevice {
@@ -85,6 +96,23 @@ impl Sim {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// Reports a child of the dataset that a new volume adopts.
+    pub(super) fn adopt_child(&mut self, volume: &Name) -> Result<()> {
+        let grain = self.committed.grain_named(volume).context("the volume was not created")?.id;
+        let children =
+            vec![FoundChild { dataset: "kids".to_owned(), path: Some("kids".to_owned()) }];
+        self.request(Command::AdoptChildren { grain, children });
+        let child = self
+            .committed
+            .children_of(&self.committed.grains[&grain])
+            .next()
+            .context("the child was not created")?
+            .id;
+        self.names.insert(child, format!("{volume}-kids"));
+        self.sizes.insert(child, self.sizes[&grain]);
+        Ok(())
     }
 
     /// Moves the only USB device to a node. Nodes that are not online cannot report that they have lost it.

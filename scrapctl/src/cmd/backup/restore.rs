@@ -128,9 +128,11 @@ async fn restore_files(
     }
     let mut entries = Vec::new();
     for path in &args.paths {
+        require_own_path(&view, path)?;
         require_folder(ctx, name, &folder_of(path)).await?;
         entries.extend(entries_of(ctx, id, path).await?);
     }
+    entries.iter().try_for_each(|entry| require_own_path(&view, &entry.path))?;
     // The target of a link can be in another folder.
     for entry in entries.iter().filter(|entry| !args.paths.contains(&entry.path)) {
         require_folder(ctx, name, &folder_of(&entry.path)).await?;
@@ -160,6 +162,25 @@ async fn restore_files(
         ctx.print.note(&format!("{} is restored in {name}", clean(path)));
     }
     Ok(())
+}
+
+/// Refuses a path in or above a child of a volume. The backup of the parent has only an empty folder there.
+fn require_own_path(view: &GrainView, path: &str) -> Result<(), CommandFailure> {
+    let root = std::path::Path::new("/");
+    let path = root.join(path);
+    let mut places =
+        view.status.children.iter().filter_map(|it| Some((&it.name, root.join(it.path.as_ref()?))));
+    let Some((child, place)) = places.find(|(_, it)| path.starts_with(it) || it.starts_with(&path))
+    else {
+        return Ok(());
+    };
+    Err(CommandFailure::local_with_hint(
+        format!(
+            "{} is volume {child}, which has backups of its own",
+            clean(&place.display().to_string())
+        ),
+        format!("name that volume and a path in it: scrapctl backup restore {child} PATH"),
+    ))
 }
 
 /// A path of a backup that is restored.

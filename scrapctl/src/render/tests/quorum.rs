@@ -193,6 +193,7 @@ fn quorum_report_shows_different_versions() {
             `cluster timing`
             `replicate.mode: sync` for volumes
             backups of a grain and its volumes from one moment
+            copies and backups of the children of an adopted dataset
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

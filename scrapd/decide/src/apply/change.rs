@@ -38,6 +38,21 @@ pub(crate) struct StateChange<'a> {
 }
 
 impl StateChange<'_> {
+    /// Undoes all steps of some work if one is refused. Copies the whole state for this.
+    pub(super) fn atomically(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<Outcome, Refusal>,
+    ) -> Result<Outcome, Refusal> {
+        let (cluster, changed_rows, events) =
+            (self.cluster.clone(), self.changed_rows.clone(), self.events.len());
+        let result = work(self);
+        if result.is_err() {
+            (*self.cluster, self.changed_rows) = (cluster, changed_rows);
+            self.events.truncate(events);
+        }
+        result
+    }
+
     pub(crate) fn touch(&mut self, key: Key) {
         self.changed_rows.insert(key);
     }

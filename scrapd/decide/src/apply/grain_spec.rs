@@ -9,12 +9,61 @@ use super::change::{EventSubject, StateChange, unchanged_since};
 use super::grains::{known_policy, not_trashed};
 use super::policies::shortens_limit_of_copies;
 use super::{app_data, hosts, secrets, shared, sync, updates};
-use crate::cluster::Outcome;
+use crate::cluster::{Grain, Outcome};
 use crate::refusal::Refusal;
 use crate::rules::changes_needing_restart;
 
 /// Changes a grain. `operation` is the id for the update that another version of an application needs.
 pub(super) fn update(
+    change: &mut StateChange<'_>,
+    (id, operation): (GrainId, OperationId),
+    if_index: Option<u64>,
+    labels: &Labels,
+    annotations: &Labels,
+    spec: &GrainSpec,
+) -> Result<Outcome, Refusal> {
+    let own = |change: &mut StateChange<'_>| {
+        update_one(change, (id, operation), if_index, labels, annotations, spec)
+    };
+    let Some(parent) = Some(change.grain(id)?).filter(|it| !it.children.is_empty()).cloned() else {
+        return own(change);
+    };
+    change.atomically(|change| {
+        let outcome = own(change)?;
+        inherit(change, &parent, operation).map(|()| outcome)
+    })
+}
+
+/// Gives the children the new policy, placement and labels of their parent, unless they have their own.
+fn inherit(
+    change: &mut StateChange<'_>,
+    old: &Grain,
+    operation: OperationId,
+) -> Result<(), Refusal> {
+    fn follow<T: Clone + PartialEq>(own: &mut T, old: &T, new: &T) {
+        if own == old {
+            own.clone_from(new);
+        }
+    }
+    let new = change.grain(old.id)?.clone();
+    for mut child in change.cluster.children_of(old).cloned().collect::<Vec<_>>() {
+        follow(&mut child.spec.policy, &old.spec.policy, &new.spec.policy);
+        follow(&mut child.spec.placement, &old.spec.placement, &new.spec.placement);
+        follow(&mut child.labels, &old.labels, &new.labels);
+        update_one(
+            change,
+            (child.id, operation),
+            None,
+            &child.labels,
+            &child.annotations,
+            &child.spec,
+        )?;
+    }
+    Ok(())
+}
+
+/// Like [`update`], without the children of a volume.
+fn update_one(
     change: &mut StateChange<'_>,
     (id, operation): (GrainId, OperationId),
     if_index: Option<u64>,
@@ -47,7 +96,9 @@ pub(super) fn update(
     let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
     // Until the restart, the grain can still write to a volume that has become read-only.
     let awaited = change.cluster.awaited_by(grain).filter(|it| it.id != id);
-    let awaited = awaited.filter(|it| spec.written_volumes().all(|name| *name != it.name));
+    let awaited = awaited.filter(|it| {
+        change.cluster.with_children(spec.written_volumes()).all(|name| *name != it.name)
+    });
     let awaited: Vec<_> = awaited.map(|it| it.name.clone()).collect();
     let grain = change.grain_mut(id)?;
     allocation.write_to(grain);

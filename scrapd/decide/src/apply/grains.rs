@@ -77,6 +77,7 @@ pub(super) fn insert(
         operation: None,
         moves_with: None,
         former_volumes: BTreeSet::new(),
+        children: Vec::new(),
         rolled_back_by: None,
         epoch_history: Vec::new(),
         snapshots: Vec::new(),

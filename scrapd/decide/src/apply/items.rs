@@ -22,17 +22,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     if let Some(index) = *unchanged_after {
         require_unchanged(change.cluster, items, prune, index)?;
     }
-    // If an item is refused, this copy of the state undoes the changes of the others.
-    let before = change.cluster.clone();
-    let changed_rows = change.changed_rows.clone();
-    let events = change.events.len();
-    let result = apply_all(change, items, prune, *keep_until);
-    if result.is_err() {
-        *change.cluster = before;
-        change.changed_rows = changed_rows;
-        change.events.truncate(events);
-    }
-    result
+    change.atomically(|change| apply_all(change, items, prune, *keep_until))
 }
 
 fn apply_all(

@@ -24,6 +24,7 @@ pub(super) fn rename_grain(
         return Err(Refusal::out_of_date("the grain has got another name since then"));
     }
     // The specs of grains contain the name.
+    super::shared::require_no_parent(change.cluster, grain)?;
     super::shared::require_unused(change.cluster, grain)?;
     // Several grains in the trash can have the same name.
     let is_live = grain.trashed_until.is_none();

@@ -7,7 +7,7 @@ use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase
 
 use self::allowed::{allowed, require_stable};
 use super::change::{EventSubject, StateChange};
-use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed, remove_permanently};
+use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed};
 use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
@@ -402,7 +402,7 @@ pub(super) fn fail_stuck_operation(
     let summary = Summary { message, hint, loss, ..Summary::default() };
     let outcome = finish(change, id, OperationState::Failed, &summary)?;
     if let Some(grain) = never_was {
-        remove_permanently(change, grain)?;
+        super::child_volumes::remove_empty(change, grain)?;
     }
     Ok(outcome)
 }

@@ -116,13 +116,29 @@ pub fn require_program(grain: &Grain) -> Result<(), Refusal> {
 pub fn require_unused(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> {
     let uses =
         |it: &&Grain| it.trashed_until.is_none() && it.mounts(&volume.name) || may_run(cluster, it);
-    let users: Vec<_> = cluster.users_of(volume).filter(uses).map(Grain::display_name).collect();
+    // The users of a parent prevent its own removal.
+    let names_it =
+        |it: &&Grain| it.mounts(&volume.name) || it.former_volumes.contains(&volume.name);
+    let users: Vec<_> =
+        cluster.users_of(volume).filter(names_it).filter(uses).map(Grain::display_name).collect();
     if users.is_empty() {
         return Ok(());
     }
     Err(Refusal::Impossible {
         why: format!("volume `{}` is still used by {}", volume.name, users.join(", ")),
         hint: "remove these grains, or the volume from their `volumes`, and wait until they have stopped".to_owned(),
+    })
+}
+
+/// Checks that a volume can be removed or renamed on its own.
+///
+/// # Errors
+/// If it is the child of another one.
+pub fn require_no_parent(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> {
+    let Some(parent) = cluster.parent_of(volume) else { return Ok(()) };
+    Err(Refusal::Impossible {
+        why: format!("volume `{}` is a part of volume `{}`", volume.name, parent.name),
+        hint: format!("repeat the command for the whole volume: {}", parent.name),
     })
 }
 

@@ -106,7 +106,7 @@ pub(super) fn check_supported(
         return Ok(());
     }
     if spec.is_volume() && cluster.all_run(Feature::SyncVolumes.since()) {
-        let mut writers = cluster.grains.values().filter(|it| it.writes_to(name));
+        let mut writers = cluster.grains.values().filter(|it| cluster.writes_to(it, name));
         return writers.try_for_each(|it| check_writer(cluster, &it.name, &it.spec, name));
     }
     let Some(reason) = why_unsupported(cluster, spec) else { return Ok(()) };

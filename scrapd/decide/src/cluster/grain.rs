@@ -7,7 +7,7 @@ use scrap_schema::command::RestartTarget;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
-use scrap_schema::spec::{Amounts, GrainNetwork, GrainSpec, Labels};
+use scrap_schema::spec::{Amounts, ChildVolume, GrainNetwork, GrainSpec, Labels};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,9 @@ pub struct Grain {
     /// Volumes that were removed from the spec since the last verified stop. A running instance still has them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_volumes: BTreeSet<Name>,
+    /// For a volume: those that were made of its child datasets, at any depth.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub children: Vec<ChildVolume>,
     /// The operation whose migration was rolled back because the grain did not answer on the target.
     #[serde(default)]
     #[serde(rename = "came_back")]

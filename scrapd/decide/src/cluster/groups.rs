@@ -1,7 +1,10 @@
 //! Relations between volumes and the grains that mount them. A volume is a [`Grain`] without a program.
 //!
 //! A *group* is what has to be on one node: the grains that should run, with their volumes, and with the other grains
-//! on these volumes. A stopped grain connects nothing, nor does one that has found no place beside its volume.
+//! on these volumes. A stopped grain connects nothing, nor does one that has found no place beside its volume. A
+//! volume is always in the group of its children, and a grain that mounts it also mounts them.
+
+use std::collections::BTreeMap;
 
 use scrap_schema::id::Name;
 use scrap_schema::spec::GrainSpec;
@@ -33,16 +36,28 @@ impl Grain {
         self.is_volume() || self.spec.volume_names().next().is_some()
     }
 
+    /// Returns the children of a volume by their paths, so the outer ones come first.
+    #[must_use]
+    pub fn mounted_children(&self) -> BTreeMap<String, Name> {
+        self.children.iter().filter_map(|it| Some((it.path.clone()?, it.name.clone()))).collect()
+    }
+
+    fn has_child(&self, name: &Name) -> bool {
+        self.children.iter().any(|it| it.name == *name)
+    }
+
+    /// The time distinguishes volumes of the same name in the trash.
+    fn is_parent_of(&self, other: &Self) -> bool {
+        self.has_child(&other.name)
+            && other.is_volume()
+            && other.id != self.id
+            && other.trashed_until == self.trashed_until
+    }
+
     /// Returns whether its spec has this volume.
     #[must_use]
     pub fn mounts(&self, volume: &Name) -> bool {
         self.spec.volume_names().any(|name| name == volume)
-    }
-
-    /// Returns whether its processes can write to this volume, also those that were started with an earlier spec.
-    #[must_use]
-    pub fn writes_to(&self, volume: &Name) -> bool {
-        self.spec.written_volumes().chain(&self.former_volumes).any(|name| name == volume)
     }
 }
 
@@ -53,9 +68,69 @@ impl Cluster {
         self.grain_named(name).filter(|it| it.is_volume())
     }
 
+    /// Returns the children of a volume. One can be missing after a restore.
+    pub fn children_of<'a>(&'a self, parent: &'a Grain) -> impl Iterator<Item = &'a Grain> {
+        let all = (!parent.children.is_empty()).then(|| self.grains.values()).into_iter().flatten();
+        all.filter(|it| parent.is_parent_of(it))
+    }
+
+    /// Returns the topmost volume that has this one among its children.
+    #[must_use]
+    pub fn parent_of(&self, child: &Grain) -> Option<&Grain> {
+        child.is_volume().then(|| {
+            self.grains
+                .values()
+                .filter(|it| it.is_parent_of(child))
+                .max_by_key(|it| it.children.len())
+        })?
+    }
+
+    /// Returns the volume that adopts the dataset directly above that of a child, and thereby renames both.
+    #[must_use]
+    pub fn adopted_above(&self, child: &Grain) -> Option<&Grain> {
+        let (above, _) = child.spec.adopt.as_ref()?.dataset.rsplit_once('/')?;
+        let parent = self.parent_of(child)?;
+        self.children_of(parent)
+            .chain([parent])
+            .find(|it| it.spec.adopt.as_ref().is_some_and(|it| it.dataset == above))
+    }
+
+    /// Returns the names of volumes and of their children, each once.
+    pub fn with_children<'a>(
+        &'a self,
+        names: impl IntoIterator<Item = &'a Name>,
+    ) -> std::vec::IntoIter<&'a Name> {
+        let mut all = Vec::new();
+        for name in names {
+            let children = self.volume_named(name).into_iter().flat_map(|it| &it.children);
+            for name in [name].into_iter().chain(children.map(|it| &it.name)) {
+                if !all.contains(&name) {
+                    all.push(name);
+                }
+            }
+        }
+        all.into_iter()
+    }
+
     /// Returns the volumes that a spec mounts.
     pub fn volumes_of<'a>(&'a self, spec: &'a GrainSpec) -> impl Iterator<Item = &'a Grain> {
-        spec.volume_names().filter_map(|name| self.volume_named(name))
+        self.with_children(spec.volume_names()).filter_map(|name| self.volume_named(name))
+    }
+
+    /// Returns whether the names contain a volume or its parent.
+    fn covers<'a>(&self, mut names: impl Iterator<Item = &'a Name>, volume: &Name) -> bool {
+        names.any(|name| {
+            name == volume || self.volume_named(name).is_some_and(|it| it.has_child(volume))
+        })
+    }
+
+    fn mounts(&self, grain: &Grain, volume: &Grain) -> bool {
+        self.covers(grain.spec.volume_names(), &volume.name)
+    }
+
+    /// Returns whether the processes of a grain can write to a volume, also those that were started with an earlier spec.
+    pub(crate) fn writes_to(&self, grain: &Grain, volume: &Name) -> bool {
+        self.covers(grain.spec.written_volumes().chain(&grain.former_volumes), volume)
     }
 
     /// Returns the volumes to which a grain can write. A former volume counts until it has left the node.
@@ -63,8 +138,11 @@ impl Cluster {
         &'a self,
         grain: &'a Grain,
     ) -> impl Iterator<Item = &'a Grain> {
-        let former = grain.former_volumes.iter().filter_map(|name| self.volume_named(name));
-        let present = grain.spec.written_volumes().filter_map(|name| self.volume_named(name));
+        let former =
+            self.with_children(&grain.former_volumes).filter_map(|name| self.volume_named(name));
+        let present = self
+            .with_children(grain.spec.written_volumes())
+            .filter_map(|name| self.volume_named(name));
         present.chain(former.filter(|it| it.owner == grain.owner))
     }
 
@@ -73,7 +151,7 @@ impl Cluster {
     pub fn users_of<'a>(&'a self, volume: &'a Grain) -> impl Iterator<Item = &'a Grain> {
         let is_mountable = volume.is_volume() && volume.trashed_until.is_none();
         let all = is_mountable.then(|| self.grains.values()).into_iter().flatten();
-        all.filter(|it| it.mounts(&volume.name) || it.former_volumes.contains(&volume.name))
+        all.filter(|it| self.covers(it.spec.volume_names().chain(&it.former_volumes), &volume.name))
     }
 
     /// Returns a grain or a volume with the other members of its group: the volumes first, then by id.
@@ -85,8 +163,9 @@ impl Cluster {
             let is_placed = |it: &Grain| it.owner.is_some() || member.owner.is_none();
             let users = self
                 .users_of(member)
-                .filter(|it| it.is_wanted() && it.mounts(&member.name) && is_placed(it));
-            for other in users.chain(self.volumes_of(&member.spec)) {
+                .filter(|it| it.is_wanted() && self.mounts(it, member) && is_placed(it));
+            let relatives = self.children_of(member).chain(self.parent_of(member));
+            for other in users.chain(self.volumes_of(&member.spec)).chain(relatives) {
                 if group.iter().all(|it| it.id != other.id) {
                     group.push(other);
                 }
@@ -104,7 +183,7 @@ impl Cluster {
         let mut all = self.group_of(grain);
         let has = |all: &[&Grain], other: &Grain| all.iter().any(|it| it.id == other.id);
         for volume in all.clone() {
-            for user in self.users_of(volume).filter(|it| it.mounts(&volume.name)) {
+            for user in self.users_of(volume).filter(|it| self.mounts(it, volume)) {
                 let is_beside = user.owner == volume.owner && user.trashed_until.is_none();
                 let is_covered = self.volumes_of(&user.spec).all(|it| has(&all, it));
                 if is_beside && is_covered && !has(&all, user) {
@@ -133,7 +212,7 @@ impl Cluster {
     #[must_use]
     pub fn is_needed(&self, grain: &Grain) -> bool {
         grain.should_run()
-            || self.users_of(grain).any(|it| it.should_run() && it.mounts(&grain.name))
+            || self.users_of(grain).any(|it| it.should_run() && self.mounts(it, grain))
     }
 
     /// Returns the grains that can write to a volume on its owner.

@@ -49,7 +49,8 @@ impl Cluster {
         &'a self,
         spec: &'a GrainSpec,
     ) -> impl Iterator<Item = &'a Grain> {
-        let written = spec.written_volumes().filter_map(|name| self.volume_named(name));
+        let written =
+            self.with_children(spec.written_volumes()).filter_map(|name| self.volume_named(name));
         written.filter(|it| self.policy_of(it).replicate.is_sync())
     }
 

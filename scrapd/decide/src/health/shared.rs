@@ -5,7 +5,7 @@ use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::node::NodeDevice;
 use scrap_schema::spec::app::Version;
-use scrap_schema::spec::{GrainDevice, GrainSpec, Policy, VolumeMount};
+use scrap_schema::spec::{ChildVolume, GrainDevice, GrainSpec, Policy, VolumeMount};
 
 use super::input::ViewInput;
 use super::text::about_grain;
@@ -125,14 +125,18 @@ fn sync_notes(before: &Cluster, items: &[ApplyItem], grain: &GrainDefinition) ->
         applied.unwrap_or_else(|| before.policy_of_spec(spec).into_owned())
     };
     let (own, mut notes) = (policy_of(&grain.spec), Vec::new());
-    for volume in grain.spec.volume_names().filter(|_| own.replicate.is_sync()) {
+    for volume in
+        before.with_children(grain.spec.volume_names()).filter(|_| own.replicate.is_sync())
+    {
         let applied = items.iter().find_map(|item| {
             let ApplyItem::Grain { definition, .. } = item else { return None };
             (definition.name == *volume).then_some(&definition.spec)
         });
         let spec = applied.or_else(|| Some(&before.volume_named(volume)?.spec));
         let Some(policy) = spec.map(policy_of) else { continue };
-        if !policy.replicate.is_sync() && grain.spec.written_volumes().any(|it| it == volume) {
+        if !policy.replicate.is_sync()
+            && before.with_children(grain.spec.written_volumes()).any(|it| it == volume)
+        {
             notes.push(format!(
                 "the answers of grain {} do not wait for the copies of volume {volume}, so a failover can lose its last writes there; set `policy: {}` with `scrapctl edit volume {volume}`",
                 grain.name, grain.spec.policy
@@ -149,4 +153,16 @@ pub fn unchanged_volumes(spec: &GrainSpec, work: &str) -> Option<String> {
     let names: Vec<&str> = spec.volumes.iter().map(VolumeMount::source).collect();
     (!names.is_empty())
         .then(|| format!("{work} does not change the shared files in {}", names.join(", ")))
+}
+
+/// States that the restore of a volume leaves out its children.
+#[must_use]
+pub fn unrestored_children(children: &[ChildVolume]) -> Option<String> {
+    let names: Vec<&str> = children.iter().map(|it| it.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "this does not restore its children, which are volumes of their own: {}",
+            names.join(", ")
+        )
+    })
 }

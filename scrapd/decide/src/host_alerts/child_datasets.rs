@@ -27,10 +27,27 @@ pub fn child_dataset_reports(
             (Some(known), Some(now)) => known.names == now.names && is_about(known.used, now.used),
             (Some(_), None) | (None, Some(_)) => false,
         };
+        if now.is_some_and(|it| it.names.iter().any(|name| is_being_adopted(cluster, grain, name)))
+        {
+            return None;
+        }
         let (grain, datasets) = (grain.id, now.cloned());
         (!is_known).then_some(Command::ChildDatasetsFound { grain, node: me, datasets })
     };
     cluster.grains.values().filter_map(report).collect()
+}
+
+/// Returns whether a dataset below that of a volume is about to become a volume itself.
+fn is_being_adopted(cluster: &Cluster, above: &Grain, dataset: &str) -> bool {
+    let mut new = cluster.grains.values().filter(|it| {
+        it.operation.is_some() && cluster.adopted_above(it).is_some_and(|it| it.id == above.id)
+    });
+    new.any(|it| {
+        it.spec
+            .adopt
+            .as_ref()
+            .is_some_and(|it| it.dataset.rsplit('/').next() == dataset.rsplit('/').next())
+    })
 }
 
 /// Returns whether two sizes differ by a quarter at most. Otherwise every write would add an entry to the log.

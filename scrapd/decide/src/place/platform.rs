@@ -67,7 +67,10 @@ pub(super) fn lacks_platform(
     facts: &NodeFacts,
 ) -> Option<Unfit> {
     if spec.is_volume() {
-        return None;
+        let needs_linux =
+            facts.os == "freebsd" && grain.is_some_and(|it| !it.mounted_children().is_empty());
+        return needs_linux
+            .then(|| Unfit::System { has: facts.os.clone(), needs: "linux".to_owned() });
     }
     let Some((os, arch)) = platform(spec, template) else {
         // A grain whose template does not exist runs nowhere.

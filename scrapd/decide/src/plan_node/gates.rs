@@ -30,7 +30,7 @@ pub fn gated_grains(me: NodeId, cluster: &Cluster) -> impl Iterator<Item = &Grai
 /// treat all earlier writes as acknowledged and not copied.
 #[must_use]
 pub fn gate_links(cluster: &Cluster, grain: &Grain) -> BTreeSet<GrainId> {
-    let writers = cluster.writers_of(grain).filter(|it| it.writes_to(&grain.name));
+    let writers = cluster.writers_of(grain).filter(|it| cluster.writes_to(it, &grain.name));
     cluster.awaited_by(grain).chain(writers).map(|it| it.id).collect()
 }
 

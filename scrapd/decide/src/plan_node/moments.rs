@@ -24,7 +24,7 @@ fn is_replicating(context: GrainContext<'_>) -> bool {
 
 /// Returns whether answers of a grain wait for the copy of a volume on a node.
 fn is_sync_copy(grain: GrainContext<'_>, volume: GrainContext<'_>, node: NodeId) -> bool {
-    volume.grain.sync.requires(node) && grain.grain.writes_to(&volume.grain.name)
+    volume.grain.sync.requires(node) && grain.cluster.writes_to(grain.grain, &volume.grain.name)
 }
 
 /// Returns whether a snapshot of a grain has a counterpart in its volumes. One from a clock that was ahead has none.

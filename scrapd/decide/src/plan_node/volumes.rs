@@ -36,11 +36,13 @@ impl<'a> GrainContext<'a> {
     /// Returns whether the volumes of this grain let it run here. A running instance can also have former ones.
     pub(super) fn has_volumes(self) -> bool {
         let volume = |name| self.cluster.volume_named(name).map(|it| self.of(it));
-        let mut former = self.grain.former_volumes.iter().filter_map(volume);
+        let mut former = self.cluster.with_children(&self.grain.former_volumes).filter_map(volume);
         let is_leaving = |it: Self| {
             it.data.is_some_and(|data| data.role == DatasetRole::Owner) && !it.is_mountable()
         };
-        self.grain.spec.volume_names().all(|name| volume(name).is_some_and(Self::is_mountable))
+        self.cluster
+            .with_children(self.grain.spec.volume_names())
+            .all(|name| volume(name).is_some_and(Self::is_mountable))
             && !former.any(is_leaving)
             || mutant::is(Mutant::RunsWithoutVolume)
     }

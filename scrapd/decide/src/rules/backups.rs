@@ -67,6 +67,7 @@ pub fn describe_grain(grain: &Grain) -> SeriesRecord {
     };
     SeriesRecord {
         id: series_id(grain),
+        children: grain.children.clone(),
         definition: GrainDefinition {
             name: grain.name.clone(),
             labels: grain.labels.clone(),

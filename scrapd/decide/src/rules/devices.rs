@@ -90,9 +90,9 @@ pub(crate) fn lacks_offer(cluster: &Cluster, grain: &Grain, node: NodeId) -> Opt
 
 /// Describes the first volume that a grain cannot mount on its owner now.
 fn volume_obstacle(cluster: &Cluster, grain: &Grain) -> Option<String> {
-    grain.spec.volume_names().find_map(|name| {
+    cluster.with_children(grain.spec.volume_names()).find_map(|name| {
         let is = match cluster.volume_named(name) {
-            None => "does not exist".to_owned(),
+            None => format!("does not exist: run `scrapctl backup restore {name}`, or create it"),
             Some(it) if it.owner.is_none() => "has no node yet".to_owned(),
             Some(it) if it.owner != grain.owner => format!("is on node {}", cluster.owner_name(it)),
             Some(it) if !it.has_dataset => "has no data yet".to_owned(),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use scrap_host_os::{pass_on, whichever};
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
+use scrap_schema::spec::FoundChild;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -78,8 +79,10 @@ impl Datasets for AnyDatasets {
         fn ensure_head_mounted(&self, grain: GrainId) -> datasets::Result<()>;
         fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> datasets::Result<()>;
         fn adopt(
-            &self, grain: GrainId, epoch: Epoch, dataset: &str, options: DatasetOptions
+            &self, grain: GrainId, epoch: Epoch, dataset: &str, above: Option<GrainId>, options: DatasetOptions
         ) -> datasets::Result<()>;
+        fn adoptable_children(&self, grain: GrainId, dataset: &str) -> datasets::Result<Vec<FoundChild>>;
+        fn mount_in(&self, grain: GrainId, parent: GrainId, path: &str) -> datasets::Result<()>;
         fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> datasets::Result<Dataset>;
         fn set_prepared(&self, grain: GrainId, prepared: bool) -> datasets::Result<()>;
         fn expect_promotion(&self, grain: GrainId, expected: bool) -> datasets::Result<()>;

@@ -16,6 +16,7 @@ use std::path::PathBuf;
 
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
+use scrap_schema::spec::FoundChild;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -95,16 +96,40 @@ pub trait Datasets: Send + Sync + 'static {
     ) -> impl Future<Output = Result<()>> + Send;
 
     /// Makes an existing ZFS dataset the Owner of a volume, by renaming it. [`Datasets::destroy`] gives it back, with its
-    /// name and its properties. If this fails before the rename, the dataset is unchanged.
+    /// name and its properties. If this fails before the rename, the dataset is unchanged. `above` is the volume that
+    /// has adopted its parent.
     fn adopt(
         &self,
         grain: GrainId,
         _epoch: Epoch,
         _dataset: &str,
+        _above: Option<GrainId>,
         _options: DatasetOptions,
     ) -> impl Future<Output = Result<()>> + Send {
         let why = "the node does not store its grains in ZFS; offer the files as a directory (docs/volumes.md#directories-of-a-node)";
         std::future::ready(Err(DatasetError::of("adopt", DatasetId::Grain(grain))(
+            Cause::Adoption(why.to_owned()),
+        )))
+    }
+
+    /// Lists the datasets that can be adopted together with one, each after its parent.
+    fn adoptable_children(
+        &self,
+        _grain: GrainId,
+        _dataset: &str,
+    ) -> impl Future<Output = Result<Vec<FoundChild>>> + Send {
+        std::future::ready(Ok(Vec::new()))
+    }
+
+    /// Mounts the head of a volume at a relative path in that of another one, until either is unmounted.
+    fn mount_in(
+        &self,
+        grain: GrainId,
+        _parent: GrainId,
+        _path: &str,
+    ) -> impl Future<Output = Result<()>> + Send {
+        let why = "the children of a volume need ZFS on Linux; move the volume to such a node, or clone it without them";
+        std::future::ready(Err(DatasetError::of("mount", DatasetId::Grain(grain))(
             Cause::Adoption(why.to_owned()),
         )))
     }

@@ -64,6 +64,8 @@ mod health;
 mod kept;
 mod library;
 mod names;
+#[cfg(target_os = "linux")]
+mod nested;
 mod open;
 mod origin_cache;
 mod orphans;

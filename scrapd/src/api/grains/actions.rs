@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
 use scrap_decide::cluster::{Cluster, Grain, Stage};
-use scrap_decide::health::{has_program_failed, unchanged_volumes};
+use scrap_decide::health::{has_program_failed, unchanged_volumes, unrestored_children};
 use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::preview::{self, Preview};
 use scrap_decide::snapshot_choice::user_name;
@@ -335,6 +335,7 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
         steps.push(format!("start it again on node {owner}"));
     }
     steps.extend(unchanged_volumes(&grain.spec, "this"));
+    steps.extend(unrestored_children(&grain.children));
     Preview { steps, ..Preview::default() }
 }
 

@@ -75,20 +75,27 @@ async fn change(
         ApiError::new(Code::Busy, format!("volume `{name}` moves or is restored"))
             .hint("repeat the copy later")
     };
-    let in_volume = match is_volume(&api, grain) {
-        true => Some(DataAtRest::reserve(&api, grain, busy()).await?),
-        false => None,
-    };
+    let written: Vec<GrainId> = api.read(|cluster| {
+        let children =
+            cluster.grains.get(&grain).into_iter().flat_map(|it| cluster.children_of(it));
+        [grain].into_iter().chain(children.map(|it| it.id)).collect()
+    });
+    let mut at_rest = Vec::new();
+    if is_volume(&api, grain) {
+        for volume in &written {
+            at_rest.push(DataAtRest::reserve(&api, *volume, busy()).await?);
+        }
+    }
     let mut program = CopyProgram::start(&api, grain, name, &copy).await?;
-    let at_rest = program.at_rest.take().or(in_volume);
+    let own = program.at_rest.take();
     let result = tokio::select! {
         written = program.write(request.into_body().into_data_stream()) => written?,
         () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason())),
     };
-    if let Some(data) = at_rest {
-        data.check_present()?;
+    at_rest.into_iter().chain(own).try_for_each(|data| data.check_present())?;
+    for id in written {
+        super::sync::wait_for_copy(&api, id, true).await?;
     }
-    super::sync::wait_for_copy(&api, grain, true).await?;
     Ok(match copy {
         FileCopy::UnpackMissing { .. } | FileCopy::Mirror(_) => api.json(result),
         FileCopy::Read { .. }

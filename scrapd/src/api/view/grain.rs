@@ -46,7 +46,10 @@ pub(crate) fn volume(input: &ViewInput<'_>, volume: &Grain) -> VolumeView {
 /// Returns the grains outside the trash that mount a volume.
 fn users(input: &ViewInput<'_>, volume: &Grain) -> Vec<VolumeUser> {
     let user = |grain: &Grain| {
-        let mount = grain.spec.volumes.iter().find(|it| it.name.as_ref() == Some(&volume.name))?;
+        let mount =
+            grain.spec.volumes.iter().find(|it| {
+                input.cluster.with_children(&it.name).any(|name| *name == volume.name)
+            })?;
         Some(VolumeUser { grain: grain.name.clone(), read_only: mount.read_only })
     };
     let users = input.cluster.users_of(volume).filter(|it| it.trashed_until.is_none());
@@ -99,6 +102,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         routes: route_views(input, grain),
         used_by: users(input, grain),
+        children: grain.children.clone(),
         group: input
             .cluster
             .group_of(grain)

@@ -38,6 +38,7 @@ fn cluster(target: &Name) -> Cluster {
         id: GRAIN,
         definition: serde_json::from_value(definition).unwrap(),
         networks: Vec::new(),
+        children: Vec::new(),
         backups: [(1, 1), (2, 1), (3, 2)].map(backup).to_vec(),
     };
     let series = [((target.clone(), GRAIN), Arc::new(Series::new(record)))].into();

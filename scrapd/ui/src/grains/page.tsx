@@ -14,7 +14,7 @@ import { useRead, useResource } from '../live/resource';
 import { ActionButton, openDialog } from '../parts/dialog';
 import { Badge, Mark } from '../parts/icon';
 import { Head, Loaded, Tabs } from '../parts/layout';
-import { LabelList, Name, Sentence } from '../parts/text';
+import { LabelList, Name, Names, Sentence } from '../parts/text';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { Log } from './log';
@@ -74,6 +74,7 @@ function HeadFacts({ grain }: { grain: Grain }) {
         ? <span>Volume, {usedSpace(status, spec.resources?.disk)} used</span>
         : <span>{spec.app ? 'Application' : `Template ${spec.template ?? ''}`}</span>}
       {spec.adopt && <span>Adopted from <bdi>{spec.adopt.dataset}</bdi> on {spec.adopt.node}</span>}
+      {status.children && <span>Contains <Names names={status.children.map((it) => it.name)} /></span>}
       <LabelList labels={metadata.labels} />
     </>
   );

@@ -149,7 +149,7 @@ fn waits_for_shared(sim: &Sim, grain: &Grain, has_reason: impl Fn(GrainId) -> bo
             || it.epoch_rejection != EpochRejection::No
             || !it.stage.allows_running()
     };
-    let mut volumes = grain.spec.volume_names().filter_map(|name| cluster.grain_named(name));
+    let mut volumes = crate::sim::volumes::mounted(cluster, grain);
     let lacks_device =
         grain.owner.is_some_and(|owner| cluster.nodes[&owner].offer.devices.is_empty());
     volumes.any(|it| is_away(it) && (has_reason(it.id) || has_reason(grain.id)))

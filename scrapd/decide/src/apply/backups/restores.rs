@@ -9,7 +9,7 @@ use scrap_schema::spec::{GrainSpec, Labels, Placement};
 use scrap_schema::unit::Bytes;
 
 use crate::apply::change::StateChange;
-use crate::apply::{grains, operations};
+use crate::apply::{child_volumes, grains, operations};
 use crate::cluster::{BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task};
 use crate::refusal::Refusal;
 use crate::rules::{find_backup, grain_of_series, isolated, node_of_target};
@@ -137,7 +137,10 @@ fn create(
 ) -> Result<(), Refusal> {
     let name = &definition.name;
     match (*name == record.definition.name, grain_of_series(change.cluster, record.id)) {
-        (true, None) => create_successor(change, operation, id, definition, record),
+        (true, None) => {
+            child_volumes::require_own_children(change.cluster, record)?;
+            create_successor(change, operation, id, definition, record)
+        }
         (true, Some(grain)) if grain.trashed_until.is_some() => Err(Refusal::Impossible {
             why: format!(
                 "{} is in the trash, with its newest data and its addresses",
@@ -167,7 +170,7 @@ fn create_successor(
         grains::create(change, id, operation, definition)?;
     }
     let grain = change.grain_mut(id)?;
-    grain.spec = definition.spec.clone();
+    (grain.spec, grain.children) = (definition.spec.clone(), record.children.clone());
     grain.backups.series = Some(record.id).filter(|series| *series != id);
     Ok(())
 }

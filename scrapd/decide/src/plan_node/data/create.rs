@@ -34,7 +34,8 @@ pub(super) fn create(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
             Some(orphan) => fork(context, *operation, (*from, *orphan), *snapshot, actions),
         };
     }
-    if context.grain.stage != Stage::Stable {
+    let above = context.cluster.adopted_above(context.grain);
+    if context.grain.stage != Stage::Stable || above.is_some_and(|it| !it.has_dataset) {
         return;
     }
     match context.grain.template {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_schema::id::Epoch;
+use scrap_schema::id::{Epoch, GrainId};
 use serde::{Deserialize, Serialize};
 
 use super::dataset::ZfsDataset;
@@ -40,10 +40,16 @@ const KEPT: [&str; 14] = [
     "xattr",
 ];
 
+/// A child must not return before its parent is mounted again.
+static RENAMING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// What a dataset was before it was adopted.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Adopted {
     name: String,
+    /// The volume that has adopted its parent together with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    above: Option<GrainId>,
     /// The properties that were set on the dataset itself.
     properties: BTreeMap<String, String>,
     /// The file systems that were mounted, by their names after that of the dataset, with their `canmount`.
@@ -67,12 +73,21 @@ impl ZfsBackend {
         id: DatasetId,
         epoch: Epoch,
         name: &str,
+        above: Option<GrainId>,
         options: DatasetOptions,
     ) -> Result<()> {
         if self.find(id).await?.is_none() {
-            let found = self.adoptable(id, name).await?;
-            let record = self.record(&found).await?;
+            let _alone = RENAMING.lock().await;
+            let found = match above.zip(name.rsplit('/').next()) {
+                None => self.adoptable(id, name).await?,
+                Some((above, last)) => {
+                    let present = format!("{}/{last}", self.names.of(DatasetId::Grain(above)));
+                    self.find_named(id, present).await?.ok_or(Cause::Missing)?
+                }
+            };
+            let record = Adopted { above, ..self.record(&found, name).await? };
             if let Err(cause) = self.take(&found, &record, epoch, options).await {
+                let record = Adopted { name: found.name.clone(), ..record };
                 self.restore_properties(id, &record).await?;
                 self.finish_return(id, &record).await?;
                 return Err(match cause {
@@ -100,7 +115,7 @@ impl ZfsBackend {
     }
 
     /// Reads a dataset that is about to be adopted.
-    async fn adoptable(&self, id: DatasetId, name: &str) -> Result<ZfsDataset> {
+    pub(super) async fn adoptable(&self, id: DatasetId, name: &str) -> Result<ZfsDataset> {
         let refuse = |why: &str| Err(Cause::Adoption(format!("dataset {name} {why}")));
         let (root, pool) = (self.names.root(), self.names.pool());
         let instead = "offer it as a directory (docs/volumes.md#directories-of-a-node), or copy its files into a new volume";
@@ -142,8 +157,8 @@ impl ZfsBackend {
     }
 
     /// Returns the record for a dataset. An attempt that was interrupted has left the right one.
-    async fn record(&self, found: &ZfsDataset) -> Result<Adopted> {
-        if let Some(record) = Adopted::of(found).filter(|it| it.name == found.name) {
+    async fn record(&self, found: &ZfsDataset, name: &str) -> Result<Adopted> {
+        if let Some(record) = Adopted::of(found).filter(|it| it.name == name) {
             return Ok(record);
         }
         let list =
@@ -157,7 +172,8 @@ impl ZfsBackend {
             .iter()
             .filter(|(name, it)| it.is_local && !it.is_computed && !is_own(name));
         Ok(Adopted {
-            name: found.name.clone(),
+            name: name.to_owned(),
+            above: None,
             properties: local.map(|(name, it)| (name.clone(), it.value.clone())).collect(),
             mounted: mounted
                 .map(|(name, canmount)| (name.to_owned(), canmount.to_owned()))
@@ -189,7 +205,12 @@ impl ZfsBackend {
 
     /// Gives an adopted dataset back, without the snapshots and bookmarks of SCRAP.
     pub(super) async fn give_back(&self, found: &ZfsDataset, record: &Adopted) -> Result<()> {
-        let name = &record.name;
+        let (name, _alone) = (&record.name, RENAMING.lock().await);
+        if let Some(above) = record.above
+            && self.find(DatasetId::Grain(above)).await?.is_some()
+        {
+            return Err(Cause::Busy(format!("{name} returns after its parent")));
+        }
         if self.find_named(found.id, name.clone()).await?.is_some() {
             let own = &found.name;
             return Err(Cause::Adoption(format!(

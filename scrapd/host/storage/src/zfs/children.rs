@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use scrap_schema::id::GrainId;
+use scrap_schema::spec::{CHILDREN_MAX, FoundChild};
 use scrap_schema::unit::Bytes;
 
 use super::dataset::ZfsDataset;
 use super::role::{is_mountpoint, pairs};
 use super::{Result, ZfsBackend, output, remove_mountpoint};
-use crate::datasets::{DatasetId, OtherDatasets};
+use crate::datasets::{Cause, DatasetId, OtherDatasets};
 
 /// A child dataset whose mountpoint is inside that of its parent.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,6 +65,46 @@ impl ZfsBackend {
             found.used = Bytes(found.used.0.saturating_add(used));
         }
         Ok(others)
+    }
+
+    /// See `Datasets::adoptable_children`. Programs of the node can write to one that is mounted elsewhere.
+    pub(super) async fn adoptable_children(
+        &self,
+        id: DatasetId,
+        name: &str,
+    ) -> Result<Vec<FoundChild>> {
+        let mut all = Vec::<FoundChild>::new();
+        if !cfg!(target_os = "linux") || self.find(id).await?.is_some() {
+            return Ok(all);
+        }
+        let top = self.adoptable(id, name).await?;
+        let head = Path::new(top.properties.get("mountpoint").map_or("none", |it| &it.value));
+        for child in self.child_file_systems(name, None).await? {
+            let dataset = child.name.replacen(&format!("{name}/"), "", 1);
+            let has_parent = dataset
+                .rsplit_once('/')
+                .is_none_or(|(above, _)| all.iter().any(|it| it.dataset == above));
+            let is_elsewhere = child.is_mounted && child.mountpoint == head;
+            if all.len() == CHILDREN_MAX || !has_parent || is_elsewhere {
+                continue;
+            }
+            match self.adoptable(id, &child.name).await {
+                Err(Cause::Adoption(_)) => continue,
+                found => found?,
+            };
+            let path = match child.mountpoint == head {
+                // Both have `none` or `legacy`.
+                true => Some(dataset.clone()),
+                false => {
+                    child.mountpoint.strip_prefix(head).ok().map(|it| it.display().to_string())
+                }
+            };
+            all.push(FoundChild {
+                dataset,
+                path: path.filter(|_| child.is_mounted || child.is_automatic),
+            });
+        }
+        Ok(all)
     }
 
     /// Returns the space that datasets use, with everything below them.

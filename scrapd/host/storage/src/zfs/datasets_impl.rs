@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
+use scrap_schema::spec::FoundChild;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -61,13 +62,30 @@ impl Datasets for ZfsDatasets {
         grain: GrainId,
         epoch: Epoch,
         dataset: &str,
+        above: Option<GrainId>,
         options: DatasetOptions,
     ) -> Result<()> {
         let (id, dataset) = (DatasetId::Grain(grain), dataset.to_owned());
         self.locked(id, "adopt", move |inner| async move {
-            inner.adopt(id, epoch, &dataset, options).await
+            inner.adopt(id, epoch, &dataset, above, options).await
         })
         .await
+    }
+
+    async fn adoptable_children(&self, grain: GrainId, dataset: &str) -> Result<Vec<FoundChild>> {
+        let id = DatasetId::Grain(grain);
+        self.inner.adoptable_children(id, dataset).await.map_err(DatasetError::of("adopt", id))
+    }
+
+    #[cfg(target_os = "linux")]
+    async fn mount_in(&self, grain: GrainId, parent: GrainId, path: &str) -> Result<()> {
+        self.ensure_head_mounted(grain).await?;
+        let (inner, outer, path) = (self.path(grain), self.path(parent), PathBuf::from(path));
+        let mount = move || {
+            super::nested::mount(&inner, &outer, &path)
+                .map_err(super::path_error("use", &outer.join(&path)))
+        };
+        self.locked(DatasetId::Grain(grain), "mount", move |_| super::blocking(mount)).await
     }
 
     async fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> Result<Dataset> {

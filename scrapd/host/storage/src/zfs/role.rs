@@ -227,6 +227,11 @@ impl ZfsBackend {
 
     /// Unmounts a dataset. Retries for a limited time while it is in use.
     pub(super) async fn unmount(&self, name: &str) -> Result<()> {
+        #[cfg(target_os = "linux")]
+        if let Some(id @ DatasetId::Grain(_)) = self.names.parse(name) {
+            let names = self.names.clone();
+            blocking(move || super::nested::unmount_all(&names, id)).await?;
+        }
         let jails = jail_kernel::list()
             .map_err(|source| Cause::Io { what: "cannot list the jails".to_owned(), source })?;
         match self.unmount_despite(name, &jails).await {

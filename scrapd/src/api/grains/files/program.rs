@@ -7,7 +7,6 @@ use axum::body::{BodyDataStream, Bytes};
 use futures_util::StreamExt;
 use scrap_host::runtime::Runtime;
 use scrap_host::runtime::file_copy::{COPIED, FileCopy};
-use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::api::MissingFiles;
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
@@ -19,6 +18,7 @@ use super::{DataAtRest, Downloaded, is_volume};
 use crate::api::error::{ApiError, ApiResult, from_runtime};
 use crate::api::state::Api;
 use crate::grains::orphans::printable_path;
+use crate::grains::shared::mount_volume;
 use crate::logging::chain;
 
 /// Maximum number of bytes that are sent at once.
@@ -55,9 +55,9 @@ impl CopyProgram {
         let host = &api.daemon.host;
         let started = match is_volume(api, grain) {
             true => {
-                let mounted = host.datasets.ensure_head_mounted(grain).await;
-                mounted.map_err(|error| ApiError::unavailable(chain(&error)))?;
-                host.runtime.copy_in_volume(grain, &host.datasets.path(grain), copy).await
+                let mounted = mount_volume(&api.daemon.local_node(), grain).await;
+                let path = mounted.map_err(|error| ApiError::unavailable(chain(&*error)))?;
+                host.runtime.copy_in_volume(grain, &path, copy).await
             }
             false => host.runtime.copy(grain, copy).await,
         };
