@@ -48,6 +48,9 @@ async fn failover_loses_no_more_than_reported_and_preserves_diverged_data() -> a
     let watch = cluster.watch();
     let writer = Writer::start(&book);
     writer.wait_for_writes(300, SOON).await?;
+    // The second of these writes begins after the last snapshot, so the data diverge.
+    cluster.node_mut("bob")?.kill9()?;
+    writer.wait_for_writes(2, SOON).await?;
 
     let cut_at = now();
     cluster.node_mut("bob")?.kill9_with_grains()?;
