@@ -1,4 +1,4 @@
-//! Applies the [`LinkOptions`](crate::LinkOptions) of grains: loads the table of `link_rules`, and makes the network
+//! Applies the [`LinkOptions`] of grains: loads the table of `link_rules`, and makes the network
 //! card receive the frames for it.
 //!
 //! A card receives another MAC address while a macvlan interface has it. This interface gets no frames, because the
