@@ -11,9 +11,12 @@ use super::{HistoryKind, generate, kind_of, play};
 /// Number of histories that are played before the results are checked.
 const BATCH: u64 = 32;
 
+/// A seed, with its kind unless that follows from the seed.
+type History = (u64, Option<HistoryKind>);
+
 /// Returns the invariant that a history violates, if any.
-fn violation(seed: u64) -> Option<String> {
-    let played = generate(seed, kind_of(seed, None)).and_then(|tree| play(&tree.current()));
+fn violation((seed, kind): History) -> Option<String> {
+    let played = generate(seed, kind_of(seed, kind)).and_then(|tree| play(&tree.current()));
     played.err().map(|error| error.root_cause().to_string())
 }
 
@@ -30,7 +33,7 @@ fn first_of(from: u64, kind: Option<HistoryKind>, jobs: usize) -> Option<u64> {
                 }
                 if first.is_none()
                     && kind_of(seed, None) == kind_of(seed, kind)
-                    && violation(seed).is_some()
+                    && violation((seed, None)).is_some()
                 {
                     first = Some(seed);
                 }
@@ -56,17 +59,17 @@ pub(crate) fn table(
     for (name, mutant) in &all {
         plant(Some(*mutant));
         // The history that found the bug last is tried first.
-        let with_error = |seed| violation(seed).map(|error| (seed, error));
-        let mut found = known_seed(name).and_then(with_error);
+        let with_error = |history| violation(history).map(|error| (history, error));
+        let mut found = known_history(name).and_then(with_error);
         let mut from = 0;
         while found.is_none() && from < limit {
-            found = first_of(from, kind, jobs).and_then(with_error);
+            found = first_of(from, kind, jobs).and_then(|seed| with_error((seed, None)));
             from += BATCH;
         }
         plant(None);
         match found {
             // A history that also fails without the bug has not found it.
-            Some((seed, error)) => match violation(seed) {
+            Some((history @ (seed, _), error)) => match violation(history) {
                 None => println!("{name:<20} {:<8} {seed:>6}  {error}", "caught"),
                 Some(other_error) => {
                     println!(
@@ -87,10 +90,11 @@ pub(crate) fn table(
     Ok((all, escaped))
 }
 
-/// Returns the seed that found a bug last.
-fn known_seed(name: &str) -> Option<u64> {
+/// Returns the history that found a bug last. A rare one states its kind, because new kinds take over seeds.
+fn known_history(name: &str) -> Option<History> {
     let mut lines = include_str!("known.txt").lines().filter_map(|line| line.split_once(' '));
-    lines.find(|(of, _)| *of == name).and_then(|(_, seed)| seed.trim().parse().ok())
+    let mut words = lines.find(|(of, _)| *of == name)?.1.split(' ');
+    Some((words.next()?.parse().ok()?, words.next().and_then(|it| it.parse().ok())))
 }
 
 /// Returns success if all bugs were found.
