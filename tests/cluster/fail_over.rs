@@ -93,14 +93,7 @@ async fn failover_loses_no_more_than_reported_and_preserves_diverged_data() -> a
     // When the old owner returns, its diverged data becomes an orphan with all lost entries. Nothing is overwritten.
     cluster.node_mut("bob")?.start()?;
     cluster.wait_for_node_state("bob", NodeState::Online).await?;
-    let orphan = wait_for(SOON, "an orphan is listed", async || {
-        Ok(cluster.api.orphans().await?.into_iter().next())
-    })
-    .await?;
-    assert_eq!(
-        (orphan.node.as_str(), orphan.grain_name.as_ref().map(|n| n.as_str())),
-        ("bob", Some("book"))
-    );
+    let orphan = wait_for_orphan_of_bob(&cluster).await?;
     let in_orphan = orphan_entries(&cluster, "bob").await?;
     let missing: Vec<_> = lost.iter().filter(|(lost, _)| !in_orphan.contains(lost)).collect();
     assert!(missing.is_empty(), "lost entries are not in the orphan: {missing:?}");
@@ -114,6 +107,18 @@ async fn failover_loses_no_more_than_reported_and_preserves_diverged_data() -> a
     fork_promote_and_discard(&cluster, &book, &orphan, (&in_orphan, &entries_after)).await?;
     assert!(watch.end()? > 0);
     cluster.end().await
+}
+
+async fn wait_for_orphan_of_bob(cluster: &LocalCluster) -> anyhow::Result<OrphanView> {
+    let orphan = wait_for(SOON, "an orphan is listed", async || {
+        Ok(cluster.api.orphans().await?.into_iter().next())
+    })
+    .await?;
+    assert_eq!(
+        (orphan.node.as_str(), orphan.grain_name.as_ref().map(|n| n.as_str())),
+        ("bob", Some("book"))
+    );
+    Ok(orphan)
 }
 
 /// The owner had confirmed to the failed leader that its copies are complete. The next leader must receive this
