@@ -23,7 +23,7 @@ pub(super) fn update(
     spec: &GrainSpec,
 ) -> Result<Outcome, Refusal> {
     let own = |change: &mut StateChange<'_>| {
-        update_one(change, (id, operation), if_index, labels, annotations, spec)
+        update_one(change, (id, operation), if_index, (labels, annotations, spec))
     };
     let Some(parent) = Some(change.grain(id)?).filter(|it| !it.children.is_empty()).cloned() else {
         return own(change);
@@ -50,14 +50,8 @@ fn inherit(
         follow(&mut child.spec.policy, &old.spec.policy, &new.spec.policy);
         follow(&mut child.spec.placement, &old.spec.placement, &new.spec.placement);
         follow(&mut child.labels, &old.labels, &new.labels);
-        update_one(
-            change,
-            (child.id, operation),
-            None,
-            &child.labels,
-            &child.annotations,
-            &child.spec,
-        )?;
+        let wanted = (&child.labels, &child.annotations, &child.spec);
+        update_one(change, (child.id, operation), None, wanted)?;
     }
     Ok(())
 }
@@ -67,9 +61,7 @@ fn update_one(
     change: &mut StateChange<'_>,
     (id, operation): (GrainId, OperationId),
     if_index: Option<u64>,
-    labels: &Labels,
-    annotations: &Labels,
-    spec: &GrainSpec,
+    (labels, annotations, spec): (&Labels, &Labels, &GrainSpec),
 ) -> Result<Outcome, Refusal> {
     let index = change.index;
     let grain = change.grain(id)?;
