@@ -139,7 +139,12 @@ fn restore_end(
     match (grain.stage == Stage::Stable, grain.started.is_some() == grain.should_run()) {
         (true, true) => {
             let source = restored_state(grain, snapshot);
-            let text = format!("grain {} has the data of {source}", grain.name);
+            let children = if grain.children.is_empty() {
+                ""
+            } else {
+                " (its child volumes were not restored)"
+            };
+            let text = format!("grain {} has the data of {source}{children}", grain.name);
             match is_restore_copied(view, operation, grain) {
                 None => waits(BlockedReason::Working { owner }),
                 Some(true) => succeeded(text),
