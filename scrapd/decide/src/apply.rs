@@ -62,6 +62,7 @@ pub use crate::rules::{
     orphan_is_elsewhere, orphan_of, uncopied_data, uncopied_data_hint,
 };
 pub use change::EVENTS_MAX;
+pub use child_volumes::require_children;
 pub use nodes::removal_refusals;
 pub use shared::{require_no_parent, require_program, require_unused};
 

@@ -106,7 +106,9 @@ pub(crate) async fn mount_volume(local: &LocalNode, volume: GrainId) -> Result<P
         let id = local
             .consensus
             .read(|cluster| cluster.volume_named(&child).filter(is_here).map(|it| it.id));
-        let id = id.ok_or_else(|| format!("volume {child}, which has the folder `{path}`, is not on this node; restore it, or move it here"))?;
+        let id = id.ok_or_else(|| {
+            format!("volume {child}, which has the folder `{path}`, is not on this node")
+        })?;
         local.host.datasets.mount_in(id, volume, &path).await?;
     }
     Ok(local.host.datasets.path(volume))

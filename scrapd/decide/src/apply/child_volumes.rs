@@ -86,6 +86,22 @@ pub(super) fn require_own_children(
     })
 }
 
+/// Checks that a volume has all its files.
+///
+/// # Errors
+/// If it was restored from a backup, and a child was not.
+pub fn require_children(cluster: &Cluster, volume: GrainId) -> Result<(), Refusal> {
+    let mut children = cluster.grains.get(&volume).into_iter().flat_map(|it| it.mounted_children());
+    let Some((path, child)) = children.find(|(_, name)| cluster.volume_named(name).is_none())
+    else {
+        return Ok(());
+    };
+    Err(Refusal::Impossible {
+        why: format!("the folder `{path}` belongs to volume `{child}`, which does not exist"),
+        hint: format!("restore it: scrapctl backup restore {child}"),
+    })
+}
+
 /// Returns a name such as `films-kids`, with a number if it is taken.
 fn free_name(cluster: &Cluster, parent: &Name, dataset: &str) -> Result<Name, Refusal> {
     let text = format!("{parent}-{dataset}").to_ascii_lowercase();

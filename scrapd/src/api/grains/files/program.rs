@@ -5,6 +5,7 @@ use std::process::ExitStatus;
 
 use axum::body::{BodyDataStream, Bytes};
 use futures_util::StreamExt;
+use scrap_decide::apply::require_children;
 use scrap_host::runtime::Runtime;
 use scrap_host::runtime::file_copy::{COPIED, FileCopy};
 use scrap_schema::api::MissingFiles;
@@ -55,6 +56,7 @@ impl CopyProgram {
         let host = &api.daemon.host;
         let started = match is_volume(api, grain) {
             true => {
+                api.read(|cluster| require_children(cluster, grain))?;
                 let mounted = mount_volume(&api.daemon.local_node(), grain).await;
                 let path = mounted.map_err(|error| ApiError::unavailable(chain(&*error)))?;
                 host.runtime.copy_in_volume(grain, &path, copy).await
