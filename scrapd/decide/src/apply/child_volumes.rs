@@ -1,4 +1,4 @@
-//! Makes volumes of the child datasets of an adopted dataset, and passes the changes of their parent on to them.
+//! Makes volumes of the child datasets of an adopted dataset, and removes and undeletes them with their parent.
 //!
 //! **Invariant:** a child enters and leaves the trash only with its parent, because its dataset can return only below
 //! that of the parent.
@@ -86,7 +86,7 @@ pub(super) fn require_own_children(
     })
 }
 
-/// Checks that a volume has all its files.
+/// Checks that all mounted children of a volume exist.
 ///
 /// # Errors
 /// If it was restored from a backup, and a child was not.
@@ -116,7 +116,7 @@ fn free_name(cluster: &Cluster, parent: &Name, dataset: &str) -> Result<Name, Re
         .ok_or_else(|| Refusal::name_taken("volume", parent))
 }
 
-/// Does the same with a grain or a volume, and with its children. `work` gets `if_index` only for the parent.
+/// Runs `work` atomically for a grain or a volume and its children. `work` gets `if_index` only for the parent.
 pub(super) fn with_children(
     change: &mut StateChange<'_>,
     (id, if_index): (GrainId, Option<u64>),
@@ -135,7 +135,7 @@ pub(super) fn with_children(
     })
 }
 
-/// Removes something that has never got its data. The dataset of a child stays where it is, and counts as not copied.
+/// Removes a clone or a volume whose creation has failed. The dataset of a child stays, and counts as not copied.
 pub(super) fn remove_empty(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
     let children: Vec<GrainId> = change.cluster.children_of(grain).map(|it| it.id).collect();

@@ -116,7 +116,7 @@ pub fn require_program(grain: &Grain) -> Result<(), Refusal> {
 pub fn require_unused(cluster: &Cluster, volume: &Grain) -> Result<(), Refusal> {
     let uses =
         |it: &&Grain| it.trashed_until.is_none() && it.mounts(&volume.name) || may_run(cluster, it);
-    // The users of a parent prevent its own removal.
+    // Grains that mount only its parent count in the check of the parent.
     let names_it =
         |it: &&Grain| it.mounts(&volume.name) || it.former_volumes.contains(&volume.name);
     let users: Vec<_> =

@@ -46,7 +46,7 @@ impl Grain {
         self.children.iter().any(|it| it.name == *name)
     }
 
-    /// The time distinguishes volumes of the same name in the trash.
+    /// `trashed_until` distinguishes volumes of the same name in the trash.
     fn is_parent_of(&self, other: &Self) -> bool {
         self.has_child(&other.name)
             && other.is_volume()
