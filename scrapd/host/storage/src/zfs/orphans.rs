@@ -36,15 +36,17 @@ impl ZfsBackend {
         request: &OrphanRequest,
         last: ZfsOrphanStep,
     ) -> Result<Option<Dataset>> {
-        let id = match self.find_orphan(request).await? {
-            Some(id) => id,
+        // A listing shows the orphan from its rename on. Its readers wait, because its snapshots still move.
+        let (id, _readers) = match self.find_orphan(request).await? {
+            Some(id) => (id, self.lock(id).await),
             None => {
                 let Some(id) = self.close_and_snapshot(request, last).await? else {
                     return Ok(None);
                 };
                 let (from, to) = (self.names.of(request.dataset()), self.names.of(id));
+                let readers = self.lock(id).await;
                 self.rename(&from, &to).await?;
-                id
+                (id, readers)
             }
         };
         if last == ZfsOrphanStep::Moved {

@@ -125,6 +125,26 @@ async fn check_orphaning_resumes(last: ZfsOrphanStep, restart: bool, cloned: boo
     destroy_all(pool, &settings).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
+async fn reader_waits_until_the_orphan_is_complete() {
+    let settings = test_settings("early-reader");
+    let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
+    let (base, orphaned) = (diverged(&pool, false).await, name(3, Purpose::Orphan));
+    let newest = pool.inner.get_existing(ID).await.unwrap().newest_guid().unwrap();
+    let create =
+        async { pool.orphan_head(WEB, Some(base), &orphaned, Timestamp(3)).await.unwrap() };
+    let read = async {
+        let orphan = DatasetId::Orphan(WEB, Epoch(1));
+        while pool.inner.find(orphan).await.unwrap().is_none() {}
+        pool.estimate(orphan, Some(base), newest).await.unwrap();
+        let standby = pool.inner.get_existing(ID).await.unwrap();
+        assert_eq!(standby.clone_of(), None, "the standby owns the common snapshot");
+    };
+    tokio::join!(create, read);
+    destroy_all(pool, &settings).await;
+}
+
 const STEPS: [ZfsOrphanStep; 7] = [
     ZfsOrphanStep::Closed,
     ZfsOrphanStep::Frozen,
