@@ -2,6 +2,7 @@
 //! without progress (see `flow`). Repeats a `zfs` command for a while if the pool or a dataset is busy.
 
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use scrap_host_os::run;
 use tokio::process::{Child, Command};
+use tokio::sync::{Mutex, MutexGuard};
 
 use super::flow::ZfsStream;
 use super::output;
@@ -107,8 +109,17 @@ impl ZfsCommand {
         InvalidateOnDrop { topology_changes: Arc::clone(&self.topology_changes), ended: false }
     }
 
+    /// Lets only one command mount a dataset of zfs-fuse. Two mounts at once can make all of its file systems hang.
+    async fn lock_mounts(&self, arguments: &[String]) -> Option<MutexGuard<'static, ()>> {
+        static MOUNTS: Mutex<()> = Mutex::const_new(());
+        let mounts = matches!(arguments.first()?.as_str(), "mount" | "create" | "clone" | "rename");
+        let is_fuse = || self.ssh.is_empty() && !Path::new("/dev/zfs").exists();
+        if mounts && is_fuse() { Some(MOUNTS.lock().await) } else { None }
+    }
+
     /// Runs one command to its end. Returns its output, or the cause that matches its error message.
     async fn run(&self, program: &OsStr, arguments: &[String]) -> Result<String, Cause> {
+        let _alone = self.lock_mounts(arguments).await;
         // The change also ends if this future is dropped.
         let _topology_change = changes_topology(arguments).then(|| self.begin_topology_change());
         let started = Instant::now();
