@@ -130,8 +130,8 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         }
         HostAction::MeasureWrites { grain } => measure_for_gate(local, grain).await,
         HostAction::Prune { grain, snapshots } => {
-            host.datasets.prune(grain, &snapshots).await?;
-            read_dataset(host, grain).await
+            let dataset = host.datasets.prune(grain, &snapshots).await?;
+            Ok(vec![Update::Data(grain, Some(dataset))])
         }
         HostAction::Hold { grain, node, snapshot } => {
             hold_snapshot(host, grain, node, snapshot).await

@@ -99,7 +99,7 @@ impl Datasets for AnyDatasets {
             &self, snapshots: &[(GrainId, SnapshotName)], now: Timestamp
         ) -> Vec<(GrainId, datasets::Result<Frozen>)>;
         fn snapshot_sizes(&self, grain: GrainId) -> datasets::Result<BTreeMap<Guid, Bytes>>;
-        fn prune(&self, grain: GrainId, guids: &[Guid]) -> datasets::Result<()>;
+        fn prune(&self, grain: GrainId, guids: &[Guid]) -> datasets::Result<Dataset>;
         fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> datasets::Result<Dataset>;
         fn release(&self, grain: GrainId, tag: &str) -> datasets::Result<()>;
         fn send(

@@ -256,7 +256,8 @@ pub trait Datasets: Send + Sync + 'static {
 
     /// Removes snapshots by guid and ignores missing ones. Returns an error and removes nothing if one of them is held
     /// or is the newest.
-    fn prune(&self, grain: GrainId, guids: &[Guid]) -> impl Future<Output = Result<()>> + Send;
+    fn prune(&self, grain: GrainId, guids: &[Guid])
+    -> impl Future<Output = Result<Dataset>> + Send;
 
     /// Holds a snapshot under a tag, for example `last:3` for the last snapshot in common with node 3. A tag holds one
     /// snapshot at a time. Returns [`Cause::Held`] for the tag [`ORIGIN_TAG`].

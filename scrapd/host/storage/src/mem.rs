@@ -187,9 +187,11 @@ impl Datasets for MemDatasets {
         })
     }
 
-    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<()> {
+    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<Dataset> {
         self.with(DatasetId::Grain(grain), "prune", |state, id| {
-            prune_snapshots(state.find(id)?, guids)
+            let stored = state.find(id)?;
+            prune_snapshots(stored, guids)?;
+            Ok(stored.describe(id))
         })
     }
 

@@ -139,7 +139,7 @@ impl<B: Bench> TestNodes<B> {
                     Err(error) => Err(error),
                 }
             }
-            Op::Prune(number) => d.prune(WEB, &[pick(*number)]).await,
+            Op::Prune(number) => run_and_check(d, d.prune(WEB, &[pick(*number)])).await,
             Op::Hold(number, true) => run_and_check(d, d.hold(WEB, pick(*number), "tag")).await,
             Op::Hold(_, false) => d.release(WEB, "tag").await,
             Op::Prepare(prepared) => d.set_prepared(WEB, *prepared).await,

@@ -122,9 +122,13 @@ impl Datasets for DirDatasets {
         self.locked(id, "snapshot", move |inner| inner.snapshot(id, &name, now)).await
     }
 
-    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<()> {
+    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<Dataset> {
         let (id, guids) = (DatasetId::Grain(grain), guids.to_vec());
-        self.locked(id, "prune", move |inner| inner.prune(id, &guids)).await
+        self.locked(id, "prune", move |inner| {
+            inner.prune(id, &guids)?;
+            inner.describe_dataset(id)
+        })
+        .await
     }
 
     async fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> Result<Dataset> {

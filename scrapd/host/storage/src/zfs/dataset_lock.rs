@@ -100,6 +100,11 @@ impl DatasetLockGuard {
         (self.cached, self.guard.cached) = (None, None);
     }
 
+    /// Invalidates the cache that the last holder of the lock has left, unless its dataset passes a test.
+    pub(super) fn invalidate_unless(&mut self, is_sufficient: impl FnOnce(&ZfsDataset) -> bool) {
+        self.cached.take_if(|cached| !is_sufficient(&cached.found));
+    }
+
     /// Stores what [`DatasetLockGuard::find`] returned in the cache. All changes since then must be recorded in it.
     pub(super) fn cache(&mut self, found: ZfsDataset) {
         let (read_at, topology_version) = self.read_at;

@@ -175,9 +175,12 @@ impl Datasets for ZfsDatasets {
         sizes.map_err(DatasetError::of("measure the snapshots of", id))
     }
 
-    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<()> {
+    async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<Dataset> {
         let (id, guids) = (DatasetId::Grain(grain), guids.to_vec());
-        self.locked(id, "prune", move |inner| async move { inner.prune(id, &guids).await }).await
+        self.locked_with_cache(id, "prune", move |inner, mut held| async move {
+            inner.prune(&mut held, &guids).await
+        })
+        .await
     }
 
     async fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> Result<Dataset> {

@@ -290,8 +290,17 @@ impl ZfsBackend {
     }
 
     /// See `Datasets::prune`.
-    pub(super) async fn prune(&self, id: DatasetId, guids: &[Guid]) -> Result<()> {
-        let found = self.get_existing(id).await?;
+    pub(super) async fn prune(
+        &self,
+        held: &mut DatasetLockGuard,
+        guids: &[Guid],
+    ) -> Result<Dataset> {
+        // Answers wait while rounds are pruned. For other snapshots, it is worth reading their holds and the freed space.
+        let are_rounds = |found: &ZfsDataset| {
+            guids.iter().all(|it| found.find_snapshot(*it).is_ok_and(|it| it.snapshot.is_round()))
+        };
+        held.invalidate_unless(are_rounds);
+        let mut found = held.get_existing(self).await?;
         let holds = found.all_holds(&self.names, &*self.origins().await?);
         let doomed: Vec<&PoolSnapshot> =
             guids.iter().filter_map(|guid| found.find_snapshot(*guid).ok()).collect();
@@ -307,7 +316,14 @@ impl ZfsBackend {
         }
         self.release_before_destroy(&doomed).await?;
         let doomed: Vec<String> = doomed.iter().map(|snap| snap.full.clone()).collect();
-        self.destroy_snapshots(&found.name, &doomed).await
+        self.destroy_snapshots(&found.name, &doomed).await?;
+        if !are_rounds(&found) {
+            return self.describe_dataset(&self.get_existing(found.id).await?).await;
+        }
+        found.snaps.permanent.retain(|snap| !doomed.contains(&snap.full));
+        let dataset = self.describe_dataset(&found).await?;
+        held.cache(found);
+        Ok(dataset)
     }
 
     /// Destroys snapshots of one dataset. Ignores missing ones.

@@ -347,3 +347,21 @@ async fn hanging_receive_stays_registered() {
     let third = inner.register_receive(ID).unwrap();
     assert_eq!(*third.borrow(), ReceiveControl::GoOn);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs zfs"]
+async fn cache_matches_the_pool_after_rounds_are_pruned() {
+    let settings = test_settings("rounds");
+    let pool = ZfsDatasets::open(settings.clone()).await.unwrap();
+    pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
+    let mut rounds = Vec::new();
+    for seq in 1..=4 {
+        rounds.push(pool.snapshot(WEB, &name(seq, Purpose::Round), Timestamp(1)).await.unwrap());
+    }
+    for left in 1..=3 {
+        let pruned = pool.prune(WEB, &[rounds[left - 1].guid]).await.unwrap();
+        assert_eq!(pruned.snapshots, rounds[left..]);
+        assert_eq!(pool.get_existing(ID).await.unwrap().snapshots, rounds[left..]);
+    }
+    destroy_all(pool, &settings).await;
+}
