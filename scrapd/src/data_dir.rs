@@ -8,6 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -136,6 +137,9 @@ impl DataDir {
 /// # Errors
 /// Returns an error if a file operation fails.
 pub fn write_whole(folder: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
+    // Otherwise one writer could rename the incomplete file of another.
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
     let write = || -> io::Result<()> {
         // A temporary file from before a power failure may be readable for other users.
@@ -161,6 +165,21 @@ impl Drop for DataDir {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn file_stays_whole_with_two_writers() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = || {
+            for _ in 0..20 {
+                write_whole(folder.path(), "key", "whole").unwrap();
+                assert_eq!(std::fs::read(folder.path().join("key")).unwrap(), b"whole");
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(write);
+            write();
+        });
+    }
 
     #[test]
     fn data_dir_in_use_names_the_owning_process() {
