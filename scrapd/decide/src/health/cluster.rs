@@ -281,10 +281,18 @@ fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Optio
 
 /// Returns for how long a migration has stopped a grain.
 fn downtime(input: &ViewInput<'_>, grain: &Grain) -> Span {
-    let (Stage::Released { stopping, operation, .. } | Stage::Starting { stopping, operation, .. }) =
-        grain.stage
-    else {
-        return Span::ZERO;
+    let (operation, stopping) = match grain.stage {
+        Stage::Released { stopping, operation, .. }
+        | Stage::Starting { stopping, operation, .. } => (operation, stopping),
+        // One that goes back is down already.
+        Stage::Quiescing { operation, .. } => (operation, input.now.wall),
+        Stage::Unplaced
+        | Stage::Stable
+        | Stage::PreCopy { .. }
+        | Stage::Restarting { .. }
+        | Stage::Restoring { .. }
+        | Stage::Updating { .. }
+        | Stage::Cloning { .. } => return Span::ZERO,
     };
     let stopped = stopped_since(input.cluster, grain, operation, stopping);
     if grain.started.is_some() { Span::ZERO } else { input.now.wall.since(stopped) }

@@ -5,9 +5,8 @@ use scrap_schema::api::{Condition, GrainState};
 use scrap_schema::codes::ConditionType;
 use scrap_schema::command::Command;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
-use scrap_schema::id::{BootId, Epoch, NodeId, OperationId};
+use scrap_schema::id::{BootId, NodeId, OperationId};
 use scrap_schema::node::{ChildDatasets, GrainReport, PoolFacts, PoolState};
-use scrap_schema::operation::Work;
 use scrap_schema::spec::{FailoverMode, Policy};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, Span};
@@ -24,6 +23,7 @@ mod labels;
 mod limits;
 mod maintenance;
 mod memory;
+mod moves;
 mod platforms;
 mod restarts;
 mod routes;
@@ -236,42 +236,6 @@ fn unplaced_grain_is_reported() {
     world.check_cluster(expect![[r#"
         Critical, 0/1 running, 3/3 online
         grain web does not run: no node can take it: n1 is draining; n2 needs 512.0 MiB more memory
-    "#]]);
-}
-
-#[test]
-fn migrating_grain_is_reported() {
-    let mut world = Fixture::with_web();
-    let operation = world.state.begin(Work::Migrate { grain: WEB, to: Some(NodeId(2)) });
-    let (epoch, to) = (Epoch(1), NodeId(2));
-    world.state.apply_ok(Command::BeginMigration { grain: WEB, epoch, operation, to });
-    world.check_web(
-        GrainState::Moving,
-        expect![[r#"
-        Placed yes Assigned: assigned to n1 in epoch 1
-        Ready yes Moving: it keeps running while its data are copied to n2
-        Healthy yes ProgramRuns: its program runs; it has no health check
-        Replicated yes UpToDate: 2 copies, the oldest 500 ms old
-        Protected yes FailsOver: at most the last 200 ms of writes would be lost
-    "#]],
-    );
-    world.check_cluster(expect![[r#"
-        Healthy, 1/1 running, 3/3 online
-    "#]]);
-}
-
-#[test]
-fn program_that_fails_during_a_migration_is_reported() {
-    let mut world = Fixture::with_web();
-    let operation = world.state.begin(Work::Migrate { grain: WEB, to: Some(NodeId(2)) });
-    let (epoch, to) = (Epoch(1), NodeId(2));
-    world.state.apply_ok(Command::BeginMigration { grain: WEB, epoch, operation, to });
-    let mut report = running();
-    report.run.as_mut().unwrap().up = false;
-    world.report_owner(report);
-    world.check_cluster(expect![[r#"
-        Critical, 0/1 running, 3/3 online
-        grain web on n1: its program is not running
     "#]]);
 }
 
