@@ -180,7 +180,7 @@ pub(super) async fn choose(
         ctx.print.note(&format!("disk {disk} has a newer one of {time}"));
     }
     if chosen.removed {
-        ctx.print.note("it is the backup of a removed grain");
+        ctx.print.note(&format!("it is from before `{grain}` was removed"));
     }
     Ok(chosen.clone())
 }
