@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use scrap_schema::api::{GrainState, GrainView, NodeState, NodeView, QuorumView, StateHash};
+use scrap_schema::codes::FindingCode;
 use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Span;
@@ -222,12 +223,13 @@ impl LocalCluster {
             3..=4 => 3,
             _ => 5,
         };
-        wait_for(SOON, "every node is online and the voters are chosen", async || {
+        wait_for(SOON, "every node has reported and the voters are chosen", async || {
             let nodes: Vec<NodeView> = self.api.get("/v1/nodes").await?;
             let online = nodes.iter().filter(|node| node.status.state == NodeState::Online).count();
             let cluster = self.api.cluster().await?;
             let ready = online == self.spec.nodes && cluster.voters.len() == voters;
-            Ok(ready.then_some(()))
+            let awaits = cluster.findings.iter().any(|it| it.code == FindingCode::AwaitingReports);
+            Ok((ready && !awaits).then_some(()))
         })
         .await
     }
