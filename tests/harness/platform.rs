@@ -170,11 +170,21 @@ impl Lab {
     }
 
     /// Runs a command of the lab and returns its result, also if it fails.
+    #[expect(
+        clippy::print_stderr,
+        reason = "a test that is killed at its time limit prints nothing else"
+    )]
     async fn run(&self, arguments: &[&str]) -> anyhow::Result<CommandOutput> {
         let mut command = Command::new(lab_program());
         command.args(["--name", &self.name]).args(arguments).stdin(Stdio::null());
-        let output = command.kill_on_drop(true).output().await.context("cannot start the lab")?;
-        Ok(command_output(output))
+        let mut output = std::pin::pin!(command.kill_on_drop(true).output());
+        loop {
+            if let Ok(output) = tokio::time::timeout(SOON, &mut output).await {
+                return Ok(command_output(output.context("cannot start the lab")?));
+            }
+            eprintln!("Still running: lab {}", arguments.join(" "));
+            self.show_logs();
+        }
     }
 
     /// Runs a program on a machine.
