@@ -142,6 +142,8 @@ impl ConsensusInner {
         proposal: &Proposal,
         limit: Duration,
     ) -> ProposalAttempt {
+        // The limit for connecting must end first. Only its error shows that nothing was sent.
+        let limit = limit.max(self.settings.timers.rpc * 2);
         match self.peers.propose(leader, address, proposal, limit).await {
             Ok(Forwarded::Committed { committed }) => ProposalAttempt::Done(committed),
             Ok(Forwarded::NotNow { leader }) => ProposalAttempt::NotNow { leader },

@@ -128,28 +128,20 @@ async fn leader_without_majority_refuses_proposals() {
     let mut lab = Lab::three(Compaction::default()).await;
     let leader = lab.leader().await;
     let others: Vec<_> = lab.nodes.keys().copied().filter(|node| *node != leader).collect();
+    let silent = lab.nodes[&others[1]].address;
     for other in &others {
         lab.stop(*other).await;
     }
+    // One voter refuses connections. The other never answers, like a machine without power.
+    let _silent = tokio::net::TcpListener::bind(silent).await.unwrap();
     let alone = &lab.nodes[&leader].consensus;
-    // The leader may try as long as it had an answer from a majority recently.
-    wait_for("the leader to be without a majority for 1.5 s", || {
-        alone.staleness().filter(|age| age.ms() > 1500)
+    // Until then, the leader accepts a proposal, and its result is unknown.
+    let limit = alone.inner.settings.timers.election_max.as_millis();
+    wait_for("the leader to notice that it has no majority", || {
+        alone.staleness().filter(|age| u128::from(age.ms()) > limit)
     })
     .await;
-    // A proposal that the leader accepts before it detects the loss can have either result, so the result is unknown.
-    // Later proposals are refused.
-    let refused = async {
-        loop {
-            match alone.propose(proposal(put_policy("gold", 1))).await {
-                Err(ProposeError::Unknown { .. }) => (),
-                answer => return answer,
-            }
-        }
-    };
-    let refused = tokio::time::timeout(LIMIT, refused)
-        .await
-        .expect("the leader does not notice that it has no majority");
+    let refused = alone.propose(proposal(put_policy("gold", 1))).await;
     assert!(matches!(refused, Err(ProposeError::NoLeader { .. })), "{refused:?}");
     assert_eq!(alone.confirm_leadership().await.map_err(|it| it.leader), Err(None));
     // Reads of the old state continue.
