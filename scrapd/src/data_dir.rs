@@ -137,7 +137,7 @@ impl DataDir {
 /// # Errors
 /// Returns an error if a file operation fails.
 pub fn write_whole(folder: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
-    // Otherwise one writer could rename the incomplete file of another.
+    // Writers share the temporary file. Without this lock, one could rename it while another writes it.
     static WRITER: Mutex<()> = Mutex::new(());
     let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));

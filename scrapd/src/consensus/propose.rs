@@ -142,7 +142,7 @@ impl ConsensusInner {
         proposal: &Proposal,
         limit: Duration,
     ) -> ProposalAttempt {
-        // The limit for connecting must end first. Only its error shows that nothing was sent.
+        // The connect timeout must expire before the request timeout: only a connect error shows that nothing was sent.
         let limit = limit.max(self.settings.timers.rpc * 2);
         match self.peers.propose(leader, address, proposal, limit).await {
             Ok(Forwarded::Committed { committed }) => ProposalAttempt::Done(committed),

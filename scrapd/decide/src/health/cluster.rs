@@ -284,7 +284,7 @@ fn downtime(input: &ViewInput<'_>, grain: &Grain) -> Span {
     let (operation, stopping) = match grain.stage {
         Stage::Released { stopping, operation, .. }
         | Stage::Starting { stopping, operation, .. } => (operation, stopping),
-        // One that goes back is down already.
+        // During a rollback, the grain has been down since it left its former owner.
         Stage::Quiescing { operation, .. } => (operation, input.now.wall),
         Stage::Unplaced
         | Stage::Stable

@@ -36,7 +36,7 @@ impl ZfsBackend {
         request: &OrphanRequest,
         last: ZfsOrphanStep,
     ) -> Result<Option<Dataset>> {
-        // A listing shows the orphan from its rename on. Its readers wait, because its snapshots still move.
+        // The orphan is listed from its rename on. Its lock blocks readers until the promotion has moved its snapshots.
         let (id, _readers) = match self.find_orphan(request).await? {
             Some(id) => (id, self.lock(id).await),
             None => {

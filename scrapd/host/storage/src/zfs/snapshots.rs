@@ -295,7 +295,8 @@ impl ZfsBackend {
         held: &mut DatasetLockGuard,
         guids: &[Guid],
     ) -> Result<Dataset> {
-        // Answers wait while rounds are pruned. For other snapshots, it is worth reading their holds and the freed space.
+        // Rounds use the cache, because answers wait for them. For other snapshots, the dataset is read before the
+        // removal for its holds, and afterwards for its size.
         let are_rounds = |found: &ZfsDataset| {
             guids.iter().all(|it| found.find_snapshot(*it).is_ok_and(|it| it.snapshot.is_round()))
         };
