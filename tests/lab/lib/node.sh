@@ -17,7 +17,9 @@ on_node() {
   shift
   [ -z "${SYSTEM-}" ] ||
     machine_exec "$node" /usr/bin/env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "$@"
+  # The connection string names only the first node. The state of the client has the others.
   machine_exec "$node" env -C "$DIR/nodes/$node" "PATH=$DIR/nodes/$node/bin:$BIN_DIR:$PATH" HOME=/root \
+    "XDG_STATE_HOME=$DIR/client-state" \
     "SCRAPD_CONFIG=$DIR/nodes/$node/scrapd.toml" "SCRAP_PASS=$(pass)" ${JAIL:+SCRAP_JAIL_EMULATION=1} "$@"
 }
 
