@@ -213,8 +213,9 @@ async fn idle_keeper_uses_little_memory_and_no_disk_io() {
     let line = |name: &str| status.lines().find(|line| line.starts_with(name)).unwrap();
     // One thread watches, the other one writes.
     assert_eq!(line("Threads:").split_whitespace().nth(1), Some("2"));
-    let resident: u64 = line("VmRSS:").split_whitespace().nth(1).unwrap().parse().unwrap();
-    assert!(resident < 8 << 10, "the keeper uses {resident} KiB");
+    // All keepers share the pages of the program, and the page cache decides how many of them are mapped.
+    let private: u64 = line("RssAnon:").split_whitespace().nth(1).unwrap().parse().unwrap();
+    assert!(private < 3 << 10, "the keeper uses {private} KiB");
     let folder = bench.root.path().join(format!("run/{WEB}"));
     let picture = || {
         let mut all: Vec<_> = fs::read_dir(&folder)
