@@ -20,8 +20,8 @@ use futures_util::{StreamExt, stream};
 use scrap_decide::availability::longest_silence;
 use scrap_decide::freshness::confirmations;
 use scrap_decide::observed::{LeaderContact, Observed};
-use scrap_decide::pace::leader_pause;
-use scrap_decide::plan_cluster::{Blocked, BlockedReason, plan_cluster};
+use scrap_decide::pace::{leader_pause, next_fencing_step};
+use scrap_decide::plan_cluster::{Blocked, plan_cluster};
 use scrap_decide::power::FencingRequest;
 use scrap_decide::{lease, voters};
 use scrap_host::os::clock;
@@ -46,8 +46,6 @@ const PROPOSALS_AT_ONCE: usize = 64;
 const RETRY: Duration = Duration::from_millis(500);
 /// Shortest pause between two rounds, so that several changes at once cause one round only.
 const SETTLE: Duration = Duration::from_millis(5);
-/// Longest pause during a fencing countdown. Each of its steps ends just after a round, so it is longer by one pause.
-const COUNTDOWN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval in which the leader checks the membership of the consensus.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 /// Shortest interval, after a change.
@@ -200,7 +198,7 @@ async fn plan_while_leading(
         // can stay so for hours.
         let busy = propose(consensus, memory, plan).await && plans;
         let settled = Instant::now() + SETTLE;
-        let pause = if busy { 2 * SETTLE } else { clock::until_multiple(pause) };
+        let pause = if busy { 2 * SETTLE } else { pause };
         tokio::select! {
             () = tokio::time::sleep(pause) => (),
             _ = changes.changed() => (),
@@ -224,12 +222,9 @@ fn plan(
         memory.change(|leader_memory| {
             leader_memory.observed.refresh(cluster, now);
             let plan = plan_cluster(cluster, &leader_memory.observed, now);
-            let pause = leader_pause(cluster, &leader_memory.observed, &plan, now.boot);
-            let mut pause = Duration::from_millis(pause.ms());
-            let counts = |it: &Blocked| matches!(it.reason, BlockedReason::Countdown { .. });
-            if plan.commands.is_empty() && plan.waiting.iter().any(counts) {
-                pause = pause.min(COUNTDOWN_PAUSE);
-            }
+            let pause = clock::until_multiple(Duration::from_millis(leader_pause(&plan).ms()));
+            let step = next_fencing_step(cluster, &leader_memory.observed, now.boot);
+            let pause = step.map_or(pause, |step| pause.min(Duration::from_millis(step.ms())));
             leader_memory.waiting = plan.waiting;
             leader_memory.observed.record_decided(&plan.commands);
             (plan.commands, plan.cuts, pause)

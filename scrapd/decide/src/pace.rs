@@ -3,7 +3,7 @@
 //! Each round wakes a sleeping processor, which is most of what an idle node costs (`docs/decisions/0041`). So the loops
 //! pause longer while nothing is due soon.
 //!
-//! **Invariant:** the pause is short while a lease can end or a node can become suspect within the long one.
+//! **Invariant:** the agent's pause is short while its lease can end within the long one.
 //!
 //! **Never:** delay the reaction to a change of the replicated state, which ends every pause.
 
@@ -11,10 +11,10 @@ use scrap_schema::id::NodeId;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, Grain};
+use crate::cluster::{Cluster, Grain, Node};
 use crate::host::{ActionLock, HostFacts, RunFacts};
 use crate::leader_plan::ClusterPlan;
-use crate::observed::Observed;
+use crate::observed::{Observed, TimerKey};
 
 /// Pause while something is in progress or can be due soon.
 pub const SHORT_PAUSE: Span = Span::from_ms(500);
@@ -72,22 +72,36 @@ fn is_starting_or_stopping(host: &HostFacts) -> bool {
 
 /// Returns the pause after a round of the leader that has resulted in `plan`.
 #[must_use]
-pub fn leader_pause(
+pub fn leader_pause(plan: &ClusterPlan) -> Span {
+    pause(plan.commands.is_empty() && plan.waiting.is_empty())
+}
+
+/// Returns the time until the leader has to suspect a node or to advance a countdown. Its pause ends then, because the
+/// delays of all steps would add up in a failover.
+#[must_use]
+pub fn next_fencing_step(cluster: &Cluster, observed: &Observed, now: BootTime) -> Option<Span> {
+    let steps = cluster.nodes.values().filter_map(|it| fencing_step(cluster, observed, it, now));
+    // An overdue step could not be committed, and is repeated after the usual pause.
+    steps.filter(|left| *left > Span::ZERO).min()
+}
+
+/// Returns the time until an online node is suspected, or until the next step of its countdown.
+pub(crate) fn fencing_step(
     cluster: &Cluster,
     observed: &Observed,
-    plan: &ClusterPlan,
+    node: &Node,
     now: BootTime,
-) -> Span {
-    let stays_online = |node: NodeId| {
-        let report = observed.nodes.get(&node);
-        report.is_some_and(|report| now + LONG_PAUSE < report.last + cluster.timing().suspect)
+) -> Option<Span> {
+    let timing = cluster.timing();
+    let (all, passed) = match node.liveness.countdown() {
+        Some(ticks) if ticks >= timing.ticks => return Some(Span::ZERO),
+        Some(ticks) => (timing.tick, observed.elapsed(TimerKey::Tick(node.id, ticks), now)),
+        None if node.liveness.is_online() => {
+            (timing.suspect, observed.silence(node.id, node.boot, now))
+        }
+        None => return None,
     };
-    let mut online = cluster.present_nodes().filter(|node| node.liveness.is_online());
-    pause(
-        plan.commands.is_empty()
-            && plan.waiting.is_empty()
-            && online.all(|node| stays_online(node.id)),
-    )
+    Some(Span::from_ms(all.ms().saturating_sub(passed.ms())))
 }
 
 fn pause(is_quiet: bool) -> Span {
@@ -163,16 +177,24 @@ mod tests {
     }
 
     #[test]
-    fn leader_pauses_briefly_before_it_can_suspect_a_node() {
+    fn leader_that_wakes_for_each_step_fences_on_time() {
         let mut world = TestCluster::nodes(3);
-        for node in 1..=3 {
-            world.report(node, Default::default());
-        }
         world.observed.refresh(&world.cluster, world.now);
-        let plan = plan_cluster(&world.cluster, &world.observed, world.now);
-        let pause_after = |ms| {
-            leader_pause(&world.cluster, &world.observed, &plan, world.now.boot + Span::from_ms(ms))
-        };
-        assert_eq!([pause_after(1_999), pause_after(2_000)], [LONG_PAUSE, SHORT_PAUSE]);
+        world.report(3, Default::default());
+        let began = world.now.boot;
+        while !world.cluster.nodes[&NodeId(3)].liveness.is_surely_stopped() {
+            world.report(1, Default::default());
+            world.report(2, Default::default());
+            world.observed.refresh(&world.cluster, world.now);
+            let commands = plan_cluster(&world.cluster, &world.observed, world.now).commands;
+            if commands.is_empty() {
+                let step = next_fencing_step(&world.cluster, &world.observed, world.now.boot);
+                world.now.boot = world.now.boot + step.unwrap().min(Span::from_ms(700));
+            }
+            for command in commands {
+                world.apply_ok(command);
+            }
+        }
+        assert_eq!(world.now.boot.since(began), world.cluster.timing().fenced_after());
     }
 }

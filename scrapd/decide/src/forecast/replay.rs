@@ -16,7 +16,8 @@ use crate::apply::apply;
 use crate::cluster::{Cluster, Liveness};
 use crate::fail_over::remaining_failover_delay;
 use crate::leader_plan::{BlockedReason, FencingRequest, PlannerInput, Subject};
-use crate::observed::{Observed, TimerKey};
+use crate::observed::Observed;
+use crate::pace::fencing_step;
 use crate::plan_cluster::plan_cluster;
 use crate::rules::sync_copy_after_stop;
 
@@ -227,17 +228,11 @@ impl Replay<'_> {
     fn next_change(&self, id: GrainId, reason: Option<&BlockedReason>) -> Option<Span> {
         let (cluster, observed, now) = (&self.cluster, &self.observed, self.now);
         let grain = cluster.grains.get(&id)?;
-        let (owner, timing) = (cluster.owner_of(grain)?, cluster.timing());
-        let rest =
-            |all: Span, passed: Span| Some(Span::from_ms(all.ms().saturating_sub(passed.ms())));
+        let owner = cluster.owner_of(grain)?;
         match owner.liveness {
-            Liveness::Online => {
-                rest(timing.suspect, observed.silence(owner.id, owner.boot, now.boot))
+            Liveness::Online | Liveness::Suspect { .. } => {
+                fencing_step(cluster, observed, owner, now.boot)
             }
-            Liveness::Suspect { ticks, .. } if ticks < timing.ticks => {
-                rest(timing.tick, observed.elapsed(TimerKey::Tick(owner.id, ticks), now.boot))
-            }
-            Liveness::Suspect { .. } => Some(NEXT_ROUND),
             Liveness::Joining => None,
             Liveness::Fenced { .. } | Liveness::ShutDown { .. } => match reason
                 .map(BlockedReason::cause)
