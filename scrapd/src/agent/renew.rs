@@ -386,14 +386,20 @@ async fn pause(
     }
 }
 
-/// Returns whether a changed report concerns a grain with an operation in progress, because the leader waits for it.
+/// Returns whether a changed report concerns a grain with an operation in progress or an offline owner, because the
+/// leader waits for it.
 fn is_urgent(local: &LocalNode, last_report: &LastReport) -> bool {
     local.consensus.read(|cluster| {
         local.agent.with(|state| {
             state.reports.iter().flatten().any(|(grain, report)| {
-                let worked_on =
-                    cluster.grains.get(grain).is_some_and(|grain| grain.operation.is_some());
-                worked_on && has_news(last_report.reports.get(grain), report)
+                let is_awaited = cluster.grains.get(grain).is_some_and(|grain| {
+                    grain.operation.is_some()
+                        || grain
+                            .owner
+                            .and_then(|it| cluster.nodes.get(&it))
+                            .is_some_and(|it| !it.liveness.is_online())
+                });
+                is_awaited && has_news(last_report.reports.get(grain), report)
             })
         })
     })
