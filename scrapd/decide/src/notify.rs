@@ -18,6 +18,7 @@ use self::message::Line;
 pub use self::message::{majority_is_back, test_message, without_majority};
 use crate::cluster::NotifierRecord;
 use crate::health::{ViewInput, cluster_status, notices};
+use crate::observed::Growth;
 
 /// How long a change waits for others, which then share its message.
 const GROUP: Span = Span::from_secs(30);
@@ -81,6 +82,7 @@ impl Watch {
         let ended = record
             .open
             .iter()
+            .filter(|(open, reported)| can_assess(input, open, *reported))
             .map(|(it, _)| it)
             .filter(|open| !problems().any(|it| keeps_open(it, open)));
         let ended: Vec<(Change, &Finding)> =
@@ -130,6 +132,14 @@ impl Watch {
         }
         Some(next)
     }
+}
+
+/// Returns whether this leader would find a reported problem if it persisted. A new one has to measure the growth of
+/// pools again.
+fn can_assess(input: &ViewInput<'_>, open: &Finding, reported: Timestamp) -> bool {
+    open.code != FindingCode::StorageFilling
+        || reported >= input.observed.since_wall
+        || input.now.boot.since(input.observed.since) >= Growth::KNOWN_AFTER
 }
 
 /// Returns what a notifier has to report about a problem.

@@ -106,6 +106,16 @@ fn further_grain_is_reported_and_the_problem_ends_with_the_last_one() {
 }
 
 #[test]
+fn new_leader_reports_the_end_of_growth_only_after_it_has_measured() {
+    let mut notifier = Notifier::new();
+    let filling = [problem(FindingCode::StorageFilling, &["nodes/n1"])];
+    assert_eq!(notifier.during(60, &filling).len(), 1);
+    notifier.world.observed = crate::observed::Observed::from(notifier.world.now);
+    assert_eq!(notifier.during(12 * 3_600, &[]), NONE);
+    assert_eq!(notifier.during(2 * 3_600, &[]), ["resolved: storage-filling nodes/n1"]);
+}
+
+#[test]
 fn problem_that_a_worse_one_hides_has_not_ended() {
     for (first, worse, subject) in [
         (FindingCode::StorageFault, FindingCode::NodeDown, "nodes/ben"),

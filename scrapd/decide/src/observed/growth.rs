@@ -17,6 +17,9 @@ const SAMPLES_MAX: usize = 49;
 pub struct Growth(VecDeque<(BootTime, u64)>);
 
 impl Growth {
+    /// Time after which a leader has an estimate for each node that is online.
+    pub(crate) const KNOWN_AFTER: Span = Span::from_ms(SAMPLE_EVERY.ms() * SAMPLES_MIN as u64);
+
     pub(crate) fn record(&mut self, pool: Option<&PoolFacts>, now: BootTime) {
         let is_due = self.0.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_EVERY);
         let Some(pool) = pool.filter(|pool| is_due && pool.percent().is_some()) else { return };
