@@ -96,6 +96,8 @@ async fn stop_kills_init_without_handler_immediately() {
 async fn stop_kills_init_that_ignores_request() {
     let bench = LxcBench::new().await;
     let script = TREE.replace("trap '' TERM PWR INT", "trap : TERM PWR INT");
+    // The kill first forbids new processes, and a shell exits by itself if it cannot fork.
+    let script = script.replace("sleep 0.05", "wait");
     bench.runtime.start(bench.shell_order(&script, 1)).await.unwrap();
     bench.wait_for_line("main").await;
     wait_until(async || bench.running_pids().len() >= 4).await;
