@@ -345,7 +345,9 @@ impl AgentState {
     fn update_data(&mut self, grain: GrainId, data: Option<Dataset>) {
         // The tools can still list the datasets of a suspended pool.
         let Some(dataset) = data.filter(|_| !self.is_storage_lost) else {
-            self.facts.data.remove(&grain);
+            if self.facts.data.remove(&grain).is_some() {
+                self.retry_after_removal();
+            }
             return;
         };
         let newest = |snapshots: &[Snapshot]| snapshots.last().map(|newest| newest.guid);

@@ -95,6 +95,16 @@ impl AgentState {
         }
     }
 
+    /// Ends the pauses of the actions on datasets, which can have waited for a removed one. For example, the children
+    /// of a released volume return only after their parent.
+    pub(super) fn retry_after_removal(&mut self) {
+        for (lock, failure) in &mut self.facts.failed {
+            if matches!(lock, ActionLock::Dataset(_)) {
+                failure.retry_at = BootTime::default();
+            }
+        }
+    }
+
     /// Records the spec of a grain for which an action is attempted.
     pub(crate) fn record_attempt(&mut self, lock: ActionLock, grain: &Grain) {
         self.tried.insert(lock, SpecVersion::of(grain));

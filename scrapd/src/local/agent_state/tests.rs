@@ -110,6 +110,18 @@ fn failed_deadline_extension_is_retried() {
 }
 
 #[test]
+fn removal_of_a_dataset_ends_the_backoff_of_others() {
+    let (mut state, child, now) =
+        (AgentState::default(), ActionLock::Dataset(GrainId(8)), BootTime(9));
+    state.record_failure(child, "returns after its parent".to_owned(), now);
+    state.apply_update(Update::Data(WEB, None));
+    state.apply_update(Update::Data(WEB, Some(dataset(DatasetRole::Owner, 1))));
+    assert!(state.facts.failed[&child].retry_at > now, "nothing was removed");
+    state.apply_update(Update::Data(WEB, None));
+    assert!(state.facts.failed[&child].retry_at <= now);
+}
+
+#[test]
 fn successful_query_does_not_reset_backoff() {
     let lock = ActionLock::Copy(WEB, NodeId(2));
     let mut state = AgentState::default();
