@@ -28,7 +28,7 @@ use super::view;
 
 type VolumeManifest = ManifestSchema<Volumes>;
 
-/// How long a release waits until the node has renamed the dataset, and the pause between two checks.
+/// How long a release waits until the node has renamed the next dataset, and the pause between two checks.
 const RELEASED_WITHIN: (Duration, Duration) = (Duration::from_secs(60), Duration::from_millis(100));
 
 fn find_volume<'a>(cluster: &'a Cluster, text: &str) -> ApiResult<&'a Grain> {
@@ -198,11 +198,15 @@ async fn wait_until_released(
     node: NodeId,
 ) -> ApiResult<()> {
     let (limit, pause) = RELEASED_WITHIN;
-    let until = tokio::time::Instant::now() + limit;
+    let (mut until, mut fewest) = (tokio::time::Instant::now() + limit, usize::MAX);
     loop {
         let (is_known, left) = api.with_view_input(|input| {
             let left =
                 |id: &GrainId| input.observed.report(node, *id).filter(|it| it.data.is_some());
+            let count = children.iter().chain([&volume]).filter_map(left).count();
+            if count < fewest {
+                (until, fewest) = (tokio::time::Instant::now() + limit, count);
+            }
             // A child fails until its parent has returned.
             let is_late = tokio::time::Instant::now() >= until;
             let child =
