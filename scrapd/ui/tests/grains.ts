@@ -1,8 +1,9 @@
 // The list of grains, the tabs of a grain, and its actions.
 import assert from 'node:assert/strict';
+import type { Schemas } from '../src/api/types';
 import {
-  card, checkAccessibility, click, confirm, dialog, field, HOSTILE, open, page, row, scenario, screenshot, see,
-  shownCommand,
+  answer, card, checkAccessibility, click, confirm, dialog, field, HOSTILE, leaveReplaced, open, page, row, scenario,
+  screenshot, see, shownCommand,
 } from './browser';
 import { apply, folder, grain, NODES, scrapctl, shell, until } from './cluster';
 
@@ -144,3 +145,23 @@ scenario('clone_goes_through_the_trash', async () => {
   await card('Trash').waitFor({ state: 'detached' });
   await scrapctl('rm', ODD, '--purge', '--yes');
 }, /status of 4\d\d .*grains\/twin/);
+
+// The grains of a demo are processes, which cannot be synchronous, so this test replaces the response.
+scenario('page_shows_each_state_of_the_synchronous_copy', async () => {
+  const mail = await grain('mail');
+  const active: Schemas['SyncView'] = { state: 'active', copy: 'ben', roundsPerMinute: 9, delayMs: 80 };
+  const cases: [Partial<Schemas['SyncView']>, RegExp][] = [
+    [{}, /Active on ben\s+Adds about 80 ms/],
+    [{ waitingMs: 40_000 }, /Slow\s+An answer has waited 40.s/],
+    [{ state: 'starting' }, /Starting\s+Answers wait/],
+    [{ state: 'suspended', why: 'node ben is not online' }, /can lose acknowledged writes: node ben/],
+    [{ state: 'silent', why: HOSTILE }, /no answer after a write: .*<img/s],
+  ];
+  for (const [change, text] of cases) {
+    await answer('/v1/grains/mail', { ...mail, status: { ...mail.status, sync: { ...active, ...change } } });
+    await open('grains/mail');
+    await until(`the page shows ${text.source}`, async () => text.test(await page.locator('.answers').innerText()));
+  }
+  await checkAccessibility();
+  await leaveReplaced();
+});

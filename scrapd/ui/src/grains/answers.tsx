@@ -8,7 +8,7 @@ import { backIn, failureId, OUTCOMES } from '../overview/failures';
 import type { Answer } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { ago, budgetMonth, capital, span, spanAtMost } from '../text/format';
-import { budgetTone, isVolume } from './status';
+import { budgetTone, isOffline, isVolume } from './status';
 
 function failureAnswer(label: string, grain: Grain, failure: Failure | undefined): Answer {
   const effect = failure?.grains.find((it) => it.name === grain.metadata.name);
@@ -20,7 +20,9 @@ function failureAnswer(label: string, grain: Grain, failure: Failure | undefined
     const title = capital(OUTCOMES[effect.outcome]);
     return { label, href, tone: 'warn', title, detail: effect.reason && <Sentence text={effect.reason} /> };
   }
-  const detail = `Would start on ${effect.start.node} and lose up to ${spanAtMost(effect.start.lossMs)} of writes`;
+  const { node, lossMs } = effect.start;
+  const loss = lossMs === 0 && grain.status.sync ? 'no acknowledged write' : `up to ${spanAtMost(lossMs)} of writes`;
+  const detail = `Would start on ${node} and lose ${loss}`;
   return { label, href, tone: effect.breaksPolicy ? 'warn' : 'ok', title: `Back in ${backIn(effect.start)}`, detail };
 }
 
@@ -37,6 +39,28 @@ function forecastAnswers(grain: Grain, { data, problem }: Reading<Schemas['Forec
     failureAnswer(label, grain, own.find((it) => !it.zone)),
     ...(zone ? [failureAnswer(`If zone ${zone.zone ?? ''} fails`, grain, zone)] : []),
   ];
+}
+
+function syncAnswer(grain: Grain, sync: Schemas['SyncView']): Answer {
+  const label = 'Synchronous copy';
+  if (!isLive.value || isOffline(grain)) {
+    return { label, tone: 'dim', title: 'Unknown', detail: 'There is no current report of its node' };
+  }
+  const because = (effect: string) => <Sentence text={sync.why ? `${effect}: ${sync.why}` : effect} />;
+  switch (sync.state) {
+    case 'starting':
+      return { label, tone: 'plan', title: 'Starting', detail: 'Answers wait for the first copy' };
+    case 'suspended':
+      return { label, tone: 'warn', title: 'Suspended', detail: because('a failover can lose acknowledged writes') };
+    case 'silent':
+      return { label, tone: 'bad', title: 'Silent', detail: because('clients get no answer after a write') };
+    case 'active': {
+      const { copy, waitingMs, roundsPerMinute, delayMs } = sync;
+      if (waitingMs) return { label, tone: 'warn', title: 'Slow', detail: `An answer has waited ${span(waitingMs)}` };
+      const detail = roundsPerMinute ? `Adds about ${delayMs} ms to a write` : 'No answer waited in the last minute';
+      return { label, tone: 'ok', title: `Active on ${copy ?? 'another node'}`, detail };
+    }
+  }
 }
 
 function backupAnswer({ status }: Grain): Answer {
@@ -75,7 +99,9 @@ function budgetAnswer(grain: Grain): Answer {
 }
 
 export function grainAnswers(grain: Grain, forecast: Reading<Schemas['ForecastView']>): Answer[] {
+  const { sync } = grain.status;
+  const data = [...(sync ? [syncAnswer(grain, sync)] : []), backupAnswer(grain)];
   // The forecast and the downtime of a volume are those of its grains.
-  if (isVolume(grain)) return [backupAnswer(grain)];
-  return [...(may('readForecast') ? forecastAnswers(grain, forecast) : []), backupAnswer(grain), budgetAnswer(grain)];
+  if (isVolume(grain)) return data;
+  return [...(may('readForecast') ? forecastAnswers(grain, forecast) : []), ...data, budgetAnswer(grain)];
 }
