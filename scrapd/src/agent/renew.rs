@@ -386,20 +386,17 @@ async fn pause(
     }
 }
 
-/// Returns whether a changed report concerns a grain with an operation in progress or an offline owner, because the
-/// leader waits for it.
+/// Returns whether the leader waits for a changed report: in an operation, or in a failover to a synchronous copy.
 fn is_urgent(local: &LocalNode, last_report: &LastReport) -> bool {
     local.consensus.read(|cluster| {
         local.agent.with(|state| {
             state.reports.iter().flatten().any(|(grain, report)| {
-                let is_awaited = cluster.grains.get(grain).is_some_and(|grain| {
-                    grain.operation.is_some()
-                        || grain
-                            .owner
-                            .and_then(|it| cluster.nodes.get(&it))
-                            .is_some_and(|it| !it.liveness.is_online())
-                });
-                is_awaited && has_news(last_report.reports.get(grain), report)
+                let worked_on =
+                    cluster.grains.get(grain).is_some_and(|grain| grain.operation.is_some());
+                let received = last_report.reports.get(grain);
+                let after_stop = |it: &GrainReport| it.sync.as_ref()?.after_stop;
+                worked_on && has_news(received, report)
+                    || received.is_some_and(|it| after_stop(it) != after_stop(report))
             })
         })
     })
