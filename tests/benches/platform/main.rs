@@ -6,6 +6,8 @@
 #[cfg(target_os = "linux")]
 mod backups;
 #[cfg(target_os = "linux")]
+mod failover;
+#[cfg(target_os = "linux")]
 mod image;
 #[cfg(target_os = "linux")]
 mod import;
@@ -33,10 +35,11 @@ fn main() -> ExitCode {
 }
 
 #[cfg(target_os = "linux")]
-const ALL: [&str; 11] = [
+const ALL: [&str; 12] = [
     "stream",
     "increment",
     "migrate",
+    "failover",
     "launch",
     "many",
     "backup",
@@ -106,7 +109,7 @@ async fn measure(name: &str) -> anyhow::Result<()> {
         return volumes::volumes().await;
     }
     let kinds: &[WebServer] = match name {
-        "many" | "backup" => &[WebServer::Busybox],
+        "many" | "backup" | "failover" => &[WebServer::Busybox],
         "launch" => &[WebServer::Busybox, WebServer::Nginx],
         _ => &[WebServer::Nginx],
     };
@@ -114,7 +117,9 @@ async fn measure(name: &str) -> anyhow::Result<()> {
     for kind in kinds {
         files.push(template::build(*kind, &[]).await?);
     }
-    let lab = Lab::start(LabSpec::default().option("--size", "24G")).await?;
+    let timing = if name == "failover" { failover::PRESET.word() } else { "default" };
+    let lab =
+        Lab::start(LabSpec::default().option("--size", "24G").option("--timing", timing)).await?;
     for (kind, file) in kinds.iter().zip(&files) {
         lab.import(*kind, file).await?;
     }
@@ -130,6 +135,7 @@ async fn measure(name: &str) -> anyhow::Result<()> {
         "stream" => streams::stream(&lab).await?,
         "increment" => streams::increment(&lab).await?,
         "migrate" => moves::migrate(&lab).await?,
+        "failover" => failover::failover(&lab).await?,
         "launch" => launch::launch(&lab).await?,
         "backup" => backups::backup(&lab).await?,
         _ => launch::many(&lab).await?,
