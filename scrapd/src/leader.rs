@@ -20,7 +20,7 @@ use futures_util::{StreamExt, stream};
 use scrap_decide::availability::longest_silence;
 use scrap_decide::freshness::confirmations;
 use scrap_decide::observed::{LeaderContact, Observed};
-use scrap_decide::pace::{leader_pause, next_fencing_step};
+use scrap_decide::pace::{leader_pause, until_next_fencing_step};
 use scrap_decide::plan_cluster::{Blocked, plan_cluster};
 use scrap_decide::power::FencingRequest;
 use scrap_decide::{lease, voters};
@@ -223,7 +223,7 @@ fn plan(
             leader_memory.observed.refresh(cluster, now);
             let plan = plan_cluster(cluster, &leader_memory.observed, now);
             let pause = clock::until_multiple(Duration::from_millis(leader_pause(&plan).ms()));
-            let step = next_fencing_step(cluster, &leader_memory.observed, now.boot);
+            let step = until_next_fencing_step(cluster, &leader_memory.observed, now.boot);
             let pause = step.map_or(pause, |step| pause.min(Duration::from_millis(step.ms())));
             leader_memory.waiting = plan.waiting;
             leader_memory.observed.record_decided(&plan.commands);

@@ -79,14 +79,19 @@ pub fn leader_pause(plan: &ClusterPlan) -> Span {
 /// Returns the time until the leader has to suspect a node or to advance a countdown. Its pause ends then, because the
 /// delays of all steps would add up in a failover.
 #[must_use]
-pub fn next_fencing_step(cluster: &Cluster, observed: &Observed, now: BootTime) -> Option<Span> {
-    let steps = cluster.nodes.values().filter_map(|it| fencing_step(cluster, observed, it, now));
+pub fn until_next_fencing_step(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: BootTime,
+) -> Option<Span> {
+    let steps =
+        cluster.nodes.values().filter_map(|it| until_fencing_step(cluster, observed, it, now));
     // An overdue step could not be committed, and is repeated after the usual pause.
     steps.filter(|left| *left > Span::ZERO).min()
 }
 
 /// Returns the time until an online node is suspected, or until the next step of its countdown.
-pub(crate) fn fencing_step(
+pub(crate) fn until_fencing_step(
     cluster: &Cluster,
     observed: &Observed,
     node: &Node,
@@ -188,7 +193,7 @@ mod tests {
             world.observed.refresh(&world.cluster, world.now);
             let commands = plan_cluster(&world.cluster, &world.observed, world.now).commands;
             if commands.is_empty() {
-                let step = next_fencing_step(&world.cluster, &world.observed, world.now.boot);
+                let step = until_next_fencing_step(&world.cluster, &world.observed, world.now.boot);
                 world.now.boot = world.now.boot + step.unwrap().min(Span::from_ms(700));
             }
             for command in commands {

@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Liveness};
 use crate::fail_over::remaining_failover_delay;
 use crate::leader_plan::{BlockedReason, FencingRequest, PlannerInput, Subject};
 use crate::observed::Observed;
-use crate::pace::fencing_step;
+use crate::pace::until_fencing_step;
 use crate::plan_cluster::plan_cluster;
 use crate::rules::sync_copy_after_stop;
 
@@ -231,7 +231,7 @@ impl Replay<'_> {
         let owner = cluster.owner_of(grain)?;
         match owner.liveness {
             Liveness::Online | Liveness::Suspect { .. } => {
-                fencing_step(cluster, observed, owner, now.boot)
+                until_fencing_step(cluster, observed, owner, now.boot)
             }
             Liveness::Joining => None,
             Liveness::Fenced { .. } | Liveness::ShutDown { .. } => match reason
