@@ -126,7 +126,9 @@ fn on_its_way<'a>(context: GrainContext<'_>, data: &'a DataFacts, node: NodeId) 
 /// because a first copy can take hours.
 pub(super) fn prunable(context: GrainContext<'_>, data: &DataFacts) -> Vec<Guid> {
     let GrainContext { me, cluster, grain, .. } = context;
-    if !data.snapshots.iter().any(Snapshot::is_round) {
+    let is_quiet = data.snapshots.last().is_some_and(|newest| !newest.is_round());
+    let least = if is_quiet { 1 } else { PRUNED_AT_ONCE };
+    if data.snapshots.iter().filter(|it| it.is_round()).count() < least {
         return Vec::new();
     }
     let mut rounds = unneeded_rounds(me, cluster, grain, data);
@@ -134,6 +136,5 @@ pub(super) fn prunable(context: GrainContext<'_>, data: &DataFacts) -> Vec<Guid>
         let sent = on_its_way(context, data, node);
         rounds.retain(|round| sent.iter().all(|it| it.guid != *round));
     }
-    let is_quiet = data.snapshots.last().is_some_and(|newest| !newest.is_round());
-    if is_quiet || rounds.len() >= PRUNED_AT_ONCE { rounds } else { Vec::new() }
+    if rounds.len() >= least { rounds } else { Vec::new() }
 }

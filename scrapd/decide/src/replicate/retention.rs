@@ -32,7 +32,8 @@ pub fn prunable(
     let crowded = takes_too_much(grain, data);
     let is_removed = |snapshot: &&Snapshot| grain.removed_snapshots.contains(&snapshot.guid);
     let has_removed = data.snapshots.iter().any(|snapshot| is_removed(&snapshot));
-    if data.snapshots.len() <= last && !crowded && !has_removed {
+    let regular = data.snapshots.iter().filter(|snapshot| !snapshot.is_round());
+    if regular.count() <= last && !crowded && !has_removed {
         return Vec::new();
     }
     let is_needed = needed_snapshots(cluster, grain, data, true);
@@ -89,6 +90,7 @@ fn needed_snapshots(
     let newest = data.snapshots.last().map(|newest| newest.guid);
     let fork = fork_of_offline_copy(grain, data);
     let ends: &[Snapshot] = match data.role {
+        _ if !keeps_ends => &[],
         DatasetRole::Owner => &[],
         DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
             ends_of_other_copies(cluster, grain, data)
@@ -104,7 +106,7 @@ fn needed_snapshots(
         newest == Some(snapshot.guid)
             || data.held.values().any(is_this)
             || grain.is_base(snapshot.guid)
-            || keeps_ends && ends.iter().any(|end| end.guid == snapshot.guid)
+            || ends.iter().any(|end| end.guid == snapshot.guid)
             || !mutant::is(Mutant::ForgetsSilent) && is_pinned()
     }
 }
