@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
-use scrap_decide::forecast::{Failure, Forecast, ForecastInput, GrainForecast, forecast, zones};
-use scrap_decide::plan_cluster::{Subject, plan_cluster};
+use scrap_decide::explain::forecast::{
+    Failure, Forecast, ForecastInput, GrainForecast, forecast, zones,
+};
+use scrap_decide::leader::{Subject, plan_cluster};
 use scrap_schema::api::ForecastOutcome;
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;

@@ -7,7 +7,7 @@ on:
     paths:
       - schema/src/command*
       - schema/src/command*/**
-      - scrapd/decide/src/proposal_policy*
+      - scrapd/decide/src/apply/proposal_policy*
       - scrapd/src/consensus*
       - scrapd/src/consensus*/**
       - tests/upgrade/**
@@ -16,7 +16,7 @@ on:
     paths:
       - schema/src/command*
       - schema/src/command*/**
-      - scrapd/decide/src/proposal_policy*
+      - scrapd/decide/src/apply/proposal_policy*
       - scrapd/src/consensus*
       - scrapd/src/consensus*/**
       - tests/upgrade/**

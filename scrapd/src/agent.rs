@@ -39,9 +39,9 @@ pub(crate) mod usage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::pace::listing_interval;
-use scrap_decide::plan_node::{ActionLock, HostAction};
+use scrap_decide::node::pace::listing_interval;
+use scrap_decide::node::{ActionLock, HostAction};
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::time::BootTime;

@@ -1,6 +1,6 @@
 //! The work of this node on backup targets: the jobs that the leader has assigned to it, the search for removable
 //! disks, restores, and the recovery of a lost cluster. Also stores a description of its grain with each dataset.
-//! `scrap_decide::backup` makes the decisions.
+//! `scrap_decide::leader::backup` makes the decisions.
 //!
 //! **Invariant:** the data of an existing grain are replaced only after the whole backup has arrived. A recovery can be
 //! repeated, and replaces nothing that an operator has created.
@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::backup::node_of_target;
-use scrap_decide::cluster::{Cluster, Job, Task};
+use scrap_decide::state::cluster::{Cluster, Job, Task};
+use scrap_decide::state::rules::node_of_target;
 use scrap_host::os::clock;
 use scrap_schema::command::{BackupCommand, JobResult, Proposal};
 use scrap_schema::id::Name;

@@ -1,7 +1,7 @@
 //! The leader's loop: reads the state, calls `plan_cluster`, and proposes the commands that it returns. Runs on every
 //! node, but does nothing while another node leads. Also answers renewals, changes the voters and runs fence agents.
 //!
-//! Makes no decisions: `scrap_decide::plan_cluster` returns the commands, and `scrap_decide::voters` chooses the
+//! Makes no decisions: `scrap_decide::leader` returns the commands, and `scrap_decide::leader::voters` chooses the
 //! voters.
 //!
 //! **Invariant:** each plan uses one reading of the clocks. The reports of the nodes are discarded when the leadership
@@ -17,13 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use scrap_decide::availability::longest_silence;
-use scrap_decide::freshness::confirmations;
-use scrap_decide::observed::{LeaderContact, Observed};
-use scrap_decide::pace::{leader_pause, until_next_fencing_step};
-use scrap_decide::plan_cluster::{Blocked, plan_cluster};
-use scrap_decide::power::FencingRequest;
-use scrap_decide::{lease, voters};
+use scrap_decide::facts::availability::longest_silence;
+use scrap_decide::facts::freshness::confirmations;
+use scrap_decide::facts::observed::{LeaderContact, Observed};
+use scrap_decide::leader::pace::{leader_pause, until_next_fencing_step};
+use scrap_decide::leader::power_fencing::FencingRequest;
+use scrap_decide::leader::{Blocked, lease, plan_cluster, voters};
 use scrap_host::os::clock;
 use scrap_host::os::fence::FenceDirs;
 use scrap_schema::command::{Command, Proposal};

@@ -1,5 +1,5 @@
-//! Sends notifications. `scrap_decide::notify` decides their content. Each notifier has a task of its own, so one that
-//! fails delays no other.
+//! Sends notifications. `scrap_decide::explain::notify` decides their content. Each notifier has a task of its own, so
+//! one that fails delays no other.
 //!
 //! **Invariant:** the leader commits a message before it sends it, and removes it after the service has accepted it.
 //! So it arrives at least once. Only the message about a missing majority is not in the log.
@@ -13,9 +13,9 @@ mod web;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use scrap_decide::cluster::NotifierRecord;
-use scrap_decide::health::ViewInput;
-use scrap_decide::notify::{self, Watch};
+use scrap_decide::explain::health::ViewInput;
+use scrap_decide::explain::notify::{self, Watch};
+use scrap_decide::state::cluster::NotifierRecord;
 use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::Name;

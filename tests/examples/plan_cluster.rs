@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use scrap_decide::cluster::{
-    Cluster, EpochRejection, Grain, Identity, Liveness, Node, OwnerEpoch, PolicyState, Stage,
-};
-use scrap_decide::lease::Lease;
-use scrap_decide::observed::{NodeReport, Observed};
-use scrap_decide::plan_cluster::plan_cluster;
-use scrap_decide::plan_node::{
+use scrap_decide::facts::observed::{NodeReport, Observed};
+use scrap_decide::leader::lease::Lease;
+use scrap_decide::leader::plan_cluster;
+use scrap_decide::node::{
     CopyFacts, DataFacts, DatasetRole, Dirty, HostFacts, RunFacts, plan_node,
+};
+use scrap_decide::state::cluster::{
+    Cluster, EpochRejection, Grain, Identity, Liveness, Node, OwnerEpoch, PolicyState, Stage,
 };
 use scrap_schema::id::{BootId, ClusterId, Epoch, GrainId, NodeId};
 use scrap_schema::node::{

@@ -44,10 +44,10 @@ mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::check::check_invariants;
-use scrap_decide::cluster::Cluster;
 use scrap_decide::mutant::{self, Mutant};
-use scrap_decide::plan_node::{HostAction, plan_node};
+use scrap_decide::node::{HostAction, plan_node};
+use scrap_decide::state::check::check_invariants;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::event::Event;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};

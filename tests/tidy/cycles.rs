@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::source::SourceFile;
-use crate::{assert_no_violations, root};
+use crate::{GROUPS, assert_no_violations, root};
 
 /// Crates whose modules form layers. In the other ones, files of the same backend import each other.
 const LAYERED: [&str; 2] = ["scrapd/decide/src/", "scrapd/src/"];
@@ -123,6 +123,13 @@ fn top_level(imports: &Imports) -> Imports {
     grouped
 }
 
+/// Returns the imports between the parts of a module, by their paths below it.
+fn within(imports: &Imports, group: &str) -> Imports {
+    let below = |module: &String| Some(module.strip_prefix(group)?.strip_prefix("::")?.to_owned());
+    let parts = imports.iter().filter_map(|(module, imported)| Some((below(module)?, imported)));
+    parts.map(|(part, imported)| (part, imported.iter().filter_map(below).collect())).collect()
+}
+
 /// Returns all modules that a module imports, directly or through others.
 fn all_imports(imports: &Imports, from: &str) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
@@ -187,4 +194,10 @@ fn top_level_modules_have_no_cycle() {
     let sources = SourceFile::all(&root());
     let found = LAYERED.map(|crate_dir| cycles(&top_level(&imports(&sources, crate_dir)), 1));
     assert_no_violations(found.concat());
+    let decide = imports(&sources, "scrapd/decide/src/");
+    for group in GROUPS {
+        let parts = top_level(&within(&decide, group));
+        assert!(parts.len() > 1, "{group}");
+        assert_no_violations(cycles(&parts, 1));
+    }
 }

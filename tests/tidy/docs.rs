@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::source::files;
-use crate::{assert_no_violations, root};
+use crate::{GROUPS, assert_no_violations, root};
 
 /// Files of a scenario. All of them must exist, and no others.
 const SCENARIO: [&str; 4] = ["README", "expect.log", "script", "world.toml"];
@@ -100,6 +100,10 @@ fn every_module_comment_states_an_invariant() {
         let found = modules(&read(&library));
         assert!(found.len() > 5, "{library}");
         paths.push(library);
+        paths.extend(found.iter().map(|module| format!("{folder}/{module}.rs")));
+    }
+    for folder in GROUPS.map(|group| format!("scrapd/decide/src/{group}")) {
+        let found = modules(&read(&format!("{folder}.rs")));
         paths.extend(found.iter().map(|module| format!("{folder}/{module}.rs")));
     }
     for &exception in WITHOUT_INVARIANT {

@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 
 use source::SourceFile;
 
+/// The modules of `scrap-decide` whose parts follow the rules for top-level modules.
+const GROUPS: [&str; 4] = ["state", "facts", "leader", "explain"];
+
 /// Returns the root of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")

@@ -16,7 +16,7 @@ const FUNCTION_MAX: usize = 70;
 const EXEMPT: [(&str, &str); 4] = [
     ("schema/src/command/needs.rs", "fn needs("),
     ("schema/src/command/text.rs", "fn fmt("),
-    ("scrapd/decide/src/proposal_policy.rs", "fn may_propose("),
+    ("scrapd/decide/src/apply/proposal_policy.rs", "fn may_propose("),
     ("scrapd/decide/src/apply.rs", "fn dispatch("),
 ];
 

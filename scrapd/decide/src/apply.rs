@@ -35,6 +35,7 @@ mod outages;
 mod owners;
 mod policies;
 mod power;
+pub mod proposal_policy;
 mod recover;
 mod secrets;
 mod shared;
@@ -54,13 +55,9 @@ use scrap_schema::event::Event;
 
 use self::change::StateChange;
 use self::child_volumes::with_children;
-use crate::cluster::{Cluster, IdempotentResponse, Key, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, IdempotentResponse, Key, Outcome};
+use crate::state::refusal::Refusal;
 
-pub use crate::rules::{
-    NodeDevices, adopting_node, cancellable, conversion, data_left_behind, orphan_gone_with,
-    orphan_is_elsewhere, orphan_of, uncopied_data, uncopied_data_hint,
-};
 pub use change::EVENTS_MAX;
 pub use child_volumes::require_children;
 pub use nodes::removal_refusals;

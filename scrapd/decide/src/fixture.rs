@@ -21,10 +21,10 @@ use scrap_schema::unit::{Bytes, MilliCpu};
 use serde_json::{Value, json};
 
 use crate::apply::{Applied, apply};
-use crate::check::check_invariants;
-use crate::cluster::{Cluster, Grain, Key, Outcome};
-use crate::observed::Observed;
-use crate::refusal::Refusal;
+use crate::facts::observed::Observed;
+use crate::state::check::check_invariants;
+use crate::state::cluster::{Cluster, Grain, Key, Outcome};
+use crate::state::refusal::Refusal;
 
 /// The grain that most tests use.
 pub(crate) const WEB: GrainId = GrainId(1);

@@ -13,17 +13,18 @@ use scrap_schema::spec::SnapshotRetention;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
 
-use crate::cluster::{OrphanKey, Outcome, Stage};
-use crate::fail_over::choose;
 use crate::fixture::{TestCluster, WEB, copy, copy_seen, data, line, registration, snapshot};
-use crate::leader_plan::{ClusterPlan, PlannerInput};
-use crate::lease::{Lease, too_many_nodes_silent};
-use crate::place::Loads;
-use crate::plan_cluster::plan_cluster;
-use crate::plan_node::{
+use crate::leader::failover::choose;
+use crate::leader::lease::Lease;
+use crate::leader::plan::{ClusterPlan, PlannerInput};
+use crate::leader::plan_cluster;
+use crate::node::{
     ActionLock, CopyFacts, DataFacts, DatasetRole, Dirty, HostAction, HostFacts, plan_node,
 };
-use crate::replicate::prunable;
+use crate::placement::Loads;
+use crate::replication::prunable;
+use crate::state::cluster::{OrphanKey, Outcome, Stage};
+use crate::state::rules::too_many_nodes_silent;
 
 const AT: Timestamp = Timestamp(5);
 

@@ -4,10 +4,9 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::pace::{LONG_PAUSE, agent_pause};
-use scrap_decide::plan_node::{
-    ActionFailure, ActionLock, HostAction, plan_node, plan_without_voter,
-};
+use scrap_decide::node::pace::agent_pause;
+use scrap_decide::node::{ActionFailure, ActionLock, HostAction, plan_node, plan_without_voter};
+use scrap_decide::state::rules::LONG_PAUSE;
 use scrap_host::os::clock;
 use scrap_host::runtime::{RuntimeCause, RuntimeError, StopOutcome};
 use scrap_host::storage::datasets::{Cause, DatasetError};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::host_alerts::HostAlert;
+use scrap_decide::facts::host_alerts::HostAlert;
 use scrap_host::os::machine;
 use scrap_schema::fence::{FenceProtocol, FenceSpec};
 use tokio_util::sync::CancellationToken;

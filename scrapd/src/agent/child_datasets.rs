@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::host_alerts::child_dataset_reports;
+use scrap_decide::facts::host_alerts::child_dataset_reports;
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetError, DatasetOptions, Datasets as _};
 use scrap_schema::command::{Command, Proposal};

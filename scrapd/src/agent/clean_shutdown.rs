@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::pace::SHORT_PAUSE;
-use scrap_decide::plan_node::{HostAction, last_states, only_here, stop_duration, unsaved};
+use scrap_decide::node::{HostAction, last_states, only_here, unsaved};
+use scrap_decide::state::rules::{SHORT_PAUSE, stop_duration};
 use scrap_host::os::clock;
 use scrap_host::runtime::{InstanceState, Runtime};
 use scrap_schema::id::GrainId;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use scrap_decide::cluster::Grain;
+use scrap_decide::state::cluster::Grain;
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::id::GrainId;

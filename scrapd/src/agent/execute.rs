@@ -11,8 +11,8 @@ mod run;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use scrap_decide::plan_node::{Dirty, HostAction};
-use scrap_decide::replicate::stream_priority;
+use scrap_decide::node::{Dirty, HostAction};
+use scrap_decide::replication::stream_priority;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};

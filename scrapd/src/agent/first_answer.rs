@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use scrap_decide::apply::conversion;
+use scrap_decide::state::rules::conversion;
 use scrap_host::app;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::app::default_health;

@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{
+use scrap_decide::node::{
     Dirty, gate_links, gated_grains, join_gates, release_limit, shorten_backoff,
 };
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::net::AnyNet;
 use scrap_host::os::run::find_program;
 use scrap_host::storage::any::AnyDatasets;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::lease;
+use scrap_decide::leader::lease;
 use scrap_host::os::clock;
 use scrap_host::os::sys::advice::LIST_PORTS;
 use scrap_host::runtime::guard::{AnyGuard, Attestation, LENGTH};

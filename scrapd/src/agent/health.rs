@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scrap_decide::plan_node::{Pause, RunFacts};
+use scrap_decide::node::{Pause, RunFacts};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Activity, Runtime, ServiceState};
 use scrap_schema::id::{Epoch, GrainId};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::host_alerts::is_disk_full;
-use scrap_decide::plan_node::StopReason;
+use scrap_decide::facts::host_alerts::is_disk_full;
+use scrap_decide::node::StopReason;
 use scrap_host::os::{allocator, clock, machine};
 use scrap_host::runtime::{Listing, Runtime};
 use scrap_host::storage::any::AnyDatasets;

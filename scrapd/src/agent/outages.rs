@@ -1,4 +1,5 @@
-//! Stores the outages that this node observes, and reports them to the cluster. `scrap_decide::availability` finds them.
+//! Stores the outages that this node observes, and reports them to the cluster. `scrap_decide::facts::availability`
+//! finds them.
 //!
 //! The file also contains the time, from which the next daemon derives since when the node was off.
 //!
@@ -10,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::availability::{OutageTracker, resolution};
-use scrap_decide::cluster::Cluster;
-use scrap_decide::observed::LeaderContact;
+use scrap_decide::facts::availability::{OutageTracker, resolution};
+use scrap_decide::facts::observed::LeaderContact;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::availability::OutageCause;
 use scrap_schema::command::{Command, Proposal};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::plan_node::ActionFailure;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::node::ActionFailure;
+use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_host::runtime::guard::Token;
 use scrap_schema::command::{Command, Proposal};

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::{
+use scrap_decide::node::{
     ActionFailure, ActionLock, DataFacts, DatasetRole, HostFacts, copy_of, has_failed_after_move,
-    hold_tag, sync_copy_after_stop,
+    hold_tag,
 };
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::rules::sync_copy_after_stop;
 use scrap_host::os::clock;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::{
@@ -224,7 +225,7 @@ fn current_to(grain: GrainId, common: &Snapshot, state: &AgentState) -> Timestam
 
 #[cfg(test)]
 mod tests {
-    use scrap_decide::plan_node::CopyFacts;
+    use scrap_decide::node::CopyFacts;
     use scrap_schema::id::Epoch;
     use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};
     use scrap_schema::time::BootTime;

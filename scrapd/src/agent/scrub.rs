@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::host_alerts::{HostAlert, scrub_before};
+use scrap_decide::facts::host_alerts::{HostAlert, scrub_before};
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::unit::Span;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use scrap_decide::plan_node::ActionLock;
-use scrap_decide::proposal_policy::needs_secrets;
+use scrap_decide::apply::proposal_policy::needs_secrets;
+use scrap_decide::node::ActionLock;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetRole, Datasets as _};
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
@@ -91,7 +91,7 @@ fn clear_secrets(local: &LocalNode) {
 /// Checks the replicated state on this node for contradictions. A contradiction is a bug or damage on the disk, so it
 /// is reported as an alert.
 async fn check_state(local: &LocalNode) {
-    let found = local.consensus.read(scrap_decide::check::check_invariants);
+    let found = local.consensus.read(scrap_decide::state::check::check_invariants);
     let Some(first) = found.first() else { return };
     let all: Vec<String> = found.iter().map(ToString::to_string).collect();
     error!(contradictions = all.join("; "), "the replicated state contradicts itself");
@@ -258,7 +258,7 @@ fn changed_grains(state: &AgentState, list: &[Dataset]) -> Vec<GrainId> {
 
 #[cfg(test)]
 mod tests {
-    use scrap_decide::plan_node::OrphanFacts;
+    use scrap_decide::node::OrphanFacts;
     use scrap_host::storage::datasets::{DatasetOptions, Datasets as _};
     use scrap_host::storage::mem::MemDatasets;
     use scrap_schema::snapshot::{Purpose, SnapshotName};

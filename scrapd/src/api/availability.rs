@@ -1,8 +1,8 @@
 //! `/v1/availability` and `/v1/grains/{name}/availability`: the outages of grains in a month.
 
 use axum::Extension;
-use scrap_decide::availability::availability;
-use scrap_decide::cluster::Grain;
+use scrap_decide::facts::availability::availability;
+use scrap_decide::state::cluster::Grain;
 use scrap_host::os::clock;
 use scrap_schema::availability::{AvailabilityView, Month};
 use scrap_schema::problem::Code;

@@ -4,15 +4,15 @@ pub(super) mod files;
 pub(super) mod recovery;
 pub(super) mod targets;
 
-use super::grains::actions::interrupted_users;
+use super::grains::actions::{clear_addresses, interrupted_users};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use scrap_decide::backup::{CatalogEntry, backup_policy, find_backup, grain_of_series, simulate};
-use scrap_decide::cluster::Cluster;
-use scrap_decide::health::backup_series;
-use scrap_decide::health::{unchanged_volumes, unrestored_children};
-use scrap_decide::preview::state_after;
-use scrap_decide::proposal_policy::require_platform;
+use scrap_decide::apply::proposal_policy::require_platform;
+use scrap_decide::explain::health::{backup_series, unchanged_volumes, unrestored_children};
+use scrap_decide::explain::preview::state_after;
+use scrap_decide::leader::backup::simulate;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::{CatalogEntry, backup_policy, find_backup, grain_of_series};
 use scrap_host::os::clock;
 use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
@@ -26,7 +26,6 @@ use scrap_schema::spec::BackupPolicy;
 use scrap_schema::unit::Span;
 
 use super::error::{ApiError, ApiResult};
-use super::grains::actions::clear_addresses;
 use super::input::{ApiRequest, Head, Named};
 use super::openapi::PlannedOrStarted;
 use super::server::stream_guard::StreamGuard;

@@ -46,7 +46,7 @@ pub(super) async fn new_project(api: Api, request: ApiRequest) -> ApiResult {
     api.catch_up().await;
     let context = api.read(|cluster| Context {
         source: api.daemon.catalogue.to_string(),
-        proxy: scrap_decide::routes::proxy(cluster).map(|(_, spec)| spec.clone()),
+        proxy: scrap_decide::state::routes::proxy(cluster).map(|(_, spec)| spec.clone()),
         grains: cluster.names.keys().cloned().collect(),
         environment: BTreeMap::new(),
     });

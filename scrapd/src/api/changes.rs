@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use scrap_decide::apply::cancellable;
-use scrap_decide::cluster::{Cluster, Outcome};
-use scrap_decide::proposal_policy::{require_platform, require_versions};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::apply::proposal_policy::{require_platform, require_versions};
+use scrap_decide::state::cluster::{Cluster, Outcome};
+use scrap_decide::state::refusal::Refusal;
+use scrap_decide::state::rules::cancellable;
 use scrap_host::os::clock;
 use scrap_schema::api::OperationView;
 use scrap_schema::command::{Command, IdempotencyKey, Proposal};

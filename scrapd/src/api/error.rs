@@ -8,7 +8,7 @@ mod hints;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use scrap_decide::refusal::{IS_DRAINED, IS_OUTDATED, ORPHANS, Refusal};
+use scrap_decide::state::refusal::{IS_DRAINED, IS_OUTDATED, ORPHANS, Refusal};
 use scrap_host::runtime::{RuntimeCause, RuntimeError};
 use scrap_schema::id::InvalidId;
 use scrap_schema::manifest::ManifestErrors;

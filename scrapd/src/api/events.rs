@@ -11,7 +11,7 @@ use axum::response::sse::{Event as Frame, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::unfold;
 use scrap_decide::apply::EVENTS_MAX;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::api::EventsView;
 use scrap_schema::event::{Event, Topic};
 use scrap_schema::id::GrainId;

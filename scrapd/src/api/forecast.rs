@@ -4,8 +4,8 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use scrap_decide::forecast::{self, Failure, Forecast, ForecastInput, GrainForecast};
-use scrap_decide::health::ViewInput;
+use scrap_decide::explain::forecast::{self, Failure, Forecast, ForecastInput, GrainForecast};
+use scrap_decide::explain::health::ViewInput;
 use scrap_host::os::{allocator, clock};
 use scrap_schema::api::{FailureView, ForecastView, GrainForecastView, RebalanceView};
 use scrap_schema::node::ZONE_LABEL;
@@ -68,7 +68,10 @@ pub(super) async fn forecast(api: Api, head: Head) -> ApiResult {
 pub(super) async fn rebalance(api: Api, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     let calculation = calculate(&api, |ForecastInput { cluster, observed, now, .. }| {
-        json_response(cluster.index, scrap_decide::rebalance::rebalance(cluster, observed, now))
+        json_response(
+            cluster.index,
+            scrap_decide::explain::rebalance::rebalance(cluster, observed, now),
+        )
     });
     calculation.await
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use scrap_decide::forecast::Forecast;
+use scrap_decide::explain::forecast::Forecast;
 use scrap_schema::time::BootTime;
 
 /// The last result, and the turn of the next calculation.

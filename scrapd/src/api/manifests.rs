@@ -7,8 +7,8 @@ pub(super) mod prepare;
 use std::borrow::Cow;
 use std::marker::PhantomData;
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::refusal::Refusal;
 use scrap_schema::for_each_kind;
 use scrap_schema::kind::{Grains, Kind, Nodes, words_of};
 use scrap_schema::manifest::schema::add_schema;

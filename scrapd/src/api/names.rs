@@ -1,6 +1,6 @@
 //! `/v1/grains/{name}/rename` and `/v1/nodes/{name}/rename`: gives grains and nodes other names.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::api::{GrainView, NodeView, RenameBody};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;

@@ -1,6 +1,6 @@
 //! `/v1/networks`: networks that assign addresses to grains.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::kind::Networks;

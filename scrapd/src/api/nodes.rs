@@ -8,9 +8,10 @@ pub(super) mod power;
 
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use scrap_decide::apply::{orphan_is_elsewhere, removal_refusals};
-use scrap_decide::cluster::{Cluster, Node, Outcome};
-use scrap_decide::preview;
+use scrap_decide::apply::removal_refusals;
+use scrap_decide::explain::preview;
+use scrap_decide::state::cluster::{Cluster, Node, Outcome};
+use scrap_decide::state::rules::orphan_is_elsewhere;
 use scrap_host::os::clock;
 use scrap_schema::api::{DrainBody, DryRun, InvitationView, JoinBody, Joined, NodeView, is_older};
 use scrap_schema::command::{Command, NewNode};

@@ -1,6 +1,6 @@
 //! `/v1/policies`: rules for the replication and failover of grains.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::kind::Policies;

@@ -1,7 +1,7 @@
 //! `/v1/routes` and `/v1/integrations/traefik`: the host names of grains.
 
 use axum::Extension;
-use scrap_decide::health::route_views;
+use scrap_decide::explain::health::route_views;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::route::RouteView;

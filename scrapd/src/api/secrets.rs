@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use scrap_decide::cluster::{Cluster, SecretState};
+use scrap_decide::state::cluster::{Cluster, SecretState};
 use scrap_schema::api::{FieldChange, SecretView};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;

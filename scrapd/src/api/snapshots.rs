@@ -7,8 +7,8 @@ pub(super) mod removal;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::snapshot_choice::{self, NotChosen, choose, is_usable, user_name};
+use scrap_decide::replication::snapshot_choice::{self, NotChosen, choose, is_usable, user_name};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::api::{SnapshotPurpose, SnapshotView, SnapshotsView};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::problem::Code;

@@ -8,7 +8,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::api::{HEADER_INDEX, TRASH_KEPT};
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::problem::Code;
@@ -264,7 +264,7 @@ fn id_with_removal(grain: &Grain) -> String {
 pub(super) fn find_node<'a>(
     cluster: &'a Cluster,
     text: &str,
-) -> ApiResult<&'a scrap_decide::cluster::Node> {
+) -> ApiResult<&'a scrap_decide::state::cluster::Node> {
     let name: Name = text.parse()?;
     cluster.node_named(&name).ok_or_else(|| ApiError::not_found("node", name))
 }

@@ -3,7 +3,7 @@
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use scrap_decide::cluster::{Cluster, TemplateState};
+use scrap_decide::state::cluster::{Cluster, TemplateState};
 use scrap_schema::api::TemplateView;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Name, TemplateId};

@@ -1,5 +1,5 @@
 //! Converts the cluster state into the views that the API returns. Pure: no clock, no I/O, no HTTP status.
-//! `scrap_decide::health` decides what is healthy.
+//! `scrap_decide::explain::health` decides what is healthy.
 
 mod blocked;
 mod cluster;
@@ -17,7 +17,7 @@ pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};
 pub(crate) use quorum::{MembershipProgress, quorum};
 pub(crate) use records::{network, orphan, orphan_id, policy, target, template};
-pub(crate) use scrap_decide::health::ViewInput;
+pub(crate) use scrap_decide::explain::health::ViewInput;
 
 #[cfg(test)]
 mod tests;

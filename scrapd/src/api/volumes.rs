@@ -6,9 +6,10 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
-use scrap_decide::apply::{adopting_node, require_no_parent};
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::apply::require_no_parent;
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::refusal::Refusal;
+use scrap_decide::state::rules::adopting_node;
 use scrap_host::os::clock;
 use scrap_schema::api::{DryRun, OperationView, VolumeView};
 use scrap_schema::command::Command;
@@ -19,12 +20,11 @@ use scrap_schema::spec::Adoption;
 
 use super::access::principal::Principal;
 use super::error::{ApiError, ApiResult};
-use super::grains;
 use super::input::{ApiRequest, Head, Named};
 use super::manifests::ManifestSchema;
 use super::server::stream_guard::StreamGuard;
 use super::state::{Api, find_grain, find_grain_anywhere, json_response, json_response_with_etag};
-use super::view;
+use super::{grains, view};
 
 type VolumeManifest = ManifestSchema<Volumes>;
 
@@ -137,7 +137,7 @@ pub(super) async fn release(api: Api, Named(name): Named, request: ApiRequest) -
     let (grain, if_index, keep_until) = (volume.id, Some(volume.modified), clock::wall());
     let trash = Command::TrashGrain { grain, if_index, keep_until };
     let steps = api.with_view_input(|input| {
-        scrap_decide::preview::state_after(input.cluster, input.now, trash.clone())?;
+        scrap_decide::explain::preview::state_after(input.cluster, input.now, trash.clone())?;
         Ok::<_, Refusal>(grains::removal_plan(input, &volume, true, false).steps)
     })?;
     if !is_dry {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::proposal_policy::require_versions;
+use scrap_decide::apply::proposal_policy::require_versions;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
 use scrap_host::os::clock;
 use scrap_schema::backup::BackupError;
@@ -91,7 +91,7 @@ pub fn decrypt_keys(
         let maintains = target
             .job
             .as_ref()
-            .is_some_and(|job| job.task == scrap_decide::cluster::Task::Maintain);
+            .is_some_and(|job| job.task == scrap_decide::state::cluster::Task::Maintain);
         Ok(Some(TargetKeys {
             secrets: target_secrets(cluster, &cipher, &target.spec, &key)?,
             of_grains: maintains.then(|| seal_secrets(cluster, &cipher, &key)).transpose()?,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::backup::{describe_grain, is_trial, origin};
-use scrap_decide::cluster::{Cluster, TargetState, TemplateState};
+use scrap_decide::state::cluster::{Cluster, TargetState, TemplateState};
+use scrap_decide::state::rules::{describe_grain, is_trial, origin};
 use scrap_host::backup::{Label, Progress, Scratch, Source, Stored, Subject, TargetErrorKind};
 use scrap_host::os::clock;
 use scrap_schema::backup::{Backup, BackupError, Origin};

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::backup::{FoundData, describe_grain};
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::leader::backup::FoundData;
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::rules::describe_grain;
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{Dataset, DatasetError, DatasetId, DatasetRole, Datasets as _};
 use scrap_schema::command::{GrainDefinition, SeriesRecord};
@@ -44,7 +45,7 @@ pub(super) async fn describe_regularly(local: Arc<LocalNode>, shutdown: Cancella
     while shutdown.run_until_cancelled(clock::sleep_aligned(INTERVAL)).await.is_some() {
         let mut present = local.consensus.read(|cluster| {
             local.agent.with(|state| {
-                let describe = |(id, data): (&GrainId, &scrap_decide::plan_node::DataFacts)| {
+                let describe = |(id, data): (&GrainId, &scrap_decide::node::DataFacts)| {
                     let grain =
                         cluster.grains.get(id).filter(|it| it.has_dataset && it.is_free())?;
                     let oldest = data.snapshots.first().map(|snapshot| snapshot.guid);

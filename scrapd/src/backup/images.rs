@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use scrap_decide::backup::{find_backup, grain_of_series};
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::{find_backup, grain_of_series};
 use scrap_host::backup::{Label, Progress, Scratch, Source, Stored, Subject, TargetErrorKind};
 use scrap_host::image::{self, ImageError, Reader, architecture_name};
 use scrap_host::os::clock;

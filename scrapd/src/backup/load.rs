@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use scrap_decide::backup::{awaited_backup, find_backup};
-use scrap_decide::cluster::{BackupSource, Cluster};
+use scrap_decide::state::cluster::{BackupSource, Cluster};
+use scrap_decide::state::rules::{awaited_backup, find_backup};
 use scrap_host::backup::{Progress, TargetError};
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets as _};

@@ -1,9 +1,10 @@
 //! The maintenance of a target: compares it with the catalog, prunes it, and saves the templates and the configuration
 //! of the cluster.
 
-use scrap_decide::backup::{Content, is_trial, kept, needs_description, reconcile};
-use scrap_decide::cluster::TargetState;
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::leader::backup::{Content, kept, needs_description, reconcile};
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::TargetState;
+use scrap_decide::state::rules::is_trial;
 use scrap_host::backup::{Label, Source, Stored, Subject};
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, Datasets as _};

@@ -7,10 +7,10 @@ mod source;
 mod target;
 
 use scrap_decide::apply::apply;
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::preview::without_room;
-use scrap_decide::proposal_policy::require_versions;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::apply::proposal_policy::require_versions;
+use scrap_decide::explain::preview::without_room;
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_schema::api::{RecoveredGrain, RecoveryView};
 use scrap_schema::backup::BackupError;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::backup::{backed_up_with, is_trial, series_id, snapshot_name};
-use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::leader::backup::{backed_up_with, snapshot_name};
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::{is_trial, series_id};
 use scrap_host::backup::{Label, Source, Subject, base_key};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Exec, Runtime as _};

@@ -12,7 +12,7 @@ mod recover;
 mod refusal;
 mod rejoin;
 
-use scrap_decide::cluster::Outcome;
+use scrap_decide::state::cluster::Outcome;
 use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{ClusterId, Name, NodeId};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::event::Event;
 use scrap_schema::id::NodeId;
 use tokio::sync::{broadcast, mpsc, watch};

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
-use scrap_decide::voters::may_have_changed;
+use scrap_decide::leader::voters::may_have_changed;
 use scrap_host::os::clock;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::BootTime;

@@ -16,7 +16,7 @@ use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use scrap_decide::apply::{Applied, apply};
-use scrap_decide::cluster::{Cluster, Key};
+use scrap_decide::state::cluster::{Cluster, Key};
 use scrap_schema::event::Event;
 use tokio::sync::{broadcast, watch};
 

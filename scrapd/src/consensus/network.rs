@@ -20,7 +20,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
-use scrap_decide::voters::{self, needs_ca_key};
+use scrap_decide::leader::voters::{self, needs_ca_key};
 use scrap_schema::command::Proposal;
 use scrap_schema::id::NodeId;
 use serde::Serialize;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{BasicNode, EntryPayload};
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::id::{ClusterId, NodeId};
 
 use super::error::RaftOpenError;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::time::Timestamp;

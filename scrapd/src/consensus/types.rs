@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use scrap_decide::cluster::Outcome;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::state::cluster::Outcome;
+use scrap_decide::state::refusal::Refusal;
 use scrap_schema::command::Proposal;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -20,9 +20,9 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::backup::awaited_backup;
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::rules::awaited_backup;
 use scrap_host::app;
 use scrap_host::os::ids::IdRange;
 use scrap_schema::id::{Epoch, GrainId};
@@ -66,7 +66,7 @@ impl Wanted {
         let owned = (grain.owner == Some(local.me)).then_some(grain.epoch);
         let app =
             grain.spec.app.as_ref().filter(|_| owned.is_some() || grain.receives(local.me))?;
-        let can_run = scrap_decide::place::stores_only(cluster, grain, local.me).is_none();
+        let can_run = scrap_decide::placement::stores_only(cluster, grain, local.me).is_none();
         let is_wanted = can_run && grain.trashed_until.is_none();
         let next = grain.next_version().map(|it| it.services.clone()).unwrap_or_default();
         let is_running = owned.is_some() && grain.started.is_some() && !grain.needs_restart;

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::cluster::{Cluster, Grain, Stage};
-use scrap_decide::plan_node::ActionLock;
-use scrap_decide::routes::known_names;
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::{Cluster, Grain, Stage};
+use scrap_decide::state::routes::known_names;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::{app, runtime};
 use scrap_schema::id::GrainId;

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use scrap_decide::routes::{self, local_clients};
+use scrap_decide::state::routes::{self, local_clients};
 use scrap_host::app::{self, Plan};
 use scrap_host::net::{GATEWAY4, LocalNetwork};
 use scrap_host::os::clock;

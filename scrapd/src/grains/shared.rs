@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::apply::NodeDevices;
-use scrap_decide::cluster::Grain;
-use scrap_decide::plan_node::may_mount_volumes;
+use scrap_decide::node::may_mount_volumes;
+use scrap_decide::state::cluster::Grain;
+use scrap_decide::state::rules::NodeDevices;
 use scrap_host::app::OWN_DEVICES;
 use scrap_host::os::clock;
 use scrap_host::os::devices::SOUND;

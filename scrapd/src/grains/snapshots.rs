@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use scrap_decide::plan_node::{ActionLock, DatasetRole};
+use scrap_decide::node::{ActionLock, DatasetRole};
 use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_host::storage::file_tree::{FileTree, exact_view};
 use scrap_schema::id::GrainId;

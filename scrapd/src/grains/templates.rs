@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::BodyDataStream;
-use scrap_decide::plan_node::{ActionLock, needs_template};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::node::{ActionLock, needs_template};
+use scrap_decide::state::refusal::Refusal;
 use scrap_host::image::archive::ArchiveError;
 use scrap_host::image::{self, Platform, SYSTEM, TemplateError, architecture_name};
 use scrap_host::os::clock;

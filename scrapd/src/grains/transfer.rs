@@ -2,7 +2,7 @@
 //!
 //! A stream consists of frames: the length of the frame (4 bytes, big-endian), then its data. A length of zero begins
 //! the trailer: the number of bytes in the stream (8 bytes, big-endian) and their BLAKE3 hash (32 bytes). The receiver
-//! holds the last bytes back until it has checked the trailer. `scrap_decide::replicate` decides whether a node may
+//! holds the last bytes back until it has checked the trailer. `scrap_decide::replication` decides whether a node may
 //! send a stream.
 //!
 //! If the highest bit of its length is set, a frame is compressed with zstd. The trailer describes the data before

@@ -1,9 +1,9 @@
-//! Runs the fencing programs that `scrap_decide::power` requests, and commits their results. They end when this node
-//! stops leading. The next leader starts again, because a power cut can be repeated safely.
+//! Runs the fencing programs that `scrap_decide::leader::power_fencing` requests, and commits their results. They end
+//! when this node stops leading. The next leader starts again, because a power cut can be repeated safely.
 
 use std::sync::Arc;
 
-use scrap_decide::power::FencingRequest;
+use scrap_decide::leader::power_fencing::FencingRequest;
 use scrap_host::os::clock;
 use scrap_host::os::fence::{self, FenceDirs, FenceError};
 use scrap_schema::command::{Command, Proposal};

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use scrap_decide::observed::Observed;
-use scrap_decide::plan_cluster::Blocked;
+use scrap_decide::facts::observed::Observed;
+use scrap_decide::leader::Blocked;
 use tokio::sync::Notify;
 
 /// The reports that the leader has received, and its blocked work. Empty on a node that does not lead.

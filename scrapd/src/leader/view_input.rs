@@ -1,6 +1,6 @@
 //! Collects the input of the health rules and of the views of the API.
 
-use scrap_decide::health::{RaftStatus, ViewInput, by_subject};
+use scrap_decide::explain::health::{RaftStatus, ViewInput, by_subject};
 use scrap_host::os::clock;
 
 use super::LeaderState;

@@ -11,10 +11,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::freshness::Confirmed;
-use scrap_decide::lease::LeaseHolder;
-use scrap_decide::plan_node::{ActionLock, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts};
+use scrap_decide::facts::freshness::Confirmed;
+use scrap_decide::leader::lease::LeaseHolder;
+use scrap_decide::node::{ActionLock, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts};
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::os::machine::Meter;
 use scrap_host::os::processes::Usage;
@@ -107,9 +107,9 @@ pub struct AgentState {
     /// Why the daemon has started, and which grains this node has started again by itself.
     pub(crate) node_restarts: Restarts,
     /// The outages of the grains of this node.
-    pub(crate) outages: scrap_decide::availability::OutageTracker,
+    pub(crate) outages: scrap_decide::facts::availability::OutageTracker,
     /// The last contact with a leader.
-    pub(crate) contact: scrap_decide::availability::ContactTracker,
+    pub(crate) contact: scrap_decide::facts::availability::ContactTracker,
     pub(crate) measured: BTreeMap<GrainId, ResourceUsage>,
     /// Number of starts of each grain, so that the task of an earlier start ends.
     pub(crate) starts: BTreeMap<GrainId, u64>,

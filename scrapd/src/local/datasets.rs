@@ -5,8 +5,8 @@
 
 pub(crate) mod rescan;
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::{OrphanFacts, hold_tag};
+use scrap_decide::node::{OrphanFacts, hold_tag};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::os::ids::IdRange;
 use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::id::{Epoch, GrainId, NodeId};

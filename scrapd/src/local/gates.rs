@@ -3,14 +3,14 @@
 //!
 //! **Invariant:** the ticket of an answer is determined after the answer has arrived. A new gate is closed.
 //!
-//! **Never:** decide the limit. `scrap_decide::plan_node::release_limit` does that.
+//! **Never:** decide the limit. `scrap_decide::node::release_limit` does that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use scrap_decide::plan_node::GateFacts;
+use scrap_decide::node::GateFacts;
 use scrap_host::net::{PacketQueue, QueuedPacket, host_name};
 use scrap_host::os::clock;
 use scrap_host::storage::zfs::{Flush, WriteWatch};
@@ -73,7 +73,7 @@ enum Answer {
 /// What the agent knows about a gate.
 #[derive(Debug)]
 pub(crate) struct GateInput {
-    /// See `scrap_decide::plan_node::gate_links`.
+    /// See `scrap_decide::node::gate_links`.
     pub(crate) links: BTreeSet<GrainId>,
     pub(crate) limit: u64,
     /// Whether the kernel holds the packets of the grain.

@@ -10,11 +10,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::cluster::Grain;
-use scrap_decide::grain_network::{
-    GrainInterface, grain_interface, grain_interfaces, reserved_addresses,
-};
-use scrap_decide::plan_node::{gated_grains, release_limit};
+use scrap_decide::node::network::{GrainInterface, grain_interface, grain_interfaces};
+use scrap_decide::node::{gated_grains, release_limit};
+use scrap_decide::state::cluster::Grain;
+use scrap_decide::state::rules::reserved_addresses;
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
     LinkOptions, NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,

@@ -7,7 +7,7 @@
 //!
 //! **Never:** decide which step is due. `scrap-decide` does that.
 
-use scrap_decide::host_alerts::{HostAlert, pool_alert, should_report};
+use scrap_decide::facts::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::os::clock;
 use scrap_schema::api::ServiceRestarts;
 use scrap_schema::command::{Command, Crash, Proposal};

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use scrap_decide::cluster::Grain;
-use scrap_decide::host_alerts::HostAlert;
-use scrap_decide::plan_node::StopReason;
+use scrap_decide::facts::host_alerts::HostAlert;
+use scrap_decide::node::StopReason;
+use scrap_decide::state::cluster::Grain;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::NodeRestart;
 use scrap_schema::time::Timestamp;

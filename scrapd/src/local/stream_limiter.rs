@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use scrap_decide::replicate::{StreamPriority, stream_priority};
+use scrap_decide::replication::{StreamPriority, stream_priority};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_all;
-use scrap_decide::voters::needs_ca_key;
+use scrap_decide::leader::voters::needs_ca_key;
 use scrap_host::os::clock;
 use scrap_schema::id::{ClusterId, NodeId};
 use scrap_schema::time::Timestamp;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::backup::FoundData;
-use scrap_decide::replicate::Offer;
+use scrap_decide::leader::backup::FoundData;
+use scrap_decide::replication::Offer;
 use scrap_host::backup::TargetSecrets;
 use scrap_schema::command::SeriesRecord;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, TemplateId};

@@ -8,7 +8,7 @@
 
 use std::path::PathBuf;
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::runtime::secrets::SecretsDir;
 use scrap_schema::id::{GrainId, Name};
 use thiserror::Error;

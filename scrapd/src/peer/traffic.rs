@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use scrap_decide::cluster::Cluster;
-use scrap_decide::zones::{RateScope, stream_rates};
+use scrap_decide::placement::zones::{RateScope, stream_rates};
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::NodeId;
 use scrap_schema::version::DaemonVersion;

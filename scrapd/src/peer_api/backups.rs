@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use scrap_decide::backup::may_open_target;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::may_open_target;
 use scrap_host::backup::{RepositoryLock, is_lock_owner_gone};
 use scrap_schema::id::Name;
 

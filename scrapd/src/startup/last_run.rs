@@ -10,7 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use scrap_decide::freshness::Confirmed;
+use scrap_decide::facts::freshness::Confirmed;
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tracing::warn;

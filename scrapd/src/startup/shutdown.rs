@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_host::os::{clock, shutdown};
 use scrap_schema::command::{Command, Proposal};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::node::ActionLock;
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets};
 use scrap_schema::id::{Epoch, GrainId};

@@ -1,6 +1,6 @@
 //! Tests sequences of requests: repetitions, ETags, waiting, the trash, several manifests, nodes, policies.
 
-use scrap_decide::cluster::Outcome;
+use scrap_decide::state::cluster::Outcome;
 use scrap_host::os::clock;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};

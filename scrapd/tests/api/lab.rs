@@ -10,7 +10,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
 use http_body_util::BodyExt;
-use scrap_decide::cluster::Outcome;
+use scrap_decide::state::cluster::Outcome;
 use scrap_host::net::AnyNet;
 use scrap_host::os::clock;
 use scrap_host::runtime::any::AnyRuntime;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::plan_node::{DataFacts, DatasetRole};
+use scrap_decide::node::{DataFacts, DatasetRole};
 use scrap_host::os::clock;
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};

@@ -1,6 +1,6 @@
 //! Tests when the agent retries a failed action.
 
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::node::ActionLock;
 use scrap_host::runtime::{InstanceState, Runtime, Start};
 use scrap_host::storage::datasets::{DatasetOptions, Datasets};
 use scrap_schema::id::{Epoch, GrainId};

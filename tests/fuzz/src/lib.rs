@@ -9,7 +9,7 @@
 use std::sync::LazyLock;
 
 use scrap_decide::apply::apply;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::storage::datasets::Datasets;
 use scrap_host::storage::dir::DirDatasets;
 use scrap_schema::access::Role;

@@ -1,7 +1,7 @@
 //! Describes host actions for the log of a simulation, with names instead of ids. Skips actions that do not matter to
 //! an operator.
 
-use scrap_decide::plan_node::HostAction;
+use scrap_decide::node::HostAction;
 use scrap_schema::id::GrainId;
 
 /// Returns the description of an action, or `None` if it is not logged.

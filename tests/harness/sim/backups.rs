@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use scrap_decide::backup::{self, awaited_backup, describe_grain, reconcile, snapshot_name};
-use scrap_decide::cluster::{Job, Task};
-use scrap_decide::plan_node::DatasetRole;
+use scrap_decide::leader::backup::{self, reconcile, snapshot_name};
+use scrap_decide::node::DatasetRole;
+use scrap_decide::state::cluster::{Job, Task};
+use scrap_decide::state::rules::{awaited_backup, describe_grain};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{BackupCommand, Command, GrainDefinition, JobResult};
 use scrap_schema::id::{Epoch, GrainId, Name, OperationId};

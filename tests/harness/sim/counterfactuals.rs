@@ -2,8 +2,8 @@
 //! were running, the lease were over, or the cluster wanted something else. Never executes these actions. A random
 //! history would need several rare faults to reach the same situations.
 
-use scrap_decide::cluster::{Cluster, EpochRejection, Grain, OwnerEpoch, Stage};
-use scrap_decide::plan_node::{ActionLock, DatasetRole, Dirty, HostFacts, RunFacts, plan_node};
+use scrap_decide::node::{ActionLock, DatasetRole, Dirty, HostFacts, RunFacts, plan_node};
+use scrap_decide::state::cluster::{Cluster, EpochRejection, Grain, OwnerEpoch, Stage};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now};

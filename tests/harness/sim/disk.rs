@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::plan_node::{DataFacts, DatasetRole, Dirty};
+use scrap_decide::node::{DataFacts, DatasetRole, Dirty};
 use scrap_schema::id::{Epoch, OperationId};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;

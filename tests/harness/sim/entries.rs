@@ -1,7 +1,7 @@
 //! Commits the entries of the log and applies them on every machine that they reach.
 
 use scrap_decide::apply::Applied;
-use scrap_decide::cluster::Outcome;
+use scrap_decide::state::cluster::Outcome;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::operation::Work;
 

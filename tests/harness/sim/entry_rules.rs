@@ -1,8 +1,8 @@
 //! Compares each committed log entry with what has really happened on the machines.
 
 use scrap_decide::apply::Applied;
-use scrap_decide::cluster::{Cluster, Outcome};
-use scrap_decide::plan_node::DatasetRole;
+use scrap_decide::node::DatasetRole;
+use scrap_decide::state::cluster::{Cluster, Outcome};
 use scrap_schema::command::{AssignCause, Command, Proposal, SyncStep};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Loss;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{ActionFailure, DatasetRole, Dirty, HostAction, hold_tag};
-use scrap_decide::proposal_policy::may_propose;
-use scrap_decide::replicate::expects_rounds;
+use scrap_decide::apply::proposal_policy::may_propose;
+use scrap_decide::node::{ActionFailure, DatasetRole, Dirty, HostAction, hold_tag};
+use scrap_decide::replication::expects_rounds;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
 use scrap_schema::time::Now;

@@ -1,7 +1,7 @@
 //! Implements the script commands for faults of machines, clocks, disks and networks, and for changes of members.
 
 use anyhow::{Context, Result, bail, ensure};
-use scrap_decide::cluster::{Cluster, Outcome};
+use scrap_decide::state::cluster::{Cluster, Outcome};
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
 use scrap_schema::unit::{Bytes, Span};

@@ -1,6 +1,6 @@
 //! Simulates faults of machines and of the network, and the health checks of grains.
 
-use scrap_decide::plan_node::{HostAction, Pause, RunFacts};
+use scrap_decide::node::{HostAction, Pause, RunFacts};
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, GrainId};
 use scrap_schema::unit::Span;

@@ -1,6 +1,6 @@
 //! Simulates fence agents, which cut the power of a machine independently of the network.
 
-use scrap_decide::power::FencingRequest;
+use scrap_decide::leader::power_fencing::FencingRequest;
 use scrap_schema::command::Command;
 use scrap_schema::fence::{ConfirmedBy, FenceProtocol, FenceSpec};
 use scrap_schema::unit::Span;

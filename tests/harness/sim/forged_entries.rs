@@ -2,9 +2,10 @@
 //! base, in another order. A log entry is based on the state that a leader or a node had some time ago, so `apply` has
 //! to reject by itself what is not allowed any more. Works on a copy of the state. Never commits anything.
 
-use scrap_decide::apply::{apply, orphan_of};
-use scrap_decide::check::check_invariants;
-use scrap_decide::cluster::{Cluster, Grain, Liveness, Node, Outcome, Stage};
+use scrap_decide::apply::apply;
+use scrap_decide::state::check::check_invariants;
+use scrap_decide::state::cluster::{Cluster, Grain, Liveness, Node, Outcome, Stage};
+use scrap_decide::state::rules::orphan_of;
 use scrap_schema::command::{AssignCause, Command, Proposal};
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, Epoch, NodeId, OperationId};

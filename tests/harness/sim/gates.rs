@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::{
+use scrap_decide::node::{
     GateFacts, HostFacts, gate_links, gated_grains, join_gates, release_limit, shorten_backoff,
-    sync_copy_after_stop,
 };
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::rules::sync_copy_after_stop;
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::Guid;

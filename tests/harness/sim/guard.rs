@@ -2,7 +2,7 @@
 //! (decision 0032). The guard also reports to other nodes that its node runs nothing any more. Each of these parts can
 //! hang.
 
-use scrap_decide::lease::attested;
+use scrap_decide::leader::lease::attested;
 use scrap_decide::mutant::{self, Mutant};
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::BootTime;

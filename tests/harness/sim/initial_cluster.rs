@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail};
-use scrap_decide::cluster::{Cluster, Outcome};
-use scrap_decide::freshness::Confirmed;
-use scrap_decide::lease::LeaseHolder;
+use scrap_decide::facts::freshness::Confirmed;
+use scrap_decide::leader::lease::LeaseHolder;
+use scrap_decide::state::cluster::{Cluster, Outcome};
 use scrap_schema::command::{Command, GrainDefinition, NewNode};
 use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::node::{NodeFacts, NodeRole, PoolState, RuntimeKind};
@@ -25,8 +25,7 @@ use super::guard::{Pauses, SimSharedState};
 use super::machine::{SimClock, SimMachine};
 use super::network::addresses;
 use super::updates::SimVersion;
-use super::volumes;
-use super::{STEP_MS, Sim};
+use super::{STEP_MS, Sim, volumes};
 
 /// Content of `world.toml`.
 #[derive(Debug, Clone, Default, Deserialize)]

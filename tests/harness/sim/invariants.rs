@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::cluster::{Cluster, EpochRejection, Grain, Liveness, Node, Stage};
-use scrap_decide::plan_node::DatasetRole;
+use scrap_decide::node::DatasetRole;
+use scrap_decide::state::cluster::{Cluster, EpochRejection, Grain, Liveness, Node, Stage};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::node::NodeRole;

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_decide::apply::Applied;
-use scrap_decide::cluster::{Cluster, Key, Outcome};
-use scrap_decide::plan_node::{DatasetRole, HostAction};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::node::{DatasetRole, HostAction};
+use scrap_decide::state::cluster::{Cluster, Key, Outcome};
+use scrap_decide::state::refusal::Refusal;
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::time::{Now, Timestamp};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_cluster::plan_cluster;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::leader::plan_cluster;
+use scrap_decide::state::refusal::Refusal;
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};
 

@@ -1,6 +1,6 @@
 //! Writes the log of a simulation: one line for each event that an operator would see.
 
-use scrap_decide::plan_cluster::{Blocked, Subject};
+use scrap_decide::leader::{Blocked, Subject};
 
 use super::Sim;
 

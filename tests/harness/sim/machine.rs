@@ -3,15 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::cluster::Cluster;
-use scrap_decide::freshness::Confirmed;
-use scrap_decide::lease::LeaseHolder;
-use scrap_decide::observed::Observed;
-use scrap_decide::plan_cluster::Subject;
-use scrap_decide::plan_node::{
+use scrap_decide::facts::freshness::Confirmed;
+use scrap_decide::facts::observed::Observed;
+use scrap_decide::leader::Subject;
+use scrap_decide::leader::lease::LeaseHolder;
+use scrap_decide::node::{
     ActionFailure, ActionLock, CleanSince, CopyFacts, DatasetRole, Dirty, HostAction, HostFacts,
-    OrphanFacts, RunFacts, hold_tag, sync_copy_after_stop,
+    OrphanFacts, RunFacts, hold_tag,
 };
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::sync_copy_after_stop;
 use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, TemplateId};
 use scrap_schema::node::{
     CopyReport, DataReport, GrainReport, MigrationFacts, NodeFacts, NodeRole, NodeUsage, PoolFacts,

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use scrap_decide::apply::Applied;
-use scrap_decide::freshness::confirmations;
-use scrap_decide::lease::renewal_verdict;
-use scrap_decide::observed::Observed;
-use scrap_decide::plan_node::ActionFailure;
-use scrap_decide::voters::choose;
+use scrap_decide::facts::freshness::confirmations;
+use scrap_decide::facts::observed::Observed;
+use scrap_decide::leader::lease::renewal_verdict;
+use scrap_decide::leader::voters::choose;
+use scrap_decide::node::ActionFailure;
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::node::{Addresses, Renewal, RenewalAnswer, RenewalStatus};

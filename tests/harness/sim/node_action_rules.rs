@@ -1,8 +1,8 @@
 //! Checks the actions of a node against the facts that the node has when it plans them. `counterfactuals` uses the same
 //! rules for changed facts. Does not use the code that decides.
 
-use scrap_decide::cluster::{Cluster, EpochRejection, Grain, Stage};
-use scrap_decide::plan_node::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, Pause};
+use scrap_decide::node::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, Pause};
+use scrap_decide::state::cluster::{Cluster, EpochRejection, Grain, Stage};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};

@@ -1,7 +1,7 @@
 //! Simulates orphans: their creation, restore and removal, and grains that are cloned from them.
 
-use scrap_decide::cluster::OrphanKey;
-use scrap_decide::plan_node::{DatasetRole, HostAction};
+use scrap_decide::node::{DatasetRole, HostAction};
+use scrap_decide::state::cluster::OrphanKey;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
 

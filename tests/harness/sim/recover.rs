@@ -1,8 +1,8 @@
 //! Simulates `scrapd recover`: the cluster continues from one machine, and the others are stale if they return.
 
 use anyhow::{Result, ensure};
-use scrap_decide::cluster::generation_after;
 use scrap_decide::mutant::{self, Mutant};
+use scrap_decide::state::cluster::generation_after;
 use scrap_schema::command::Command;
 
 use super::Sim;

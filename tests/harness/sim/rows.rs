@@ -1,6 +1,6 @@
 //! Compares the rows of two replicated states.
 
-use scrap_decide::cluster::{Cluster, Key};
+use scrap_decide::state::cluster::{Cluster, Key};
 
 /// Returns whether a row differs between two states, or exists in only one of them.
 pub(super) fn differs(a: &Cluster, b: &Cluster, key: &Key) -> bool {

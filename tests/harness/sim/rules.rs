@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_cluster::{Blocked, BlockedReason, Subject};
-use scrap_decide::plan_node::DatasetRole;
-use scrap_decide::power::FencingRequest;
+use scrap_decide::leader::power_fencing::FencingRequest;
+use scrap_decide::leader::{Blocked, BlockedReason, Subject};
+use scrap_decide::node::DatasetRole;
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::command::{AssignCause, Command, Proposal};
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
 use scrap_schema::node::Renewal;

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{
-    HostAction, RunFacts, StopReason, may_mount_volumes, start_deadline,
-};
+use scrap_decide::node::{HostAction, RunFacts, StopReason, may_mount_volumes, start_deadline};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use scrap_decide::plan_node::HostAction;
+use scrap_decide::node::HostAction;
 
 use super::Sim;
 use super::initial_cluster::InitialCluster;

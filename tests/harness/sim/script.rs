@@ -2,9 +2,9 @@
 //! their names.
 
 use anyhow::{Context, Result, bail};
-use scrap_decide::cluster::{Grain, OrphanKey};
-use scrap_decide::plan_node::DatasetRole;
-use scrap_decide::snapshot_choice::choose;
+use scrap_decide::node::DatasetRole;
+use scrap_decide::replication::snapshot_choice::choose;
+use scrap_decide::state::cluster::{Grain, OrphanKey};
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};

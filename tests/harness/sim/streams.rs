@@ -1,7 +1,7 @@
 //! Simulates the transfer of snapshots between machines: whether the receiver accepts a stream, and the copy that results.
 
-use scrap_decide::plan_node::{ActionLock, DatasetRole};
-use scrap_decide::replicate::{Admitted, Offer, admit};
+use scrap_decide::node::{ActionLock, DatasetRole};
+use scrap_decide::replication::{Admitted, Offer, admit};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;

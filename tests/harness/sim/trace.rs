@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::apply::Applied;
-use scrap_decide::cluster::Outcome;
+use scrap_decide::state::cluster::Outcome;
 use scrap_schema::command::{AssignCause, Command};
 
 /// Record of a run.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use scrap_decide::plan_node::{HostAction, Pause};
+use scrap_decide::node::{HostAction, Pause};
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::GrainSpec;

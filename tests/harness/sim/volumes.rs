@@ -2,8 +2,8 @@
 //! that forms groups.
 
 use anyhow::{Context as _, Result};
-use scrap_decide::cluster::{Cluster, Grain, Stage};
-use scrap_decide::plan_node::{DatasetRole, HostAction};
+use scrap_decide::node::{DatasetRole, HostAction};
+use scrap_decide::state::cluster::{Cluster, Grain, Stage};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};

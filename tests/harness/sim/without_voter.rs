@@ -1,7 +1,7 @@
 //! A node that runs its grains while the only voter is off.
 
 use anyhow::{Result, ensure};
-use scrap_decide::plan_node::plan_without_voter;
+use scrap_decide::node::plan_without_voter;
 use scrap_schema::id::GrainId;
 
 use super::Sim;

@@ -1,8 +1,8 @@
 //! Zones in the simulation: the command that changes the zone of a node, and the check of the settled copies.
 
 use anyhow::{Result, bail};
-use scrap_decide::cluster::{Cluster, EpochRejection, Grain, Node, Stage};
-use scrap_decide::place::{PlacementPurpose, PlacementRequest, place, stores_only};
+use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place, stores_only};
+use scrap_decide::state::cluster::{Cluster, EpochRejection, Grain, Node, Stage};
 use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
 use scrap_schema::node::ZONE_LABEL;

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use scrap_schema::id::{GrainId, Name, TemplateId};
 use scrap_schema::spec::{GrainNetwork, GrainSpec, IDS_DEFAULT, NetworkSpec, number};
 
-use crate::cluster::{AddressPair, Cluster, Grain, IDS_FIRST};
-use crate::grain_network::{keeps_mac, reserved_addresses};
-use crate::refusal::{HAS_FIXED_IDS, Refusal};
+use crate::state::cluster::{AddressPair, Cluster, Grain, IDS_FIRST};
+use crate::state::refusal::{HAS_FIXED_IDS, Refusal};
+use crate::state::rules::{keeps_mac, reserved_addresses};
 
 /// Higher ids are left to other programs.
 const IDS_LAST: u32 = 4_000_000_000;

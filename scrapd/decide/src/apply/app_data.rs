@@ -7,9 +7,9 @@ use scrap_schema::snapshot::{Snapshot, SnapshotName};
 use scrap_schema::spec::app::Version;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Cluster, EarlierPeriod, Grain, Key, Mark, Period, Undone, mark_of};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, EarlierPeriod, Grain, Key, Mark, Period, Undone, mark_of};
+use crate::state::refusal::Refusal;
 
 /// Number of earlier periods that are kept for the automatic snapshots. Those of listed snapshots stay in addition.
 const PERIODS_KEPT: usize = 24;

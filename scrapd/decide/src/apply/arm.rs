@@ -6,8 +6,8 @@ use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Disarmed, Key, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Disarmed, Key, Outcome};
+use crate::state::refusal::Refusal;
 
 /// Returns the setting of a node or of the whole cluster for a change, with its name for messages.
 fn setting_for_change<'a>(

@@ -10,9 +10,9 @@ use scrap_schema::operation::Work;
 use scrap_schema::unit::Span;
 
 use super::change::{MAX_EVICTIONS_PER_ENTRY, StateChange};
-use crate::cluster::{Cluster, Key, Outcome};
-use crate::proposal_policy::is_on_behalf_of_user;
-use crate::refusal::Refusal;
+use crate::apply::proposal_policy::is_on_behalf_of_user;
+use crate::state::cluster::{Cluster, Key, Outcome};
+use crate::state::refusal::Refusal;
 
 /// How long entries are kept. The newest entry of each kind always stays, because the hash of the next one depends on
 /// it.

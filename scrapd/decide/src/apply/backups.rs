@@ -18,9 +18,9 @@ use scrap_schema::unit::Span;
 
 use self::failures::protected;
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Cluster, DaemonVersion, Key, Outcome, Series, TargetState, Task};
-use crate::refusal::Refusal;
-use crate::rules::{backup_policy, describe_grain, find_backup, series_id};
+use crate::state::cluster::{Cluster, DaemonVersion, Key, Outcome, Series, TargetState, Task};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{backup_policy, describe_grain, find_backup, series_id};
 
 pub(super) use targets::put as put_target;
 

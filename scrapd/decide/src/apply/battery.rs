@@ -7,8 +7,8 @@ use scrap_schema::node::{Battery, PowerSupply};
 use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Node, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Node, Outcome};
+use crate::state::refusal::Refusal;
 
 /// Longest runtime of a low battery whose UPS reports none.
 const LOW_RUNTIME: Span = Span::from_secs(180);

@@ -11,9 +11,11 @@ use scrap_schema::operation::Operation;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Cluster, DaemonVersion, Grain, IdempotentResponse, Key, Node, Outcome};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{
+    Cluster, DaemonVersion, Grain, IdempotentResponse, Key, Node, Outcome,
+};
+use crate::state::refusal::Refusal;
 
 /// How long the response to an idempotency key is stored.
 const ANSWERS_KEPT: Span = Span::from_secs(24 * 3600);

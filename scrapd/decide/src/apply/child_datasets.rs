@@ -6,8 +6,8 @@ use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::ChildDatasets;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::Outcome;
-use crate::refusal::Refusal;
+use crate::state::cluster::Outcome;
+use crate::state::refusal::Refusal;
 
 /// Records the child datasets of a grain on a node. `None`: there are none any more.
 pub(super) fn record(

@@ -10,9 +10,9 @@ use scrap_schema::spec::{Adoption, CHILDREN_MAX, ChildVolume, FoundChild, Labels
 use super::change::StateChange;
 use super::grains;
 use super::shared::require_no_parent;
-use crate::cluster::{Cluster, Outcome};
-use crate::refusal::Refusal;
-use crate::rules::series_id;
+use crate::state::cluster::{Cluster, Outcome};
+use crate::state::refusal::Refusal;
+use crate::state::rules::series_id;
 
 /// Creates the volumes for the children of a dataset that is about to be adopted.
 pub(super) fn create(
@@ -163,8 +163,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::Grain;
     use crate::fixture::{TestCluster, text};
+    use crate::state::cluster::Grain;
 
     const FILMS: GrainId = GrainId(77);
 

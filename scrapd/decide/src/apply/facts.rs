@@ -11,12 +11,12 @@ use scrap_schema::time::Timestamp;
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish_with, running};
 use super::{app_data, child_datasets, moves, orphans, updates};
-use crate::cluster::{
+use crate::mutant::{self, Mutant};
+use crate::state::cluster::{
     DaemonVersion, EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome,
     RejectedEpoch, Stage,
 };
-use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::refusal::Refusal;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the dispatcher sends only facts here")]
 pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {

@@ -9,9 +9,9 @@ use super::change::{EventSubject, StateChange, unchanged_since};
 use super::grains::{known_policy, not_trashed};
 use super::policies::shortens_limit_of_copies;
 use super::{app_data, hosts, secrets, shared, sync, updates};
-use crate::cluster::{Grain, Outcome};
-use crate::refusal::Refusal;
-use crate::rules::changes_needing_restart;
+use crate::state::cluster::{Grain, Outcome};
+use crate::state::refusal::Refusal;
+use crate::state::rules::changes_needing_restart;
 
 /// Changes a grain. `operation` is the id for the update that another version of an application needs.
 pub(super) fn update(

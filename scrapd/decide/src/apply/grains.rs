@@ -15,12 +15,12 @@ use super::change::{EventSubject, StateChange, unchanged_since};
 use super::names::claim;
 use super::operation_record::{begin, finish_with};
 use super::{app_data, hosts, secrets, shared, sync};
-use crate::cluster::{
+use crate::state::cluster::{
     AppState, AutoSize, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome,
     Stage, SyncState,
 };
-use crate::refusal::Refusal;
-use crate::rules::{has_changed_owner, may_run};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{has_changed_owner, may_run};
 
 fn require_unused_name(
     cluster: &Cluster,

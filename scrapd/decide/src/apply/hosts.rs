@@ -4,9 +4,9 @@
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::{GrainSpec, HostName};
 
-use crate::cluster::{Cluster, Grain};
-use crate::refusal::{HOST, Refusal};
-use crate::routes::{proxy, routes};
+use crate::state::cluster::{Cluster, Grain};
+use crate::state::refusal::{HOST, Refusal};
+use crate::state::routes::{proxy, routes};
 
 fn other_holder<'a>(cluster: &'a Cluster, id: GrainId, host: &HostName) -> Option<&'a Grain> {
     routes(cluster).find(|it| it.host == host && it.grain.id != id).map(|it| it.grain)

@@ -11,8 +11,8 @@ use scrap_schema::time::Timestamp;
 
 use super::change::StateChange;
 use super::{backups, grain_spec, grains, networks, nodes, objects, operations, policies};
-use crate::cluster::{Cluster, Grain, Outcome};
-use crate::refusal::{IS_RENAMED, Refusal};
+use crate::state::cluster::{Cluster, Grain, Outcome};
+use crate::state::refusal::{IS_RENAMED, Refusal};
 
 pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
     let Command::Apply { items, prune, keep_until, unchanged_after } = command else {

@@ -6,8 +6,8 @@ use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
 use super::grains::not_trashed;
-use crate::cluster::{Maintenance, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Maintenance, Outcome};
+use crate::state::refusal::Refusal;
 
 pub(super) fn begin(
     change: &mut StateChange<'_>,

@@ -10,10 +10,10 @@ use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish, finish_with};
-use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
-use crate::rules::{is_free_to_move, promotion, stopped_since};
+use crate::state::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{is_free_to_move, promotion, stopped_since};
 
 pub(super) fn begin_migration(
     change: &mut StateChange<'_>,

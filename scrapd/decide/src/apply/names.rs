@@ -6,8 +6,8 @@ use scrap_schema::operation::Work;
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::rename_targets;
-use crate::cluster::{Node, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Node, Outcome};
+use crate::state::refusal::Refusal;
 
 pub(super) fn rename_grain(
     change: &mut StateChange<'_>,

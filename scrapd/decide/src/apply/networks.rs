@@ -6,8 +6,8 @@ use scrap_schema::spec::{NetworkSpec, Range};
 
 use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Cluster, Grain, Key, NetworkState, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, Grain, Key, NetworkState, Outcome};
+use crate::state::refusal::Refusal;
 
 pub(super) fn put(
     change: &mut StateChange<'_>,

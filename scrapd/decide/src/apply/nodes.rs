@@ -13,9 +13,9 @@ pub(super) use self::liveness::{advance_countdown, confirm_stopped, fence, leave
 pub use self::remove::removal_refusals;
 pub(super) use self::remove::remove;
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
+use crate::state::refusal::Refusal;
 
 mod flapping;
 mod join;

@@ -6,8 +6,8 @@ use scrap_schema::id::Name;
 use scrap_schema::kind::{ObjectSpec, ObjectStatus, words_of};
 
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Key, ObjectKey, ObjectState, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Key, ObjectKey, ObjectState, Outcome};
+use crate::state::refusal::Refusal;
 
 pub(super) fn put(
     change: &mut StateChange<'_>,
@@ -82,8 +82,8 @@ mod tests {
     use scrap_schema::time::Timestamp;
 
     use super::*;
+    use crate::apply::proposal_policy::require_versions;
     use crate::fixture::TestCluster;
-    use crate::proposal_policy::require_versions;
 
     fn name() -> Name {
         "first".parse().unwrap()

@@ -7,8 +7,8 @@ use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Sum
 use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{DaemonVersion, Key, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{DaemonVersion, Key, Outcome};
+use crate::state::refusal::Refusal;
 
 /// Number of finished operations that are kept however old they are.
 const FINISHED_KEPT: usize = 500;

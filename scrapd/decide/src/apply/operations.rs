@@ -11,9 +11,9 @@ use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed};
 use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
-use crate::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
-use crate::refusal::Refusal;
-use crate::rules::{cancellable, is_free_to_move, is_undoing};
+use crate::state::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{cancellable, is_free_to_move, is_undoing};
 
 mod allowed;
 
@@ -277,7 +277,7 @@ fn clone(
     new.epoch = new.epoch.next().max(epoch);
     new.armed = armed;
     if let Some(node) = owner {
-        new.epoch_history.push(crate::cluster::OwnerEpoch::new(new.epoch, node, None));
+        new.epoch_history.push(crate::state::cluster::OwnerEpoch::new(new.epoch, node, None));
     }
     Ok(())
 }

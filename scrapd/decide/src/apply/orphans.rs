@@ -11,13 +11,13 @@ use scrap_schema::snapshot::Snapshot;
 use super::change::{EventSubject, StateChange};
 use super::grains::insert;
 use super::operation_record::{begin, finish_with};
-use crate::cluster::{
+use crate::mutant::{self, Mutant};
+use crate::state::cluster::{
     Cluster, DaemonVersion, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, OwnerEpoch,
     Stage,
 };
-use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
-use crate::rules::{
+use crate::state::refusal::Refusal;
+use crate::state::rules::{
     is_owner_confirmed_stopped, is_same_orphan, orphan_gone_with, orphan_of, promotion,
 };
 

@@ -13,8 +13,8 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::change::StateChange;
-use crate::cluster::{Cluster, Grain, Key, Liveness, Outage, OutageHistory, Outcome, Stage};
-use crate::pace::LONG_PAUSE;
+use crate::state::cluster::{Cluster, Grain, Key, Liveness, Outage, OutageHistory, Outcome, Stage};
+use crate::state::rules::LONG_PAUSE;
 
 /// Records the outages of the grains that a node runs or has run. Ignores other grains.
 pub(super) fn record(

@@ -13,13 +13,13 @@ use scrap_schema::snapshot::{Guid, Snapshot};
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish_with};
 use super::{app_data, moves, orphans, sync};
-use crate::cluster::{
+use crate::mutant::{self, Mutant};
+use crate::state::cluster::{
     Cluster, DaemonVersion, EPOCH_HISTORY_MAX, EpochRejection, FailoverRecord, Grain, Outcome,
     OwnerEpoch, Stage,
 };
-use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
-use crate::rules::{
+use crate::state::refusal::Refusal;
+use crate::state::rules::{
     failover_of, is_owner_confirmed_stopped, is_undoing, loss_text, too_many_nodes_silent,
     uncopied_data,
 };

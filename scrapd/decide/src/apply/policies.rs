@@ -5,8 +5,8 @@ use scrap_schema::id::Name;
 use scrap_schema::spec::Policy;
 
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Cluster, DaemonVersion, Key, Outcome, PolicyState};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, DaemonVersion, Key, Outcome, PolicyState};
+use crate::state::refusal::Refusal;
 
 pub(super) fn put(
     change: &mut StateChange<'_>,

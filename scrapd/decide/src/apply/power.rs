@@ -6,8 +6,8 @@ use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{ConfirmedOff, DaemonVersion, Liveness, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{ConfirmedOff, DaemonVersion, Liveness, Outcome};
+use crate::state::refusal::Refusal;
 
 /// Records that an unresponsive node is confirmed off. The rest of its countdown is not needed any more.
 pub(super) fn confirm_off(

@@ -10,10 +10,10 @@ use scrap_schema::operation::OperationState;
 use super::change::{EventSubject, StateChange};
 use super::operation_record::finish_with;
 use super::{grains, templates};
-use crate::cluster::{
+use crate::state::cluster::{
     EPOCH_HISTORY_MAX, EpochRejection, Liveness, Outcome, OwnerEpoch, Stage, SyncState,
 };
-use crate::refusal::Refusal;
+use crate::state::refusal::Refusal;
 
 /// Number of epochs that each generation has. No grain uses that many.
 const EPOCHS: u64 = 1 << 32;

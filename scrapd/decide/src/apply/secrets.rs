@@ -5,8 +5,8 @@ use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Grain, Key, Outcome, SecretState};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Grain, Key, Outcome, SecretState};
+use crate::state::refusal::Refusal;
 
 /// Maximum number of secrets. All of them are in the memory of every node and in every snapshot of the log.
 const MOST: usize = 500;

@@ -7,9 +7,9 @@ use scrap_schema::spec::{DeviceSource, GrainSpec};
 use scrap_schema::strict::nearest;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Cluster, Grain, Outcome};
-use crate::refusal::Refusal;
-use crate::rules::{adopting_node, may_run};
+use crate::state::cluster::{Cluster, Grain, Outcome};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{adopting_node, may_run};
 
 /// Refuses a spec with a volume that does not exist, or with options that its runtime lacks.
 pub(super) fn require_available(

@@ -5,8 +5,8 @@ use scrap_schema::spec::Amounts;
 use scrap_schema::unit::Bytes;
 
 use super::change::StateChange;
-use crate::cluster::{AutoSize, Key, Outcome};
-use crate::refusal::Refusal;
+use crate::state::cluster::{AutoSize, Key, Outcome};
+use crate::state::refusal::Refusal;
 
 /// Changes nothing but the size. So the requests of users and the reports of nodes that are under way stay valid.
 pub(super) fn resize(

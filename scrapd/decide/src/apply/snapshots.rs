@@ -6,8 +6,8 @@ use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 
 use super::change::{EventSubject, StateChange};
 use super::grains::not_trashed;
-use crate::cluster::{Grain, Outcome, Stage};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Grain, Outcome, Stage};
+use crate::state::refusal::Refusal;
 
 /// Maximum number of removed snapshots that are recorded. A copy that was offline during more removals keeps the first
 /// ones until its grain is purged.

@@ -9,9 +9,9 @@ use scrap_schema::node::RuntimeKind;
 use scrap_schema::spec::{GrainSpec, Policy, Template};
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Cluster, Key, Outcome, PolicyState, SyncInterruption, SyncState};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, Key, Outcome, PolicyState, SyncInterruption, SyncState};
+use crate::state::refusal::Refusal;
 
 pub(super) fn advance(
     change: &mut StateChange<'_>,

@@ -7,8 +7,8 @@ use scrap_schema::id::{NodeId, TemplateId};
 use scrap_schema::spec::PROCESS;
 
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::cluster::{Grain, Key, Outcome, TemplateState};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Grain, Key, Outcome, TemplateState};
+use crate::state::refusal::Refusal;
 
 /// Maximum number of users that a refusal names.
 const NAMED_MAX: usize = 8;

@@ -10,9 +10,9 @@ use scrap_schema::operation::{OperationState, Work};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB, snapshot, text};
-use crate::refusal::Refusal;
+use crate::state::cluster::Outcome;
+use crate::state::refusal::Refusal;
 
 mod allocations;
 mod child_datasets;

@@ -4,9 +4,9 @@ use scrap_schema::codes::EventCode;
 use scrap_schema::timing::Timing;
 
 use super::change::{EventSubject, StateChange};
-use crate::cluster::{Key, Outcome, TimingChange};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Key, Outcome, TimingChange};
+use crate::state::refusal::Refusal;
 
 pub(super) fn begin(change: &mut StateChange<'_>, to: Timing) -> Result<Outcome, Refusal> {
     to.check().map_err(|reason| Refusal::Invalid { why: reason.to_string() })?;

@@ -7,8 +7,8 @@ use scrap_schema::id::{Name, NodeId};
 use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, MAX_EVICTIONS_PER_ENTRY, StateChange};
-use crate::cluster::{Key, Outcome, TokenState};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Key, Outcome, TokenState};
+use crate::state::refusal::Refusal;
 
 /// After this many attempts with a wrong secret an invitation becomes invalid.
 const WRONG_MAX: u32 = 5;

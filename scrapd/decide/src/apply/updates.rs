@@ -15,9 +15,11 @@ use scrap_schema::spec::app::{CONVERT_FOR, Version};
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{begin, enter, finish_with};
 use super::{app_data, grains, operations, snapshots};
-use crate::cluster::{Cluster, Grain, Outcome, PendingUpdate, Period, Stage, Undone, mark_of};
-use crate::refusal::Refusal;
-use crate::rules::{BEFORE_UPDATE, is_undoing, undo_snapshot};
+use crate::state::cluster::{
+    Cluster, Grain, Outcome, PendingUpdate, Period, Stage, Undone, mark_of,
+};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{BEFORE_UPDATE, is_undoing, undo_snapshot};
 
 /// Number of snapshots from before updates that stay.
 const SNAPSHOTS_KEPT: usize = 3;

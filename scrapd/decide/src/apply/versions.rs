@@ -4,7 +4,7 @@ use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
 
 use super::change::StateChange;
-use crate::cluster::{Cluster, DaemonVersion};
+use crate::state::cluster::{Cluster, DaemonVersion};
 
 /// Returns the versions that complete the state, that not all members run, and that this command can let all run.
 pub(super) fn awaited(cluster: &Cluster, command: &Command) -> Vec<DaemonVersion> {

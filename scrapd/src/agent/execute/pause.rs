@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::plan_node::{Pause, StopReason};
+use scrap_decide::node::{Pause, StopReason};
 use scrap_host::app;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime as _;

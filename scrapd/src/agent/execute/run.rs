@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use scrap_decide::cluster::Grain;
-use scrap_decide::pace::may_have_keepers;
-use scrap_decide::plan_node::{StopReason, start_deadline};
+use scrap_decide::node::pace::may_have_keepers;
+use scrap_decide::node::{StopReason, start_deadline};
+use scrap_decide::state::cluster::Grain;
 use scrap_host::os::clock;
 use scrap_host::runtime::secrets::INSIDE;
 use scrap_host::runtime::{Mount, Runtime, RuntimeError, Start, StopOutcome, System};

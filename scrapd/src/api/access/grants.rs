@@ -1,6 +1,6 @@
 //! Checks who may give a grain a part of a node, or a volume. Every change passes this check, whichever route it takes.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::access::Role;
 use scrap_schema::command::{ApplyItem, BackupCommand, Command, GrainDefinition};
 use scrap_schema::problem::Code;

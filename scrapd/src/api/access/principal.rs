@@ -1,7 +1,7 @@
 //! The client of a request, with its role and the grains that it may access.
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::refusal::{HOST, Refusal};
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::refusal::{HOST, Refusal};
 use scrap_schema::access::Role;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::problem::Code;

@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use scrap_decide::cluster::{Cluster, Node, TokenState};
+use scrap_decide::state::cluster::{Cluster, Node, TokenState};
 use scrap_host::os::clock;
 use scrap_schema::access::{Grant, Invited, Role};
 use scrap_schema::api::{TokenBody, TokenMade, TokenView};

@@ -3,8 +3,8 @@
 
 use axum::extract::Request;
 use axum::response::Response;
-use scrap_decide::backup::node_of_target;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::node_of_target;
 use scrap_schema::api::FolderView;
 use scrap_schema::backup::BackupError;
 use scrap_schema::id::NodeId;

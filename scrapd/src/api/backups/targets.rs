@@ -1,6 +1,6 @@
 //! `/v1/targets`: storage for backups outside of the cluster.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::api::TargetView;
 use scrap_schema::command::{BackupCommand, Command};
 use scrap_schema::id::Name;

@@ -1,6 +1,6 @@
 //! `/v1/cluster/git`: the result of the last commit of the branch that the cluster follows.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::api::GitReport;
 use scrap_schema::command::{Command, Proposal};

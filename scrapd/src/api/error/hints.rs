@@ -1,6 +1,6 @@
 //! Hints for objects that an operation or another object is using.
 
-use scrap_decide::refusal::{HOST, ORPHANS, UNCOPIED_DATA};
+use scrap_decide::state::refusal::{HOST, ORPHANS, UNCOPIED_DATA};
 
 /// Returns a hint for an object that is still in use.
 pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {

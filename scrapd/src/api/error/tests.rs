@@ -1,6 +1,6 @@
 //! Tests that every refusal has a code, a status and a hint.
 
-use scrap_decide::refusal::HAS_FIXED_IDS;
+use scrap_decide::state::refusal::HAS_FIXED_IDS;
 use scrap_schema::id::{Epoch, Name};
 use scrap_schema::unit::Span;
 

@@ -1,6 +1,6 @@
 //! Finds the hint for a request that the state of a grain does not permit.
 
-use scrap_decide::refusal::{HAS_FIXED_IDS, IS_RENAMED};
+use scrap_decide::state::refusal::{HAS_FIXED_IDS, IS_RENAMED};
 use scrap_schema::problem::Code;
 
 use super::ApiError;

@@ -1,10 +1,10 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
-use scrap_decide::cluster::{Cluster, Grain, Stage};
-use scrap_decide::health::{has_program_failed, unchanged_volumes, unrestored_children};
-use scrap_decide::place::{PlacementPurpose, PlacementRequest, place};
-use scrap_decide::preview::{self, Preview};
-use scrap_decide::snapshot_choice::user_name;
+use scrap_decide::explain::health::{has_program_failed, unchanged_volumes, unrestored_children};
+use scrap_decide::explain::preview::{self, Preview};
+use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
+use scrap_decide::replication::snapshot_choice::user_name;
+use scrap_decide::state::cluster::{Cluster, Grain, Stage};
 use scrap_schema::access::Role;
 use scrap_schema::api::{
     CloneBody, DryRun, FailoverBody, MigrateBody, OperationView, PlacementView, RestoreBody,
@@ -371,7 +371,7 @@ pub(crate) async fn clone(
     spec.running = body.running && !spec.is_volume();
     clear_addresses(&mut spec);
     if body.isolated {
-        spec = scrap_decide::backup::isolated(spec);
+        spec = scrap_decide::state::rules::isolated(spec);
     }
     let mut faults = scrap_schema::strict::Validate::validate(&spec);
     let present = source.spec.ids();

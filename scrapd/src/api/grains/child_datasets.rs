@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::apply::{adopting_node, data_left_behind, uncopied_data, uncopied_data_hint};
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::preview::Preview;
+use scrap_decide::explain::preview::Preview;
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::rules::{
+    adopting_node, data_left_behind, uncopied_data, uncopied_data_hint,
+};
 use scrap_schema::api::DryRun;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::problem::Code;

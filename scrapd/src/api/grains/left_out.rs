@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::storage::datasets::Datasets as _;
 
 use crate::api::state::Api;

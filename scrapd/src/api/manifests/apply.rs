@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::cluster::{Cluster, Outcome, SecretState};
-use scrap_decide::health::{apply_notes, sync_refusal};
-use scrap_decide::preview;
-use scrap_decide::refusal::Refusal;
+use scrap_decide::explain::health::{apply_notes, sync_refusal};
+use scrap_decide::explain::preview;
+use scrap_decide::state::cluster::{Cluster, Outcome, SecretState};
+use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
 use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange, TRASH_KEPT};

@@ -1,6 +1,6 @@
 //! The metrics of backups, which only the leader has. Pure.
 
-use scrap_decide::health::{ViewInput, backup_summary};
+use scrap_decide::explain::health::{ViewInput, backup_summary};
 use scrap_schema::api::{BackupStatus, GrainView};
 use scrap_schema::backup::Verification;
 use scrap_schema::id::Name;

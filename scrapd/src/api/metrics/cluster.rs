@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::health::{ClusterStatus, ViewInput, blocked_failover, cluster_status};
+use scrap_decide::explain::health::{ClusterStatus, ViewInput, blocked_failover, cluster_status};
 use scrap_schema::api::{ClusterHealth, CopyView, FailoverView, GrainState, GrainView};
 use scrap_schema::codes::ConditionType;
 use scrap_schema::operation::Loss;

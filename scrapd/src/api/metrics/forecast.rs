@@ -1,6 +1,6 @@
 //! The metrics about the loss of each node and each zone, which only the leader has. Pure.
 
-use scrap_decide::forecast::Forecast;
+use scrap_decide::explain::forecast::Forecast;
 
 use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample};

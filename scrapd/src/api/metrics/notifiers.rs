@@ -1,6 +1,6 @@
 //! The metrics about notifiers. Pure.
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::kind::NotifierStatus;
 
 use super::exposition::MetricType::Gauge;

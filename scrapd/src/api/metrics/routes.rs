@@ -1,6 +1,6 @@
 //! The metrics about host names. Pure.
 
-use scrap_decide::health::{ViewInput, route_views};
+use scrap_decide::explain::health::{ViewInput, route_views};
 use scrap_schema::route::{RouteCheck, RouteView};
 
 use super::exposition::MetricType::Gauge;

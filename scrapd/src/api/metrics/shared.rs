@@ -1,6 +1,6 @@
 //! The metrics of volumes and devices. Those of copies, failovers and backups have a volume in the label `grain`. Pure.
 
-use scrap_decide::health::ViewInput;
+use scrap_decide::explain::health::ViewInput;
 use scrap_schema::api::GrainView;
 
 use super::exposition::MetricType::Gauge;

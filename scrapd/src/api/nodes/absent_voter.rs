@@ -4,7 +4,7 @@
 use axum::Extension;
 use axum::extract::Request;
 use axum::middleware::Next;
-use scrap_decide::plan_node::steps_without_voter;
+use scrap_decide::node::steps_without_voter;
 use scrap_schema::api::DryRun;
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::NodeId;

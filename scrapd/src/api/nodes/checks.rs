@@ -2,7 +2,7 @@
 
 use axum::extract::Request;
 use futures_util::future::join_all;
-use scrap_decide::health::target_status;
+use scrap_decide::explain::health::target_status;
 use scrap_host::os::{checks, clock};
 use scrap_schema::api::{CheckResult, CheckView, NodeChecks};
 use scrap_schema::codes::FindingCode;

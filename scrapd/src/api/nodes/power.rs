@@ -1,6 +1,6 @@
 //! `/v1/nodes/{name}/confirm-off` and `…/fence-test`: confirms that a node is off, and tests its fence device.
 
-use scrap_decide::preview;
+use scrap_decide::explain::preview;
 use scrap_host::os::{clock, fence};
 use scrap_schema::api::{ConfirmOffBody, DryRun, FenceTest};
 use scrap_schema::command::Command;

@@ -6,7 +6,7 @@ use axum::extract::{FromRequest as _, Request};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
 use axum::response::Response;
-use scrap_decide::cluster::{Cluster, Orphan, OrphanKey};
+use scrap_decide::state::cluster::{Cluster, Orphan, OrphanKey};
 use scrap_host::storage::file_tree::{FileTree, Selection};
 use scrap_schema::api::{FolderView, MissingFiles, OrphanCopyBody, is_older};
 use scrap_schema::id::NodeId;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::time::Timestamp;
 use tokio_util::sync::{CancellationToken, DropGuard};

@@ -5,7 +5,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::stream::unfold;
-use scrap_decide::snapshot_choice::choose;
+use scrap_decide::replication::snapshot_choice::choose;
 use scrap_host::storage::file_tree::FolderEntry;
 use scrap_schema::api::{FileView, FolderView};
 use scrap_schema::id::GrainId;

@@ -1,7 +1,7 @@
 //! Describes work that the planner cannot do yet, for responses of the API. Pure.
 
-use scrap_decide::health::ViewInput;
-use scrap_decide::plan_cluster::Blocked;
+use scrap_decide::explain::health::ViewInput;
+use scrap_decide::leader::Blocked;
 use scrap_schema::api::WaitingView;
 
 /// Returns what waits, why, and how an operator can solve this.

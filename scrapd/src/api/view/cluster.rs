@@ -1,7 +1,7 @@
 //! The view of the cluster. Pure.
 
-use scrap_decide::forecast::{self, Forecast};
-use scrap_decide::health::{self, ViewInput};
+use scrap_decide::explain::forecast::{self, Forecast};
+use scrap_decide::explain::health::{self, ViewInput};
 use scrap_schema::api::{ClusterView, LeaseView, WaitingView};
 use scrap_schema::codes::Finding;
 use scrap_schema::unit::Span;

@@ -1,11 +1,11 @@
 //! The view of a grain. Pure.
 
-use scrap_decide::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
-use scrap_decide::health::{
+use scrap_decide::explain::health::{
     ViewInput, conditions, device_views, grain_backups, grain_state, limits_error, route_views,
     sync_view,
 };
-use scrap_decide::place::stores_only;
+use scrap_decide::placement::stores_only;
+use scrap_decide::state::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
     MaintenanceView, MetadataView, ResourcesView, UndoneView, UpdatesView, VolumeUser, VolumeView,
@@ -121,7 +121,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         last_node_restart: run.and_then(|run| run.node_restart.clone()),
         limits_error: limits_error(input, grain),
         maintenance: grain.maintenance.as_ref().map(|it| maintenance(input, it)),
-        downtime: scrap_decide::availability::downtime(input.cluster, grain, input.now.wall),
+        downtime: scrap_decide::facts::availability::downtime(input.cluster, grain, input.now.wall),
         updates: updates(grain),
         started: grain.started,
         trashed_until: grain.trashed_until,

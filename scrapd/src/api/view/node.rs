@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::cluster::Node;
-use scrap_decide::health::shutdown_waits_for;
-use scrap_decide::health::{ViewInput, node_device_views, node_state};
-use scrap_decide::place::loads;
+use scrap_decide::explain::health::{ViewInput, node_device_views, node_state, shutdown_waits_for};
+use scrap_decide::placement::loads;
+use scrap_decide::state::cluster::Node;
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{Name, NodeId};

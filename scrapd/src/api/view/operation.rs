@@ -1,10 +1,10 @@
 //! The view of an operation, with its progress from the reports to the leader. Pure.
 
-use scrap_decide::apply::cancellable;
-use scrap_decide::cluster::Grain;
-use scrap_decide::health::ViewInput;
-use scrap_decide::plan_cluster::Subject;
-use scrap_decide::preview::forecast_downtime;
+use scrap_decide::explain::health::ViewInput;
+use scrap_decide::explain::preview::forecast_downtime;
+use scrap_decide::leader::Subject;
+use scrap_decide::state::cluster::Grain;
+use scrap_decide::state::rules::cancellable;
 use scrap_schema::api::{OperationView, PhaseView, Progress, WaitingView};
 use scrap_schema::node::CopyReport;
 use scrap_schema::operation::{Operation, Phase, Work};

@@ -1,7 +1,7 @@
 //! Describes which nodes are suitable for a grain, and why the others are not. Pure.
 
-use scrap_decide::health::ViewInput;
-use scrap_decide::place::{RankedNode, Ranking, Unfit};
+use scrap_decide::explain::health::ViewInput;
+use scrap_decide::placement::{RankedNode, Ranking, Unfit};
 use scrap_schema::api::{CandidateView, PlacementView};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::cluster::Node;
-use scrap_decide::forecast::{Failure, Forecast};
-use scrap_decide::health::{self, ViewInput};
+use scrap_decide::explain::forecast::{Failure, Forecast};
+use scrap_decide::explain::health::{self, ViewInput};
+use scrap_decide::state::cluster::Node;
 use scrap_schema::api::{MemberView, QuorumView, missing_upgrades};
 use scrap_schema::id::NodeId;
 

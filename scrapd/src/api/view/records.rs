@@ -1,10 +1,10 @@
 //! The views of policies, networks, targets, templates and orphans. Pure.
 
-use scrap_decide::apply::orphan_of;
-use scrap_decide::cluster::{
+use scrap_decide::explain::health::{ViewInput, target_status};
+use scrap_decide::state::cluster::{
     AddressPair, Grain, NetworkState, Orphan, PolicyState, TargetState, TemplateState,
 };
-use scrap_decide::health::{ViewInput, target_status};
+use scrap_decide::state::rules::orphan_of;
 use scrap_schema::api::{
     AddressView, MetadataView, NetworkStatus, NetworkView, OrphanView, PolicyView, TargetView,
     TemplateStatus, TemplateView,

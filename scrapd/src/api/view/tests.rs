@@ -1,8 +1,8 @@
 //! Tests of views, compared as text.
 
 use expect_test::expect;
-use scrap_decide::cluster::Liveness;
-use scrap_decide::plan_cluster::{Blocked, BlockedReason, Subject};
+use scrap_decide::leader::{Blocked, BlockedReason, Subject};
+use scrap_decide::state::cluster::Liveness;
 use scrap_schema::api::{ClusterHealth, GrainState, NodeState};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, NodeId};
@@ -168,8 +168,14 @@ fn unmeasured_pending_bytes_are_unknown() {
     let step = input.with_view_input(|sight| {
         let web = &sight.cluster.grains[&WEB];
         let to = Some(NodeId(2));
-        let plan =
-            scrap_decide::preview::migrate(sight.cluster, sight.observed, sight.now, web, to, None);
+        let plan = scrap_decide::explain::preview::migrate(
+            sight.cluster,
+            sight.observed,
+            sight.now,
+            web,
+            to,
+            None,
+        );
         plan.steps[0].clone()
     });
     expect!["copy the missing data of grain web to node n2 without stopping it (0 B and the writes of the last 15 s)"]

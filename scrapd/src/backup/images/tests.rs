@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use scrap_decide::cluster::Series;
+use scrap_decide::state::cluster::Series;
 use scrap_schema::backup::Backup;
 use scrap_schema::command::SeriesRecord;
 use scrap_schema::time::Timestamp;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use scrap_decide::backup::{grain_of_series, isolated};
+use scrap_decide::state::rules::{grain_of_series, isolated};
 use scrap_schema::api::RecoverBody;
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{BackupCommand, Command, SeriesRecord};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_decide::backup::{FoundData, newest_data};
+use scrap_decide::leader::backup::{FoundData, newest_data};
 use scrap_schema::api::RecoveryView;
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::{BackupCommand, Command};

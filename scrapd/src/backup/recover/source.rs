@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use scrap_decide::backup::{Writer, at_place_of, origin, original_writer};
+use scrap_decide::leader::backup::{Writer, at_place_of, original_writer};
+use scrap_decide::state::rules::origin;
 use scrap_host::backup::{Stored, Subject};
 use scrap_schema::api::RecoverBody;
 use scrap_schema::backup::{Backup, BackupError, Relation};

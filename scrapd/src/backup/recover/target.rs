@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use scrap_decide::backup::origin;
-use scrap_decide::cluster::TargetState;
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::node::ActionLock;
+use scrap_decide::state::cluster::TargetState;
+use scrap_decide::state::rules::origin;
 use scrap_host::backup::{Progress, Stored, Subject, TargetAccess, find_disks};
 use scrap_host::os::clock;
 use scrap_host::storage::datasets::Datasets as _;

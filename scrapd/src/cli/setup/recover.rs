@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use scrap_decide::cluster::{Cluster, Outcome, generation_after};
-use scrap_decide::preview;
+use scrap_decide::explain::preview;
+use scrap_decide::state::cluster::{Cluster, Outcome, generation_after};
 use scrap_host::os::clock;
 use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};

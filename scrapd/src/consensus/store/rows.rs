@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use scrap_decide::cluster::{Cluster, Key, OrphanKey, SeriesKey};
+use scrap_decide::state::cluster::{Cluster, Key, OrphanKey, SeriesKey};
 use scrap_schema::audit::{AuditEntry, AuditKind};
 use scrap_schema::event::Event;
 use scrap_schema::id::{Epoch, Name, NodeId};
@@ -199,7 +199,7 @@ fn orphan_key(id: &str) -> Option<OrphanKey> {
 #[cfg(test)]
 mod tests {
     use scrap_decide::apply::apply;
-    use scrap_decide::cluster::Orphan;
+    use scrap_decide::state::cluster::Orphan;
     use scrap_schema::command::{Command, GrainDefinition, IdempotencyKey, Proposal};
     use scrap_schema::id::{GrainId, OperationId, TemplateId};
     use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};

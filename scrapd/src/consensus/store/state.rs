@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use scrap_decide::cluster::{Cluster, Key};
+use scrap_decide::state::cluster::{Cluster, Key};
 use sqlx::sqlite::SqliteSynchronous;
 use sqlx::{Connection, SqliteConnection};
 use tokio::sync::{mpsc, oneshot};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::node::{NodeRole, RuntimeKind};
 use scrap_schema::spec::app::Service;
 use tokio::time::Instant;

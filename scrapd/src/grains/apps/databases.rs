@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 
-use scrap_decide::cluster::Grain;
+use scrap_decide::state::cluster::Grain;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FileTree;
 use scrap_schema::api::FileKind;

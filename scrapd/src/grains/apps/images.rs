@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use scrap_decide::backup::awaited_backup;
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::rules::awaited_backup;
 use scrap_host::image::registry::{Logins, Registry};
 use scrap_host::image::store::{Image, ImageError, Reader, Source};
 use scrap_schema::api::{ImageView, NewerImagesView, PullBody};

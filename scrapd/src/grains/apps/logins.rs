@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::image::registry::Logins;
 use scrap_host::image::store::ImageError;
 use scrap_schema::id::Name;

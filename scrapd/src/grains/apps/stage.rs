@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use scrap_decide::cluster::Grain;
+use scrap_decide::state::cluster::Grain;
 use scrap_host::app::{self, Plan};
 use scrap_host::runtime::{Device, Mount, Runtime as _};
 use scrap_host::storage::datasets::Datasets as _;

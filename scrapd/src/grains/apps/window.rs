@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::cluster::{Cluster, Grain};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::image::store::ImageError;
 use scrap_host::os::clock;
 use scrap_schema::api::PullBody;

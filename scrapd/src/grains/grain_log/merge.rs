@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, TryStreamExt as _};
-use scrap_decide::cluster::Cluster;
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::runtime::{RuntimeCause, RuntimeError};
 use scrap_schema::api::ServiceFilter;
 use scrap_schema::id::{Epoch, GrainId, NodeId};

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::routes::{addresses, routes};
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::routes::{addresses, routes};
 use scrap_schema::route::RouteCheck;
 use scrap_schema::spec::{HostName, Ingress, ProxySpec, Scheme};
 use scrap_schema::time::{BootTime, Now, Timestamp};

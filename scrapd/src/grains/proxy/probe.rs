@@ -11,7 +11,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use scrap_decide::routes::PROXY_PORTS;
+use scrap_decide::state::routes::PROXY_PORTS;
 use scrap_schema::route::RouteCertificate;
 use scrap_schema::spec::HostName;
 use scrap_schema::time::Timestamp;

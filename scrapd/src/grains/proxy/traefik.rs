@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::routes::{self, Route};
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::routes::{self, Route};
 use scrap_host::runtime::secrets::INSIDE as SECRETS;
 use scrap_schema::id::Name;
 use scrap_schema::spec::app::Service;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use scrap_decide::cluster::Cluster;
-use scrap_decide::plan_node::{ActionLock, OrphanAction};
-use scrap_decide::replicate::{
+use scrap_decide::node::{ActionLock, OrphanAction};
+use scrap_decide::replication::{
     Admitted, NotAdmitted, StreamPriority, admit, expects_rounds, still_wanted, stream_priority,
 };
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{

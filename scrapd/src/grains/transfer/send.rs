@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use scrap_decide::plan_node::ActionLock;
-use scrap_decide::replicate::{StreamPriority, stream_priority};
+use scrap_decide::node::ActionLock;
+use scrap_decide::replication::{StreamPriority, stream_priority};
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::id::{GrainId, NodeId};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use scrap_decide::replicate::StreamPriority;
+use scrap_decide::replication::StreamPriority;
 use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::id::{NodeId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot};

@@ -1,7 +1,7 @@
 //! Failures of actions in the agent's state: when the next attempt is made, and what makes the agent forget a failure.
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::{ActionFailure, ActionLock};
+use scrap_decide::node::{ActionFailure, ActionLock};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::os::clock;
 use scrap_schema::id::{Epoch, OperationId};
 use scrap_schema::time::BootTime;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use scrap_decide::plan_node::{ActionLock, HostFacts};
+use scrap_decide::node::{ActionLock, HostFacts};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{Notify, RwLock};

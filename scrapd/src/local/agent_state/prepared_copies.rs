@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::plan_node::{DatasetRole, HostFacts};
+use scrap_decide::node::{DatasetRole, HostFacts};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::PoolFacts;
 use scrap_schema::snapshot::Guid;
@@ -113,7 +113,7 @@ fn has_room(pool: &PoolFacts, size: Bytes) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use scrap_decide::plan_node::DataFacts;
+    use scrap_decide::node::DataFacts;
     use scrap_schema::id::Epoch;
     use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};
     use scrap_schema::time::Timestamp;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::{ActionLock, Pause, RunFacts, StopReason};
+use scrap_decide::node::{ActionLock, Pause, RunFacts, StopReason};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Instance, InstanceState, Listing, RuntimeError, StopOutcome};
 use scrap_schema::id::{Epoch, GrainId, OperationId};

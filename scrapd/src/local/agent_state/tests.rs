@@ -1,8 +1,8 @@
 //! Tests how the state changes with listings of the runtime, failures, and other updates.
 
 use scrap_decide::apply::apply;
-use scrap_decide::cluster::PolicyState;
-use scrap_decide::plan_node::StopReason;
+use scrap_decide::node::StopReason;
+use scrap_decide::state::cluster::PolicyState;
 use scrap_host::runtime::{
     Instance, InstanceState, Listing, RuntimeCause, RuntimeError, StopOutcome,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_decide::plan_node::{Dirty, OrphanFacts, Pause, StopReason};
+use scrap_decide::node::{Dirty, OrphanFacts, Pause, StopReason};
 use scrap_host::os::processes::Usage;
 use scrap_host::runtime::{Listing, StopOutcome};
 use scrap_host::storage::datasets::Dataset;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_decide::plan_node::ActionLock;
+use scrap_decide::node::ActionLock;
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use tracing::{debug, warn};

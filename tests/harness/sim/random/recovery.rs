@@ -1,8 +1,8 @@
 //! Ends all faults of a history, and checks that the cluster recovers.
 
 use anyhow::{Context, Result, ensure};
-use scrap_decide::cluster::{EpochRejection, Grain};
-use scrap_decide::plan_cluster::Subject;
+use scrap_decide::leader::Subject;
+use scrap_decide::state::cluster::{EpochRejection, Grain};
 use scrap_schema::api::SyncStatus;
 use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;

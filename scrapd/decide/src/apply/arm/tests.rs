@@ -5,9 +5,9 @@ use scrap_schema::id::{BootId, Epoch, NodeId};
 use scrap_schema::spec::FailoverMode;
 use scrap_schema::time::Timestamp;
 
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB, copy};
-use crate::plan_cluster::plan_cluster;
+use crate::leader::plan_cluster;
+use crate::state::cluster::Outcome;
 
 fn disarm(node: Option<u64>, until: Option<Timestamp>) -> Command {
     Command::Disarm { node: node.map(NodeId), until, by: "kim".to_owned() }

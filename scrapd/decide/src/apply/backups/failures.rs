@@ -5,7 +5,7 @@ use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::refusal::Refusal;
+use crate::state::refusal::Refusal;
 
 /// The first and the longest pause after a failed backup or maintenance. It doubles with each attempt.
 pub(super) const RETRY: (Span, Span) = (Span::from_secs(60), Span::from_secs(3600));

@@ -11,9 +11,9 @@ use scrap_schema::unit::Span;
 use super::failures::{READ_RETRY, RETRY, count_failure};
 use super::{maintenance, restores, verification};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::cluster::{Job, Outcome, Series, Task};
-use crate::refusal::Refusal;
-use crate::rules::{describe_grain, grain_of_series, series_id};
+use crate::state::cluster::{Job, Outcome, Series, Task};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{describe_grain, grain_of_series, series_id};
 
 fn worker(change: &StateChange<'_>, node: NodeId) -> Result<Option<(NodeId, BootId)>, Refusal> {
     let boot = change.node(node)?.boot;

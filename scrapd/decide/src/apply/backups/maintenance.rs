@@ -11,9 +11,9 @@ use scrap_schema::snapshot::Guid;
 
 use super::failures::{RETRY, count_failure};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
-use crate::refusal::Refusal;
-use crate::rules::{find_backup, grain_of_series, policy_for, series_id};
+use crate::state::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{find_backup, grain_of_series, policy_for, series_id};
 
 /// Makes the catalog equal to the content of the target.
 pub(super) fn update_catalog(

@@ -10,9 +10,11 @@ use scrap_schema::unit::Bytes;
 
 use crate::apply::change::StateChange;
 use crate::apply::{child_volumes, grains, operations};
-use crate::cluster::{BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task};
-use crate::refusal::Refusal;
-use crate::rules::{find_backup, grain_of_series, isolated, node_of_target};
+use crate::state::cluster::{
+    BackupSource, Cluster, GrainBackups, Outcome, OwnerEpoch, Stage, Task,
+};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{find_backup, grain_of_series, isolated, node_of_target};
 
 /// Returns a backup with its series. Refuses one on a removable disk that is not plugged in.
 fn source(

@@ -10,9 +10,9 @@ use scrap_schema::spec::TargetSpec;
 use super::failures::protected;
 use crate::apply::change::{EventSubject, StateChange, unchanged_since};
 use crate::apply::secrets::require_secrets;
-use crate::cluster::{AttachedDisk, Key, Outcome, Series, TargetState, Task};
-use crate::refusal::Refusal;
-use crate::rules::{awaited_backup, node_of_target};
+use crate::state::cluster::{AttachedDisk, Key, Outcome, Series, TargetState, Task};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{awaited_backup, node_of_target};
 
 fn new_target(spec: &TargetSpec, modified: u64) -> TargetState {
     TargetState {

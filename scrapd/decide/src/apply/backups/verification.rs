@@ -6,8 +6,8 @@ use scrap_schema::id::Name;
 
 use super::failures::{READ_RETRY, count_failure};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::cluster::{Outcome, TargetState, Task};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Outcome, TargetState, Task};
+use crate::state::refusal::Refusal;
 
 /// Returns the results for a disk, or for a target without disks. Creates them if there are none.
 fn results<'a>(target: &'a mut TargetState, disk: Option<&Name>) -> Option<&'a mut Verification> {

@@ -4,9 +4,9 @@ use scrap_schema::command::Command;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB};
-use crate::plan_cluster::plan_cluster;
+use crate::leader::plan_cluster;
+use crate::state::cluster::Outcome;
 
 fn begin(until: Timestamp) -> Command {
     Command::SetMaintenance { grain: WEB, until: Some(until), by: Some("kim".to_owned()) }

@@ -6,9 +6,9 @@ use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
 use scrap_schema::time::Timestamp;
 
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB, new_node, text};
-use crate::refusal::Refusal;
+use crate::state::cluster::Outcome;
+use crate::state::refusal::Refusal;
 
 fn name(text: &str) -> Name {
     text.parse().unwrap()

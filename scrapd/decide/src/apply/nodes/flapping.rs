@@ -9,8 +9,8 @@ use scrap_schema::unit::Span;
 
 use crate::apply::change::{EventSubject, StateChange};
 use crate::apply::operations;
-use crate::cluster::{Cluster, LostLeases, Node, wanted_voters};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Cluster, LostLeases, Node, wanted_voters};
+use crate::state::refusal::Refusal;
 
 /// A node that stays online for this time ends a series of lost leases.
 const SERIES_ENDS_AFTER: Span = Span::from_secs(30);

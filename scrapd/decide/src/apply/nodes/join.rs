@@ -10,9 +10,9 @@ use scrap_schema::timing::Timing;
 use crate::apply::change::{EventSubject, StateChange};
 use crate::apply::names::name_of_node_taken;
 use crate::apply::tokens;
-use crate::cluster::{Identity, Key, Liveness, Node, Outcome, PolicyState};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Identity, Key, Liveness, Node, Outcome, PolicyState};
+use crate::state::refusal::Refusal;
 
 pub(in crate::apply) fn form(
     change: &mut StateChange<'_>,

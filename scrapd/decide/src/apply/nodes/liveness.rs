@@ -5,9 +5,9 @@ use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 
 use crate::apply::change::{EventSubject, StateChange};
-use crate::cluster::{Liveness, Outcome};
 use crate::mutant::{self, Mutant};
-use crate::refusal::Refusal;
+use crate::state::cluster::{Liveness, Outcome};
+use crate::state::refusal::Refusal;
 
 pub(in crate::apply) fn suspect(
     change: &mut StateChange<'_>,

@@ -5,9 +5,9 @@ use scrap_schema::id::NodeId;
 
 use crate::apply::change::{EventSubject, StateChange, unchanged_since};
 use crate::apply::templates;
-use crate::cluster::{Cluster, Grain, Key, Node, Orphan, OrphanKey, Outcome};
-use crate::refusal::{ORPHANS, Refusal, UNCOPIED_DATA};
-use crate::rules::orphan_is_elsewhere;
+use crate::state::cluster::{Cluster, Grain, Key, Node, Orphan, OrphanKey, Outcome};
+use crate::state::refusal::{ORPHANS, Refusal, UNCOPIED_DATA};
+use crate::state::rules::orphan_is_elsewhere;
 
 pub(in crate::apply) fn remove(
     change: &mut StateChange<'_>,

@@ -7,9 +7,9 @@ use scrap_schema::snapshot::Purpose;
 use crate::apply::orphans;
 use crate::apply::shared::require_program;
 use crate::apply::snapshots::not_removed;
-use crate::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Node, Stage};
-use crate::refusal::Refusal;
-use crate::rules::{awaited_backup, is_owner_confirmed_stopped};
+use crate::state::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Node, Stage};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{awaited_backup, is_owner_confirmed_stopped};
 
 /// Checks whether the state of the grain permits this operation. The leader decides whether there is a node for it.
 pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(), Refusal> {

@@ -6,10 +6,10 @@ use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::cluster::{Liveness, Outcome};
 use crate::fixture::{TestCluster, registration};
-use crate::lease::too_many_nodes_silent;
-use crate::refusal::Refusal;
+use crate::state::cluster::{Liveness, Outcome};
+use crate::state::refusal::Refusal;
+use crate::state::rules::too_many_nodes_silent;
 
 fn off(world: &TestCluster, number: u64, boot: u64) -> Command {
     let by = ConfirmedBy::Person { by: "kim".to_owned() };

@@ -6,8 +6,8 @@ use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Guid;
 
 use super::REMOVED_MAX;
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB, snapshot};
+use crate::state::cluster::Outcome;
 
 fn remove(guid: u64) -> Command {
     Command::RemoveSnapshot { grain: WEB, snapshot: Guid(guid) }

@@ -7,9 +7,9 @@ use scrap_schema::spec::{GrainNetwork, GrainSpec, NetworkSpec};
 use scrap_schema::time::Timestamp;
 use serde_json::{Value, json};
 
-use crate::check::check_invariants;
-use crate::cluster::IDS_FIRST;
 use crate::fixture::{TestCluster, add_template, text};
+use crate::state::check::check_invariants;
+use crate::state::cluster::IDS_FIRST;
 
 const DEBIAN: TemplateId = TemplateId(7);
 

@@ -7,10 +7,10 @@ use scrap_schema::operation::Work;
 use scrap_schema::unit::Bytes;
 
 use super::failover;
-use crate::cluster::Outcome;
 use crate::fixture::{TestCluster, WEB, data};
-use crate::plan_cluster::{BlockedReason, plan_cluster};
-use crate::refusal::{Refusal, UNCOPIED_DATA};
+use crate::leader::{BlockedReason, plan_cluster};
+use crate::state::cluster::Outcome;
+use crate::state::refusal::{Refusal, UNCOPIED_DATA};
 
 /// Returns the report of a node that has one child dataset of this size, or none.
 fn found(node: u64, mib: u64) -> Command {

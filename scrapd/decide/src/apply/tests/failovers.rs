@@ -5,9 +5,9 @@ use scrap_schema::id::{BootId, Epoch, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Work};
 
 use super::{AT, ended, failover, hand_over, migration, released};
-use crate::cluster::{EpochRejection, Outcome, Stage};
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::refusal::Refusal;
+use crate::state::cluster::{EpochRejection, Outcome, Stage};
+use crate::state::refusal::Refusal;
 
 #[test]
 fn failover_is_refused_until_the_owner_is_verified_stopped() {

@@ -6,8 +6,8 @@ use scrap_schema::operation::Work;
 use scrap_schema::unit::Bytes;
 
 use super::AT;
-use crate::cluster::{Outcome, Stage};
 use crate::fixture::{TestCluster, WEB, new_node, snapshot};
+use crate::state::cluster::{Outcome, Stage};
 use scrap_schema::node::NodeRole;
 
 const GRAIN: GrainId = WEB;

@@ -6,8 +6,8 @@ use scrap_schema::operation::{OperationState, Work};
 use scrap_schema::time::Timestamp;
 
 use super::{AT, ended, failover, hand_over, landed, migration, released};
-use crate::cluster::Stage;
 use crate::fixture::{TestCluster, WEB, snapshot};
+use crate::state::cluster::Stage;
 
 #[test]
 fn assignment_needs_the_released_target_and_snapshot() {

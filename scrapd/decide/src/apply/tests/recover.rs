@@ -7,13 +7,11 @@ use scrap_schema::operation::{OperationState, Work};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::{Bytes, Span};
 
-use crate::cluster::{Liveness, generation_after};
+use crate::facts::observed::Observed;
 use crate::fixture::{TestCluster, WEB, copy, new_node, snapshot};
-use crate::lease;
-use crate::observed::Observed;
-use crate::plan_cluster::plan_cluster;
-use crate::refusal::Refusal;
-use crate::voters;
+use crate::leader::{lease, plan_cluster, voters};
+use crate::state::cluster::{Liveness, generation_after};
+use crate::state::refusal::Refusal;
 
 const MAIL: GrainId = GrainId(2);
 const EPOCHS: u64 = 1 << 32;
@@ -43,7 +41,7 @@ fn recovery_makes_others_stale_and_waits_for_confirmation() {
     }
     assert_eq!(voters::wanted(&world.cluster), 1);
     assert_eq!(
-        lease::too_many_nodes_silent(&world.cluster),
+        crate::state::rules::too_many_nodes_silent(&world.cluster),
         None,
         "nodes that the recovery has excluded count as unresponsive"
     );

@@ -9,7 +9,7 @@ use scrap_schema::unit::Bytes;
 use super::AT;
 use crate::apply::removal_refusals;
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::refusal::Refusal;
+use crate::state::refusal::Refusal;
 
 #[test]
 fn removal_is_refused_if_the_node_is_needed() {

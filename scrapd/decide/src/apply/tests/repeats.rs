@@ -6,7 +6,7 @@ use scrap_schema::time::Timestamp;
 
 use crate::apply::Applied;
 use crate::fixture::{TestCluster, text};
-use crate::refusal::Refusal;
+use crate::state::refusal::Refusal;
 
 fn keyed(
     world: &mut TestCluster,

@@ -7,10 +7,10 @@ use scrap_schema::spec::GrainSpec;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::AT;
-use crate::cluster::{Outcome, Stage};
+use crate::explain::preview::restart_causes;
 use crate::fixture::{TestCluster, WEB, snapshot, text};
-use crate::preview::restart_causes;
-use crate::refusal::Refusal;
+use crate::state::cluster::{Outcome, Stage};
+use crate::state::refusal::Refusal;
 
 #[test]
 fn manifest_set_is_rejected_after_concurrent_change() {

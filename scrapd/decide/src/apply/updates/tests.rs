@@ -10,10 +10,10 @@ use scrap_schema::spec::{Ingress, Template};
 use scrap_schema::time::Timestamp;
 
 use super::*;
-use crate::cluster::{BackupSource, EarlierPeriod};
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::place::{PlacementPurpose, PlacementRequest, place, stores_only};
-use crate::rules::has_closed_ports;
+use crate::placement::{PlacementPurpose, PlacementRequest, place, stores_only};
+use crate::state::cluster::{BackupSource, EarlierPeriod};
+use crate::state::rules::has_closed_ports;
 
 fn app(tag: u64) -> App {
     let (image, digest) = (format!("web:{tag}"), Some(tag.to_string()));

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use scrap_decide::cluster::{Cluster, Grain};
-use scrap_decide::plan_node::{ActionLock, HostFacts, accepts_files_at_rest, has_present_data};
-use scrap_decide::refusal::Refusal;
+use scrap_decide::node::{ActionLock, HostFacts, accepts_files_at_rest, has_present_data};
+use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_host::runtime::file_copy::FileCopy;
 use scrap_host::runtime::{ExecChild, Runtime};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_decide::apply::apply;
-use scrap_decide::cluster::{Cluster, Grain, Outcome};
-use scrap_decide::health::{RaftStatus, by_subject};
-use scrap_decide::observed::Observed;
-use scrap_decide::plan_cluster::Blocked;
+use scrap_decide::explain::health::{RaftStatus, by_subject};
+use scrap_decide::facts::observed::Observed;
+use scrap_decide::leader::Blocked;
+use scrap_decide::state::cluster::{Cluster, Grain, Outcome};
 use scrap_schema::command::{AssignCause, Command, GrainDefinition, NewNode, Proposal};
 use scrap_schema::id::{BootId, ClusterId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{

@@ -1,0 +1,376 @@
+//! The health of the cluster, with a sentence for every problem.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use scrap_schema::api::{ClusterHealth, GrainState};
+use scrap_schema::codes::{ConditionType, Finding, FindingCode, Values};
+use scrap_schema::event::Severity;
+use scrap_schema::id::{Name, NodeId};
+use scrap_schema::operation::Operation;
+use scrap_schema::unit::Span;
+
+use super::grain::grain_state;
+use super::input::{ViewInput, is_stuck};
+use super::limits::memory_warning;
+use super::node::{host_problems, liveness, not_online};
+use super::quorum::quorum_warning;
+use super::text::{about_grain, count, names, subjects};
+use super::{arm, backups, conditions, sync};
+use crate::state::cluster::{Grain, Stage};
+use crate::state::rules::stopped_since;
+
+/// The health of the cluster, as far as one node knows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterStatus {
+    /// Health in one word.
+    pub health: ClusterHealth,
+    /// Why the cluster is not healthy, most important reason first.
+    pub reasons: Vec<Finding>,
+    /// Number of nodes whose lease is renewed; `None`: no leader is known.
+    pub nodes_online: Option<usize>,
+    /// Number of grains that answer; `None`: no leader is known.
+    pub grains_running: Option<usize>,
+    /// Number of grains that should run.
+    pub grains_wanted: usize,
+    /// Number of grains outside the trash.
+    pub grains: usize,
+    /// Largest data loss that the failure of one node could cause now, with the grain.
+    pub worst_lag: Option<(Span, Name)>,
+}
+
+/// Time after which a grain that a migration has stopped counts as down.
+const LONG_DOWNTIME: Span = Span::from_secs(15);
+/// From this share of its disk limit on, a grain is reported.
+const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// Returns the health of the cluster.
+#[must_use]
+pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
+    let grains: Vec<(&Grain, GrainState)> = input
+        .cluster
+        .grains
+        .values()
+        .filter(|grain| grain.trashed_until.is_none() && !grain.backups.is_test)
+        .map(|grain| (grain, grain_state(input, grain)))
+        .collect();
+    let mut reasons = reasons(input, &grains);
+    reasons.iter_mut().for_each(|it| it.message = input.cluster.with_nouns(&it.message));
+    // The sort is stable, so reasons of the same severity keep their order.
+    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.severity));
+    let health = match reasons.first().map(|reason| reason.severity) {
+        None | Some(Severity::Info) => ClusterHealth::Healthy,
+        Some(Severity::Warning) => ClusterHealth::Degraded,
+        Some(Severity::Critical) => ClusterHealth::Critical,
+    };
+    // A new leader counts only nodes that have reported to it.
+    let unanswered = nodes_without_report(input);
+    let surely = |node: NodeId| !unanswered.contains(&node);
+    let online = input
+        .cluster
+        .nodes
+        .values()
+        .filter(|node| node.liveness.is_online() && surely(node.id))
+        .count();
+    let running = grains
+        .iter()
+        .filter(|(grain, state)| is_responding(grain, *state) && grain.owner.is_some_and(surely))
+        .count();
+    let known = input.raft.leader.is_some();
+    ClusterStatus {
+        health,
+        reasons,
+        nodes_online: known.then_some(online),
+        grains_running: known.then_some(running),
+        grains_wanted: grains.iter().filter(|(grain, _)| grain.is_wanted()).count(),
+        grains: grains.iter().filter(|(grain, _)| !grain.is_volume()).count(),
+        worst_lag: worst_lag(input, &grains),
+    }
+}
+
+/// Returns the online nodes that have not reported to a new leader yet.
+fn nodes_without_report(input: &ViewInput<'_>) -> BTreeSet<NodeId> {
+    let listening = input.now.boot.since(input.observed.since);
+    if !input.raft.leads || listening > input.cluster.timing().suspect {
+        return BTreeSet::new();
+    }
+    let online = input.cluster.nodes.values().filter(|node| node.liveness.is_online());
+    online.map(|node| node.id).filter(|node| !input.has_full_report(*node)).collect()
+}
+
+/// Returns whether a grain responds, as far as this node knows.
+fn is_responding(grain: &Grain, state: GrainState) -> bool {
+    match state {
+        GrainState::Running => true,
+        GrainState::Moving => grain.started.is_some(),
+        GrainState::Pending
+        | GrainState::Starting
+        | GrainState::Unhealthy
+        | GrainState::Stopping
+        | GrainState::Stopped
+        | GrainState::Lost
+        | GrainState::Trashed => false,
+    }
+}
+
+fn worst_lag(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<(Span, Name)> {
+    let lags = grains.iter().filter_map(|(grain, _)| {
+        let lag = if input.has_sync_copy(grain) { Span::ZERO } else { input.best_lag(grain)? };
+        Some((lag, grain.name.clone()))
+    });
+    lags.max_by_key(|(lag, _)| *lag)
+}
+
+fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Finding> {
+    let mut reasons = Vec::new();
+    if input.raft.leader.is_none() {
+        let text = "this node has no contact with a leader: it accepts no changes, and the state of the grains is unknown; if more than half of the voters are lost for good, follow docs/reference/the-majority-is-gone.md";
+        reasons.push(Finding::new(FindingCode::NoLeader, Vec::new(), text.to_owned()));
+        for (node, address) in &input.raft.unreachable {
+            let name = input.node_label(*node);
+            let text = format!("node {name} does not answer at {address}");
+            reasons.push(Finding::new(
+                FindingCode::NodeUnreachable,
+                subjects("nodes", [name]),
+                text,
+            ));
+        }
+    }
+    let unanswered: Vec<String> =
+        nodes_without_report(input).into_iter().map(|node| input.node_label(node)).collect();
+    if !unanswered.is_empty() {
+        let text =
+            format!("the leader was just elected; waiting for reports from {}", names(&unanswered));
+        reasons.push(Finding::new(
+            FindingCode::AwaitingReports,
+            subjects("nodes", unanswered),
+            text,
+        ));
+    }
+    reasons.extend(super::battery::reasons(input));
+    for (owner, lost) in lost_by_owner(grains) {
+        reasons.push(unavailable_owner(input, owner, &lost));
+    }
+    reasons.extend(grains.iter().filter_map(|(grain, state)| not_running(input, grain, *state)));
+    reasons.extend(grains.iter().filter_map(|(grain, state)| sync::reason(input, grain, *state)));
+    for node in input.cluster.nodes.values() {
+        let empty = !grains
+            .iter()
+            .any(|(grain, state)| *state == GrainState::Lost && grain.owner == Some(node.id));
+        if empty && let Some(text) = not_online(input, node) {
+            let finding =
+                Finding::new(FindingCode::NodeDown, subjects("nodes", [&node.name]), text);
+            reasons.push(finding.since(node.liveness.last_contact()));
+        }
+    }
+    for node in input.cluster.nodes.values().filter(|node| node.liveness.is_online()) {
+        let finding = |(code, text)| Finding::new(code, subjects("nodes", [&node.name]), text);
+        reasons.extend(host_problems(input, node).into_iter().map(finding));
+    }
+    reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
+    for (grain, _) in grains {
+        reasons.extend(quota_warning(input, grain));
+        reasons.extend(super::sizes::warnings(input, grain));
+        reasons.extend(super::shared::missing_device(input, grain));
+        reasons.extend(super::budget::budget_warning(input, grain));
+        let code = FindingCode::GrainAboveMemoryLimit;
+        reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
+    }
+    reasons.extend(arm::reasons(input).into_iter().chain(backups::reasons(input)));
+    let at_risk = |text| Finding::new(FindingCode::QuorumAtRisk, Vec::new(), text);
+    reasons.extend(quorum_warning(input).map(at_risk));
+    reasons.extend(unprotected_grains(input, grains));
+    reasons.extend(super::zones::reasons(input));
+    reasons.extend(super::routes::reasons(input).into_iter().chain(super::git::reasons(input)));
+    reasons
+}
+
+/// Returns the grains that should run but whose owner is not online, by owner.
+fn lost_by_owner<'a>(grains: &[(&'a Grain, GrainState)]) -> BTreeMap<NodeId, Vec<&'a Grain>> {
+    let mut lost: BTreeMap<NodeId, Vec<&Grain>> = BTreeMap::new();
+    for (grain, state) in grains {
+        if let (GrainState::Lost, true, Some(owner)) = (state, grain.should_run(), grain.owner) {
+            lost.entry(owner).or_default().push(grain);
+        }
+    }
+    lost
+}
+
+/// Describes an owner that is not online, the grains that are down with it, and what blocks their failover.
+fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> Finding {
+    let mut all: Vec<String> = lost.iter().map(|grain| grain.name.to_string()).collect();
+    all.sort();
+    let why = lost.iter().find_map(|grain| input.blocked_run(grain));
+    let why = why.map_or_else(String::new, |held| format!(" ({})", held.reason));
+    let node = input.cluster.nodes.get(&owner);
+    let problem = node.map_or_else(
+        || format!("node {owner} is no longer a member"),
+        |node| liveness(input, node),
+    );
+    let grains = count(all.len(), "grain");
+    // Its grains may run until its lease has expired.
+    let verified = node
+        .is_some_and(|node| lost.iter().all(|grain| grain.is_verified_stopped_on(&node.liveness)));
+    let verb = match (verified, all.len()) {
+        (false, _) => "may be",
+        (true, 1) => "is",
+        (true, _) => "are",
+    };
+    let text = format!("{problem}; {grains} {verb} down with it: {}{why}", names(&all));
+    let about = [subjects("nodes", [input.node_label(owner)]), subjects("grains", all)].concat();
+    Finding::new(FindingCode::OwnerDown, about, text)
+        .since(node.and_then(|it| it.liveness.last_contact()))
+}
+
+/// Describes a grain that should run but does not, although its node is online. Work in progress is no problem unless
+/// it is stuck.
+fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Option<Finding> {
+    let name = &grain.name;
+    let waits = || input.blocked_run(grain).filter(|waiting| is_stuck(&waiting.reason));
+    if grain.is_volume() && grain.owner.is_none() {
+        let text = format!("volume {name} has no node: {}", waits()?.reason);
+        return Some(about_grain(FindingCode::GrainBlocked, grain, text));
+    }
+    if grain.spec.incoming().is_some() && matches!(state, GrainState::Running | GrainState::Stopped)
+    {
+        let text =
+            format!("grain {name} runs no service, because the copy of its data is not finished");
+        return Some(about_grain(FindingCode::DataIncomplete, grain, text));
+    }
+    if !grain.should_run() {
+        return None;
+    }
+    match state {
+        GrainState::Unhealthy => {
+            let node = grain.owner.map(|owner| input.node_label(owner)).unwrap_or_default();
+            let problem = conditions::unhealthy_reason(input, grain);
+            let text = format!("grain {name} on {node}: {problem}");
+            let since = grain.health_error.as_ref().map(|failure| failure.since);
+            let severity =
+                if grain.maintenance.is_some() { Severity::Warning } else { Severity::Critical };
+            Some(Finding {
+                severity,
+                since,
+                ..about_grain(FindingCode::GrainUnhealthy, grain, text)
+            })
+        }
+        GrainState::Pending | GrainState::Starting => match waits() {
+            Some(held) => {
+                let text = format!("grain {name} does not run: {}", held.reason);
+                Some(about_grain(FindingCode::GrainBlocked, grain, text))
+            }
+            None if grain.operation.is_none() => {
+                let text = format!("grain {name}: {}", conditions::starting(input, grain));
+                Some(about_grain(FindingCode::GrainStarting, grain, text))
+            }
+            None => None,
+        },
+        GrainState::Moving if downtime(input, grain) >= LONG_DOWNTIME => {
+            let text = format!("grain {name} is down: {}", conditions::moving(input, grain));
+            let since = input.now.wall - downtime(input, grain);
+            Some(about_grain(FindingCode::MigrationDowntime, grain, text).since(since))
+        }
+        GrainState::Moving | GrainState::Running | GrainState::Stopping => {
+            // `unprotected` describes missing copies.
+            let held = waits().filter(|_| state == GrainState::Moving)?;
+            let text = format!("grain {name} cannot move: {}", held.reason);
+            Some(about_grain(FindingCode::MigrationBlocked, grain, text))
+        }
+        GrainState::Stopped | GrainState::Lost | GrainState::Trashed => None,
+    }
+}
+
+/// Returns for how long a migration has stopped a grain.
+fn downtime(input: &ViewInput<'_>, grain: &Grain) -> Span {
+    let (operation, stopping) = match grain.stage {
+        Stage::Released { stopping, operation, .. }
+        | Stage::Starting { stopping, operation, .. } => (operation, stopping),
+        // During a rollback, the grain has been down since it left its former owner.
+        Stage::Quiescing { operation, .. } => (operation, input.now.wall),
+        Stage::Unplaced
+        | Stage::Stable
+        | Stage::PreCopy { .. }
+        | Stage::Restarting { .. }
+        | Stage::Restoring { .. }
+        | Stage::Updating { .. }
+        | Stage::Cloning { .. } => return Span::ZERO,
+    };
+    let stopped = stopped_since(input.cluster, grain, operation, stopping);
+    if grain.started.is_some() { Span::ZERO } else { input.now.wall.since(stopped) }
+}
+
+/// Describes an operation that has made no progress for a long time, and what it needs.
+fn stalled_operation(input: &ViewInput<'_>, operation: &Operation) -> Option<Finding> {
+    let (need, last) = (operation.needs.as_ref()?, operation.phases.last()?);
+    let (word, target) = (operation.work.word(), &operation.target);
+    let since = input.now.wall.since(last.began).rounded();
+    let mut text = format!(
+        "{word} {target} has made no progress for {since}: {}; to investigate: {}",
+        need.what, need.look
+    );
+    if let Some(cancel) = &need.cancel {
+        text.push_str(&format!("; to cancel it: {cancel}"));
+    }
+    let about = subjects("operations", [operation.id]);
+    Some(Finding::new(FindingCode::OperationStalled, about, text).since(last.began))
+}
+
+/// Describes a grain whose files take nearly all the space that its spec grants, or more: not every backend can limit a
+/// grain.
+fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
+    let data = input.owner_report(grain)?.data.as_ref()?;
+    let (name, used, granted) = (&grain.name, data.live(), grain.spec.resources.disk);
+    let (used_text, granted_text) = (used.rounded(), granted.rounded());
+    let text = if granted.0 == 0 {
+        return None;
+    } else if used > granted {
+        format!("grain {name} has {used_text} of data, more than its quota of {granted_text}")
+    } else if data.live.is_some() && used.0 >= granted.0 / 100 * NEARLY_FULL_PERCENT {
+        format!(
+            "grain {name} uses {used_text} of its {granted_text} of disk: its writes fail when this is full"
+        )
+    } else {
+        return None;
+    };
+    let values = Values { bytes: Some(used), ..Values::default() };
+    let finding = about_grain(FindingCode::GrainDiskFull, grain, text);
+    let hint = grain.is_volume().then(|| format!("raise its `size`: scrapctl edit volume {name}"));
+    Some(Finding { values, hint: hint.or(finding.hint), ..finding })
+}
+
+/// Describes the grains whose copies are missing or too old, with the reason of the first one.
+fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<Finding> {
+    let mut unprotected = Vec::new();
+    let mut nouns = std::collections::BTreeSet::new();
+    let mut first = None;
+    for (grain, state) in grains {
+        // `unavailable_owner` describes lost grains, and a grain without data has nothing to lose.
+        if *state == GrainState::Lost || !grain.has_dataset {
+            continue;
+        }
+        let conditions = conditions::conditions(input, grain, *state);
+        let failed = conditions.into_iter().find(|condition| {
+            matches!(condition.r#type, ConditionType::Replicated | ConditionType::Protected)
+                && condition.status == Some(false)
+                // Notices describe the other reasons.
+                && condition.severity > Some(Severity::Info)
+        });
+        if let Some(condition) = failed {
+            unprotected.push(grain.name.to_string());
+            nouns.insert(grain.noun());
+            first.get_or_insert(condition.message);
+        }
+    }
+    unprotected.sort();
+    let why = first?;
+    let text = match unprotected.as_slice() {
+        [only] => format!("grain {only} does not meet its policy: {why}"),
+        all => {
+            let grains = match nouns.first().filter(|_| nouns.len() == 1) {
+                Some(noun) => count(all.len(), noun),
+                None => format!("{} grains and volumes", all.len()),
+            };
+            format!("{grains} do not meet their policies: {}", names(all))
+        }
+    };
+    Some(Finding::new(FindingCode::PolicyNotMet, subjects("grains", unprotected), text))
+}

@@ -1,0 +1,474 @@
+//! Previews for dry runs.
+//!
+//! The expected downtime of a migration is the sum of the last measured stop, snapshot, increment and start of the
+//! grain, the transfer of the remaining data, and a fixed time for the change of owner. If the stop or the start is not
+//! measured, it is at least the downtime of the last migration.
+//!
+//! **Invariant:** the functions that make the real decisions also calculate the preview.
+//!
+//! **Never:** change the state. A preview works on a copy.
+
+use std::fmt;
+
+use scrap_schema::command::{Command, Proposal};
+use scrap_schema::id::{GrainId, NodeId, OperationId};
+use scrap_schema::operation::{Loss, Work};
+use scrap_schema::spec::GrainSpec;
+use scrap_schema::time::Now;
+use scrap_schema::unit::{Bytes, Span};
+
+use crate::apply::apply;
+use crate::facts::observed::Observed;
+use crate::leader::failover::{self, Promotions};
+use crate::leader::migration;
+use crate::leader::plan::{
+    Blocked, BlockedReason, FailoverOptions, PlannerInput, Subject, place_hint,
+};
+use crate::placement::{Loads, wrong_node_hint};
+use crate::state::cluster::{Cluster, Grain, Liveness};
+use crate::state::refusal::Refusal;
+use crate::state::rules::{changes_needing_restart, common_limit, data_left_behind, loss_text};
+
+mod downtime;
+mod orphans;
+
+pub use downtime::{DowntimeForecast, forecast_downtime};
+pub use orphans::{data_missing_in_grain, discard, fork, promote};
+
+/// The result of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Preview {
+    /// The steps, one sentence each.
+    pub steps: Vec<String>,
+    /// The most that would be lost.
+    pub loss: Option<Loss>,
+    /// Expected downtime of the grain in milliseconds.
+    pub expected_downtime_ms: Option<u64>,
+    /// Why it is not possible now.
+    pub refused: Option<String>,
+    /// Whether the request would be accepted nevertheless, and its operation would wait.
+    pub waits: bool,
+    /// A remedy for the operator.
+    pub hint: Option<String>,
+}
+
+impl Preview {
+    fn refused(why: impl fmt::Display) -> Self {
+        Self { refused: Some(why.to_string()), ..Self::default() }
+    }
+}
+
+/// Returns the fields of a new spec that restart the grain, as JSON pointers. All other changes apply while it runs.
+#[must_use]
+pub fn restart_causes(cluster: &Cluster, grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
+    // Otherwise the change starts or stops the grain.
+    let keeps_running = grain.should_run() && new.running;
+    if keeps_running { changes_needing_restart(cluster, grain, new) } else { Vec::new() }
+}
+
+/// Time for the parts of a migration that are not measured: the commits, the change of owner, and the network.
+const SWITCH_MS: u64 = 300;
+
+/// Previews a migration. `left_out` describes what snapshots of the grain do not contain. `None`: this is unknown.
+#[must_use]
+pub fn migrate(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: Now,
+    grain: &Grain,
+    to: Option<NodeId>,
+    left_out: Option<&[String]>,
+) -> Preview {
+    let view = PlannerInput { cluster, observed, now };
+    let loads = Loads::of(cluster, observed, Some(grain.id));
+    let from = grain.owner.map_or_else(|| "nowhere".to_owned(), |owner| cluster.node_name(owner));
+    let to = match migration::target(view, grain, to, &loads) {
+        Ok(to) => to,
+        Err(refusals) => {
+            let name = grain.title();
+            let refused = match (refusals.is_empty(), to) {
+                (true, _) => format!("there is no other node that could take {name}"),
+                (false, None) => format!("no node can take {name}: {refusals}"),
+                (false, Some(_)) => format!("{name} cannot move there: {refusals}"),
+            };
+            let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
+            let hint = Some(hint.unwrap_or_else(|| place_hint(cluster, grain)));
+            return Preview { hint, ..Preview::refused(refused) };
+        }
+    };
+    let mut members = cluster.moved_with(grain);
+    members.retain(|it| it.owner.is_some_and(|owner| owner != to));
+    if members.len() > 1 || grain.is_volume() {
+        return migrate_group(view, &members, to);
+    }
+    let target = cluster.node_name(to);
+    let first = copy_step(view, grain, to);
+    let lost = match left_out {
+        Some([]) => ": nothing is lost".to_owned(),
+        Some(left_out) => format!(", without {}", left_out.join(" and ")),
+        None => String::new(),
+    };
+    let forecast = forecast_downtime(cluster, observed, grain, Some(to));
+    let [stop, start] = forecast.describe_measurements(grain);
+    Preview {
+        steps: vec![
+            first,
+            format!("stop it on node {from} and take a final snapshot{stop}"),
+            format!("copy the final snapshot to node {target}{lost}"),
+            format!("start it on node {target}, epoch {}{start}", grain.epoch.next()),
+            format!("keep the data on node {from} as a copy"),
+        ],
+        loss: None,
+        expected_downtime_ms: grain.started.map(|_| forecast.total.ms()),
+        refused: None,
+        waits: false,
+        hint: None,
+    }
+}
+
+/// Lists grains and volumes: `volume photos, grain gallery`.
+fn titles(members: &[&Grain]) -> String {
+    members.iter().map(|it| it.title()).collect::<Vec<_>>().join(", ")
+}
+
+/// Previews the migration of these grains and volumes. They stop and start at the same time, so the slowest one
+/// determines the downtime.
+fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> Preview {
+    let target = view.cluster.node_name(to);
+    let running: Vec<&Grain> = members.iter().copied().filter(|it| it.should_run()).collect();
+    let of_running = |step: String| Some(step).filter(|_| !running.is_empty());
+    let mut steps: Vec<String> = members.iter().map(|it| copy_step(view, it, to)).collect();
+    steps.extend(of_running(format!("stop {}", titles(&running))));
+    steps.push(format!("take a final snapshot of each, and copy it to node {target}"));
+    steps.extend(of_running(format!("start {} on node {target}", titles(&running))));
+    steps.push("keep the previous data as copies".to_owned());
+    let downtime =
+        |it: &&Grain| forecast_downtime(view.cluster, view.observed, it, Some(to)).total.ms();
+    let expected_downtime_ms = members.iter().map(downtime).max().filter(|_| !running.is_empty());
+    Preview { steps, expected_downtime_ms, ..Preview::default() }
+}
+
+/// Describes the first step of a migration.
+fn copy_step(view: PlannerInput<'_>, grain: &Grain, to: NodeId) -> String {
+    let (title, target) = (grain.title(), view.cluster.node_name(to));
+    let how = if grain.is_volume() { "while it is in use" } else { "without stopping it" };
+    match view.observed.copy(grain, to).filter(|copy| copy.common.is_some()) {
+        Some(copy) => {
+            let lag = view.observed.lag_by_owner(grain, to, view.now);
+            let lacks = missing_data_text(copy.pending, lag, grain);
+            format!("copy the missing data of {title} to node {target} {how} ({lacks})")
+        }
+        None => format!("copy all data of {title} to node {target} {how}"),
+    }
+}
+
+/// Describes how much a copy lacks, and for which time this is unknown: an owner does not count every write.
+fn missing_data_text(pending: Bytes, lag: Option<Span>, grain: &Grain) -> String {
+    match (grain.started, lag) {
+        (Some(_), Some(lag)) => {
+            let since = lag.rounded_up();
+            format!("{} and the writes of the last {since}", pending.rounded())
+        }
+        (Some(_), None) | (None, _) => format!("{} now", pending.rounded()),
+    }
+}
+
+/// Previews a failover that an operator requests with this work.
+#[must_use]
+pub fn failover(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: Now,
+    grain: &Grain,
+    work: &Work,
+) -> Preview {
+    let mut cluster_with_request = match state_with_request(cluster, now, work) {
+        Ok(cluster_with_request) => cluster_with_request,
+        Err(refusal) => return Preview::refused(refusal),
+    };
+    let has_countdown = end_countdown(&mut cluster_with_request, grain.owner);
+    let (Some(owner), Some(grain)) = (grain.owner, cluster_with_request.grains.get(&grain.id))
+    else {
+        return Preview::refused(format!("grain {} is not placed yet", grain.name));
+    };
+    let mut steps = Vec::new();
+    if has_countdown {
+        let end = if grain.armed { "its lease has expired" } else { "its countdown is over" };
+        let owner = cluster_with_request.node_name(owner);
+        steps.push(format!("wait until node {owner} is fenced and {end}"));
+    }
+    let view = PlannerInput { cluster: &cluster_with_request, observed, now };
+    let loads = Loads::of(&cluster_with_request, observed, None);
+    let (promotions, held) = match failover::choose_all(view, grain, &loads) {
+        Ok(promotions) => (promotions, None),
+        Err(reason) => {
+            let held = Blocked { subject: Subject::Grain(grain.id), reason };
+            match failover::all_within_any_limit(view, grain, &loads) {
+                Some(promotions) => (promotions, Some(held)),
+                None => {
+                    let hint = held.hint(&cluster_with_request);
+                    let waits = failover_waits(view, grain, &held);
+                    return Preview { hint, waits, ..Preview::refused(held.reason) };
+                }
+            }
+        }
+    };
+    steps.extend(failover_steps(view.cluster, &promotions, owner));
+    let loss = promotions
+        .into_iter()
+        .map(|(_, copy)| copy.loss)
+        .reduce(|one, other| common_limit(&one, &other));
+    let hint = held.as_ref().and_then(|held| held.hint(&cluster_with_request));
+    let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
+    let refused = held.map(|held| held.reason.to_string());
+    Preview { steps, loss, expected_downtime_ms: None, refused, waits, hint }
+}
+
+/// Describes the failover of a grain, or of a group with the loss of each member.
+fn failover_steps(cluster: &Cluster, promotions: &Promotions<'_>, from: NodeId) -> Vec<String> {
+    let mut steps = Vec::new();
+    for (grain, copy) in promotions {
+        let verb = match (grain.is_volume(), grain.spec.running) {
+            (true, _) => "continue",
+            (false, true) => "start",
+            (false, false) => "keep the stopped",
+        };
+        let (title, to, epoch) = (grain.title(), cluster.node_name(copy.node), grain.epoch.next());
+        let lost = (promotions.len() > 1).then(|| format!(": {}", loss_text(Some(&copy.loss))));
+        let (guid, created, lost) = (copy.head.guid, copy.head.created, lost.unwrap_or_default());
+        steps.push(format!(
+            "{verb} {title} on node {to}, epoch {epoch}, from snapshot {guid} of {created}{lost}"
+        ));
+    }
+    let from = cluster.node_name(from);
+    steps.push(format!("when node {from} is back, keep its newer data there as an orphan"));
+    let left = promotions.iter().filter_map(|(grain, _)| data_left_behind(cluster, grain));
+    steps.extend(left.map(|data| format!("leave {data}: it was never copied")));
+    steps
+}
+
+/// Returns whether a requested failover waits while it is blocked. Otherwise it fails.
+fn failover_waits(view: PlannerInput<'_>, grain: &Grain, blocked: &Blocked) -> bool {
+    failover::fail_refused_operation(view, grain, blocked).is_none()
+}
+
+/// Ends the countdown of an unresponsive owner in this copy of the state. The real failover waits for the end of the
+/// countdown and then makes the same decision. Returns whether a countdown runs.
+fn end_countdown(cluster_with_request: &mut Cluster, owner: Option<NodeId>) -> bool {
+    let owner = owner.and_then(|owner| cluster_with_request.nodes.get_mut(&owner));
+    if let Some(node) = owner
+        && let Liveness::Suspect { last_contact, .. } = node.liveness
+    {
+        node.liveness = Liveness::Fenced { last_contact };
+        return true;
+    }
+    false
+}
+
+/// Checks that a requested failover loses no more than its limit, before the request is committed.
+///
+/// # Errors
+/// Returns the loss, the limit, and the command that accepts the loss.
+pub fn check_loss_limit(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: Now,
+    grain: GrainId,
+    work: &Work,
+) -> Result<(), Refusal> {
+    // If the state does not permit the request, `apply` rejects it with the reason.
+    let Ok(mut cluster_with_request) = state_with_request(cluster, now, work) else {
+        return Ok(());
+    };
+    let Some(owner) = cluster_with_request.grains.get(&grain).and_then(|grain| grain.owner) else {
+        return Ok(());
+    };
+    end_countdown(&mut cluster_with_request, Some(owner));
+    let Some(grain) = cluster_with_request.grains.get(&grain) else { return Ok(()) };
+    let view = PlannerInput { cluster: &cluster_with_request, observed, now };
+    let chosen =
+        failover::choose_all(view, grain, &Loads::of(&cluster_with_request, observed, None));
+    match chosen.as_ref().map_err(BlockedReason::cause) {
+        Err(&BlockedReason::LossTooLarge { loss, limit, .. }) => {
+            let again =
+                FailoverOptions::with(work).accepting(loss).command(cluster, grain.name.as_str());
+            let member = if let Err(BlockedReason::Member { id, .. }) = &chosen {
+                cluster.grains.get(id)
+            } else {
+                None
+            };
+            Err(Refusal::LossTooLarge {
+                name: member.unwrap_or(grain).name.clone(),
+                loss,
+                limit,
+                again,
+            })
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Previews what happens to the grains of an unresponsive node when this command confirms that the node is off.
+///
+/// # Errors
+/// Returns why the state does not permit the command.
+pub fn confirmed_off(
+    cluster: &Cluster,
+    observed: &Observed,
+    now: Now,
+    node: NodeId,
+    command: Command,
+) -> Result<Preview, Refusal> {
+    let after = state_after(cluster, now, command)?;
+    let view = PlannerInput { cluster: &after, observed, now };
+    let mut loads = Loads::of(&after, observed, None);
+    let (mut preview, mut chosen) = (Preview::default(), Promotions::new());
+    let name = after.node_name(node);
+    preview
+        .steps
+        .push(format!("treat node {name} as off at once, without waiting for a fencing countdown"));
+    for grain in after.grains.values().filter(|grain| grain.owner == Some(node)) {
+        let step = preview_grain_failover(view, grain, &mut loads, &mut chosen, &mut preview.loss);
+        preview.steps.push(after.with_nouns(&step));
+    }
+    preview.steps.push(format!(
+        "when node {name} is back, do not start grains there that have failed over, and keep their newer data as orphans"
+    ));
+    Ok(preview)
+}
+
+/// Describes what happens to a grain whose owner is off. `chosen` has the copies of the groups so far, and `loss`
+/// becomes a limit for the loss of each grain.
+fn preview_grain_failover<'a>(
+    view: PlannerInput<'a>,
+    grain: &'a Grain,
+    loads: &mut Loads,
+    chosen: &mut Promotions<'a>,
+    loss: &mut Option<Loss>,
+) -> String {
+    let name = &grain.name;
+    let mut blocked = None;
+    if view.cluster.is_needed(grain) && !loads.has_placed(grain) {
+        match failover::choose_all(view, grain, loads) {
+            Ok(promotions) => {
+                promotions.iter().for_each(|(it, copy)| loads.will_run(copy.node, it));
+                chosen.extend(promotions);
+            }
+            Err(reason) => blocked = Some(reason),
+        }
+    }
+    match (chosen.iter().find(|(it, _)| it.id == grain.id).map(|(_, copy)| copy.clone()), blocked) {
+        (None, None) if grain.is_volume() => {
+            format!("volume {name} stays where it is: no grain needs it")
+        }
+        (None, None) => format!("grain {name} stays where it is: it should not run"),
+        (Some(copy), _) => {
+            let (to, epoch) = (view.cluster.node_name(copy.node), grain.epoch.next());
+            let (head, window) = (&copy.head, Span::from_ms(copy.loss.window_ms).rounded_up());
+            let less = copy.loss.describe_loss_at_last_renewal();
+            let less = less.map(|less| format!(", {less}")).unwrap_or_default();
+            let lost = match copy.loss.keeps_acknowledged {
+                true => "no acknowledged write is lost".to_owned(),
+                false => format!("at most {window} of writes are lost{less}"),
+            };
+            let left = data_left_behind(view.cluster, grain);
+            let left = left.map(|left| format!("; not copied: {left}")).unwrap_or_default();
+            let step = format!(
+                "start grain {name} on node {to}, epoch {epoch}, from snapshot {} of {}: {lost}{left}",
+                head.guid, head.created
+            );
+            *loss = Some(match loss.take() {
+                Some(other) => common_limit(&other, &copy.loss),
+                None => copy.loss,
+            });
+            step
+        }
+        (None, Some(reason)) => {
+            let held = Blocked { subject: Subject::Grain(grain.id), reason };
+            let hint = held.hint(view.cluster).map(|hint| format!(" ({hint})"));
+            format!("grain {name} waits: {}{}", held.reason, hint.unwrap_or_default())
+        }
+    }
+}
+
+/// Returns a copy of the state in which an operator has requested this work.
+///
+/// # Errors
+/// Returns why the state does not permit it.
+pub fn state_with_request(cluster: &Cluster, now: Now, work: &Work) -> Result<Cluster, Refusal> {
+    let (operation, work) = (OperationId(u128::MAX), work.clone());
+    state_after(cluster, now, Command::StartOperation { operation, work, definition: None })
+}
+
+/// Returns a copy of the state after a command.
+///
+/// # Errors
+/// Returns why the state does not permit it.
+pub fn state_after(cluster: &Cluster, now: Now, command: Command) -> Result<Cluster, Refusal> {
+    let mut cluster_with_request = cluster.clone();
+    let proposal = Proposal::own(now.wall, command);
+    let index = cluster.index.saturating_add(1);
+    apply(&mut cluster_with_request, index, &proposal).outcome.map(|_| cluster_with_request)
+}
+
+/// Returns the new grains that no node can take, each with the reason. Only the space that specs reserve counts, because
+/// the reports of the nodes are on the leader.
+#[must_use]
+pub fn without_room(cluster: &Cluster) -> Vec<(&Grain, String)> {
+    let observed = Observed::default();
+    let mut loads = Loads::of(cluster, &observed, None);
+    let new = cluster.grains.values().filter(|it| it.owner.is_none() && it.trashed_until.is_none());
+    new.filter_map(|grain| Some((grain, loads.place_new(cluster, grain).err()?))).collect()
+}
+
+/// Previews a drain.
+#[must_use]
+pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> Preview {
+    let name = cluster.node_name(node);
+    let mut preview = Preview::default();
+    // The node counts as cordoned, so that nothing is planned onto it.
+    let mut drained = cluster.clone();
+    if let Some(node) = drained.nodes.get_mut(&node) {
+        node.spec.cordoned = true;
+    }
+    let mut loads = Loads::of(&drained, observed, None);
+    let view = PlannerInput { cluster: &drained, observed, now };
+    for grain in cluster.grains.values().filter(|grain| grain.owner == Some(node)) {
+        if loads.has_placed(grain) {
+            continue;
+        }
+        if let Some(data) = data_left_behind(cluster, grain) {
+            let step =
+                format!("grain {} waits: it has data that is not copied: {data}", grain.name);
+            preview.refused.get_or_insert_with(|| step.clone());
+            preview.steps.push(step);
+            continue;
+        }
+        match migration::target(view, grain, None, &loads) {
+            Ok(to) => {
+                let members = cluster.moved_with(grain);
+                members.iter().for_each(|it| loads.will_run(to, it));
+                let to = cluster.node_name(to);
+                preview.steps.push(format!("move {} to node {to}", titles(&members)));
+            }
+            Err(refusals) => {
+                let step = format!("grain {} waits: no node can take it: {refusals}", grain.name);
+                preview.refused.get_or_insert_with(|| step.clone());
+                preview.steps.push(step);
+            }
+        }
+    }
+    let copies = cluster.grains.values().filter(|grain| grain.standbys.contains(&node)).count();
+    if copies > 0 {
+        let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
+        preview
+            .steps
+            .push(format!("replace {copies} on this node with copies on other nodes, if possible"));
+    }
+    preview.steps.push(format!("place no grains on node {name} until it is undrained"));
+    preview.waits = preview.refused.is_some();
+    preview
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! Reports new and removed orphans of this node to the cluster. Removes an orphan only if an operator has requested
+//! that.
+
+use scrap_schema::command::Command;
+use scrap_schema::id::NodeId;
+
+use crate::facts::host::{DataFacts, HostAction, HostFacts};
+use crate::mutant::{self, Mutant};
+use crate::state::cluster::{Cluster, Orphan, OrphanKey};
+
+pub(super) fn decide(
+    me: NodeId,
+    cluster: &Cluster,
+    host: &HostFacts,
+    actions: &mut Vec<HostAction>,
+) {
+    for orphan in cluster.orphans.values().filter(|orphan| orphan.key.node == me) {
+        handle_known_orphan(orphan, cluster.index, host, actions);
+    }
+    report_new_orphans(me, cluster, host, actions);
+}
+
+/// Handles an orphan that is in the replicated state and should be removed, or is not here any more.
+fn handle_known_orphan(
+    orphan: &Orphan,
+    index: u64,
+    host: &HostFacts,
+    actions: &mut Vec<HostAction>,
+) {
+    let OrphanKey { grain, epoch, node } = orphan.key;
+    let orphaned = (grain, epoch);
+    let gone = |head_again| HostAction::Report {
+        command: Box::new(Command::OrphanRemoved {
+            grain,
+            orphan_epoch: epoch,
+            node,
+            head_again,
+            seen: Some(index),
+        }),
+    };
+    let guid = orphan.head.guid;
+    let is_in_data = |data: &DataFacts| data.snapshots.iter().any(|snapshot| snapshot.guid == guid);
+    // After a promotion, this data can have become another orphan.
+    let mut others = host.orphans.iter().filter(|((of, _), _)| *of == grain);
+    let in_use = host.data.get(&grain).is_some_and(is_in_data)
+        || others.any(|(_, other)| other.line.contains(&guid));
+    match (orphan.discard.is_some(), host.orphans.contains_key(&orphaned)) {
+        (_, false) if in_use => actions.push(gone(true)),
+        // Only an orphan that this daemon has removed is certainly gone. After a crash the removal is repeated.
+        (true, false) if host.discarded.contains(&orphaned) => actions.push(gone(false)),
+        // The orphan is removed, and its epoch already identifies other data.
+        (true, true) if host.orphans.get(&orphaned).is_some_and(|it| it.head.guid != guid) => (),
+        (is_discard_requested, _)
+            if is_discard_requested || mutant::is(Mutant::DiscardsUnrequested) =>
+        {
+            actions.push(HostAction::Discard { grain, epoch });
+        }
+        (_, _) => (),
+    }
+}
+
+/// Reports orphans that are not in the replicated state yet.
+fn report_new_orphans(
+    me: NodeId,
+    cluster: &Cluster,
+    host: &HostFacts,
+    actions: &mut Vec<HostAction>,
+) {
+    for ((grain, epoch), orphan) in &host.orphans {
+        let key = OrphanKey { grain: *grain, epoch: *epoch, node: me };
+        let known = cluster.orphans.get(&key).map(|known| known.head.guid);
+        // The report contains how much data only the orphan has, so it waits for this measurement.
+        let Some(newer) = orphan.newer.filter(|_| known != Some(orphan.head.guid)) else {
+            continue;
+        };
+        let command = Command::OrphanCreated {
+            grain: *grain,
+            orphan_epoch: *epoch,
+            node: me,
+            base: orphan.base,
+            head: orphan.head.clone(),
+            newer,
+            used: orphan.used,
+            shared_until: orphan.shared_until,
+            seen: Some(cluster.index),
+        };
+        actions.push(HostAction::Report { command: Box::new(command) });
+    }
+}

@@ -1,0 +1,80 @@
+//! Table tests of the rounds of synchronous replication.
+
+use scrap_schema::id::NodeId;
+use scrap_schema::snapshot::Purpose;
+use scrap_schema::spec::Policy;
+use scrap_schema::time::{BootTime, Timestamp};
+
+use super::{head, held, host, orders, running};
+use crate::fixture::{TestCluster, WEB, snapshot};
+use crate::node::{ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, plan_node};
+use crate::state::cluster::SyncInterruption;
+
+#[test]
+fn rejected_round_is_sent_again_while_the_grain_has_no_synchronous_copy() {
+    // The synchronous copy, whether replication is interrupted, whether node 2 has failed, and whether it gets the round.
+    for (copy, is_interrupted, has_failed, is_sent) in [
+        (None, true, true, true),
+        (None, true, false, false),
+        (Some(NodeId(3)), true, true, true),
+        (Some(NodeId(3)), false, true, false),
+    ] {
+        let mut world = TestCluster::web(&[2, 3]);
+        let sync = &mut world.cluster.grains.get_mut(&WEB).unwrap().sync;
+        let interruption = SyncInterruption { since: Timestamp(0), why: "full".to_owned() };
+        (sync.copy, sync.interruption) = (copy, is_interrupted.then_some(interruption));
+        let mut host = host(&world, 1_000);
+        host.runs.insert(WEB, running(1, true));
+        let mut data = DataFacts { held: held(2, "1.4"), ..head("1.4 1.5", 1) };
+        data.snapshots[1].name.purpose = Purpose::Round;
+        host.data.insert(WEB, data);
+        let snapshots = Some(vec![snapshot("1.4").guid]);
+        host.copies.insert((WEB, NodeId(2)), CopyFacts { snapshots, ..CopyFacts::default() });
+        if has_failed {
+            let failure = ActionFailure { attempts: 3, retry_at: BootTime(0), why: "full".into() };
+            host.failed.insert(ActionLock::Copy(WEB, NodeId(2)), failure);
+        }
+        let orders = orders(&world, 1, &host);
+        let sends = orders.iter().any(|order| order == "send increment of web to node 2");
+        assert_eq!(sends, is_sent, "{copy:?} {is_interrupted} {has_failed}: {orders:?}");
+    }
+}
+
+#[test]
+fn owner_that_cannot_take_a_snapshot_does_not_blame_its_copies() {
+    let mut world = TestCluster::web(&[2]);
+    let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+    grain.sync.copy = Some(NodeId(2));
+    world.cluster.policies.get_mut(&grain.spec.policy).unwrap().policy = Policy::lossless().1;
+    let stalled_since = Some(world.now.boot);
+    world.wait(5_000);
+    let mut host = host(&world, 1_000);
+    host.runs.insert(WEB, running(1, true));
+    host.data.insert(WEB, head("1.4", 1));
+    host.gates.insert(WEB, GateFacts { awaited: 1, stalled_since, ..GateFacts::default() });
+    let failure = ActionFailure { attempts: 3, retry_at: BootTime(0), why: "no space".into() };
+    host.failed.insert(ActionLock::Snapshots(WEB), failure);
+    let plan = format!("{:?}", plan_node(NodeId(1), &world.cluster, &host, world.now));
+    assert!(plan.contains("its own node n1 has an error: no space"), "{plan}");
+}
+
+#[test]
+fn diverged_copy_gets_its_stream_soon_if_answers_wait_for_it() {
+    for (policy, is_sent) in [(Policy::lossless().1, true), (Policy::standard(), false)] {
+        let mut world = TestCluster::web(&[2]);
+        world.cluster.policies.get_mut(&world.cluster.grains[&WEB].spec.policy).unwrap().policy =
+            policy;
+        let mut host = host(&world, 1_000);
+        host.runs.insert(WEB, running(1, true));
+        host.data.insert(WEB, DataFacts { held: held(2, "1.4"), ..head("1.4 1.6", 1) });
+        let snapshots = Some(vec![snapshot("1.4").guid, snapshot("1.5").guid]);
+        let copy = CopyFacts { snapshots, identical_answers: 1, ..CopyFacts::default() };
+        host.copies.insert((WEB, NodeId(2)), copy);
+        let orders = orders(&world, 1, &host);
+        assert_eq!(
+            orders.iter().any(|it| it == "send increment of web to node 2"),
+            is_sent,
+            "{orders:?}"
+        );
+    }
+}

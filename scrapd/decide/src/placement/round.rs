@@ -1,0 +1,203 @@
+//! Data that the placements of one round share: nodes with their loads, grains with anti-affinity, and the placements
+//! that the round has already made. Makes no decisions.
+
+use std::collections::BTreeMap;
+
+use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::spec::{Labels, has_all, selector};
+use scrap_schema::unit::Bytes;
+
+use super::{
+    NodeLoad, PlacementContext, PlacementPurpose, PlacementRequest, Ranking, ScorePart, loads,
+    rank_with,
+};
+use crate::facts::observed::{NodeReport, Observed};
+use crate::state::cluster::{Cluster, Grain, Node};
+
+/// A node with the data that the placements of a round need repeatedly.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NodeCandidate<'a> {
+    pub(super) node: &'a Node,
+    pub(super) report: Option<&'a NodeReport>,
+    pub(super) load: NodeLoad,
+}
+
+impl NodeCandidate<'_> {
+    pub(super) fn has_data(&self, wanted: PlacementRequest<'_>) -> bool {
+        let Some(grain) = wanted.grain else { return false };
+        let reported = || self.report.and_then(|report| report.grains.get(&grain.id));
+        grain.owner == Some(self.node.id) || reported().is_some_and(|report| report.data.is_some())
+    }
+}
+
+/// Returns the size of the files of a grain, as its owner reports it.
+pub(super) fn reported_size(candidates: &[NodeCandidate<'_>], grain: &Grain) -> Bytes {
+    let owner = candidates.iter().find(|it| Some(it.node.id) == grain.owner);
+    let data = owner.and_then(|it| it.report?.grains.get(&grain.id)?.data.as_ref());
+    data.map_or(Bytes(0), |data| data.live())
+}
+
+pub(super) fn candidates<'a>(
+    cluster: &'a Cluster,
+    observed: &'a Observed,
+    loads: &BTreeMap<NodeId, NodeLoad>,
+) -> Vec<NodeCandidate<'a>> {
+    let candidate = |node: &'a Node| NodeCandidate {
+        node,
+        report: observed.nodes.get(&node.id),
+        load: loads.get(&node.id).copied().unwrap_or_default(),
+    };
+    cluster.nodes.values().map(candidate).collect()
+}
+
+/// The nodes with their loads. Each placement of a round updates the loads for the following ones.
+#[derive(Clone)]
+pub(crate) struct Loads<'a> {
+    /// Ordered by node id.
+    pub(super) candidates: Vec<NodeCandidate<'a>>,
+    /// Grains with anti-affinity.
+    selective_grains: Vec<GrainId>,
+    /// The nodes on which this round has placed grains.
+    pub(super) placed: BTreeMap<GrainId, NodeId>,
+}
+
+impl<'a> Loads<'a> {
+    pub(crate) fn of(
+        cluster: &'a Cluster,
+        observed: &'a Observed,
+        without: Option<GrainId>,
+    ) -> Self {
+        let candidates = candidates(cluster, observed, &loads(cluster, without));
+        Self {
+            candidates,
+            selective_grains: grains_with_anti_affinity(cluster),
+            placed: BTreeMap::new(),
+        }
+    }
+
+    /// Ranks all nodes for a grain, without texts for the parts of the scores.
+    pub(crate) fn rank(&self, cluster: &Cluster, wanted: PlacementRequest<'_>) -> Ranking {
+        self.rank_these(cluster, wanted, self.candidates.iter())
+    }
+
+    /// Ranks only the given nodes.
+    pub(crate) fn rank_among(
+        &self,
+        cluster: &Cluster,
+        wanted: PlacementRequest<'_>,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Ranking {
+        let candidates = nodes.filter_map(|node| self.candidates.get(self.position(node)?));
+        self.rank_these(cluster, wanted, candidates)
+    }
+
+    fn rank_these<'b>(
+        &self,
+        cluster: &Cluster,
+        wanted: PlacementRequest<'_>,
+        candidates: impl Iterator<Item = &'b NodeCandidate<'b>>,
+    ) -> Ranking {
+        let conflicts =
+            anti_affinity_conflicts(cluster, wanted, &self.selective_grains, &self.placed);
+        let mut silent = |_: &mut Vec<ScorePart>, _: i64, _: &dyn Fn() -> String| ();
+        rank_with(
+            PlacementContext::of(cluster, wanted, &conflicts, &self.candidates),
+            candidates,
+            &mut silent,
+        )
+    }
+
+    fn position(&self, node: NodeId) -> Option<usize> {
+        self.candidates.binary_search_by_key(&node, |candidate| candidate.node.id).ok()
+    }
+
+    fn candidate_mut(&mut self, node: NodeId) -> Option<&mut NodeCandidate<'a>> {
+        let position = self.position(node)?;
+        self.candidates.get_mut(position)
+    }
+
+    /// Chooses the node for a grain that has none yet, and counts the grain there. Returns the refusals if no node can
+    /// take it.
+    pub(crate) fn place_new(&mut self, cluster: &Cluster, grain: &Grain) -> Result<NodeId, String> {
+        let group = cluster.group_of(grain);
+        let new: Vec<&Grain> =
+            group.iter().copied().filter(|it| self.node_of(it).is_none()).collect();
+        let only = self.required_node(cluster, grain, &group);
+        // Other new members must not keep a grain from a node that is certain.
+        let mut ranking = self.rank_group(cluster, grain, if only.is_some() { &[] } else { &new });
+        if let Some((only, _)) = only {
+            ranking.fit.retain(|candidate| candidate.node == only);
+            ranking.unfit.retain(|node, _| *node == only);
+        }
+        let Some(to) = ranking.best() else {
+            let mut refusals = ranking.refusals(cluster);
+            refusals.extend(only.map(|(_, why)| why));
+            return Err(refusals);
+        };
+        self.will_run(to, grain);
+        Ok(to)
+    }
+
+    /// Records that a grain will run on a node.
+    pub(crate) fn will_run(&mut self, node: NodeId, grain: &Grain) {
+        self.placed.insert(grain.id, node);
+        let Some(candidate) = self.candidate_mut(node) else { return };
+        let (load, resources) = (&mut candidate.load, grain.reserved());
+        load.memory = Bytes(load.memory.0.saturating_add(resources.memory.0));
+        load.cpu.0 = load.cpu.0.saturating_add(resources.cpu.0);
+        load.disk = Bytes(load.disk.0.saturating_add(resources.disk.0));
+        load.grains = load.grains.saturating_add(1);
+    }
+
+    /// Records that a node will keep a copy.
+    pub(crate) fn will_keep(&mut self, node: NodeId, grain: &Grain) {
+        let Some(candidate) = self.candidate_mut(node) else { return };
+        let disk = candidate.load.disk.0.saturating_add(grain.reserved().disk.0);
+        candidate.load.disk = Bytes(disk);
+    }
+}
+
+/// Returns the grains with anti-affinity, which are usually few.
+pub(super) fn grains_with_anti_affinity(cluster: &Cluster) -> Vec<GrainId> {
+    let selective_grains =
+        cluster.grains.values().filter(|grain| !grain.spec.placement.apart_from.is_empty());
+    selective_grains.map(|grain| grain.id).collect()
+}
+
+/// Returns the first of these sets whose labels the grain has completely.
+fn matching_set<'a>(sets: &'a [Labels], labels: &Labels) -> Option<&'a Labels> {
+    sets.iter().find(|set| !set.is_empty() && has_all(labels, set))
+}
+
+/// Returns the nodes with a grain from which this one must stay apart, with the reason. The rules of both grains count.
+pub(super) fn anti_affinity_conflicts(
+    cluster: &Cluster,
+    wanted: PlacementRequest<'_>,
+    selective_grains: &[GrainId],
+    placed: &BTreeMap<GrainId, NodeId>,
+) -> BTreeMap<NodeId, String> {
+    if wanted.purpose == PlacementPurpose::Copy {
+        return BTreeMap::new();
+    }
+    let mut conflicts = BTreeMap::new();
+    let mut add_conflict = |other: &Grain| {
+        let itself = wanted.grain.is_some_and(|grain| grain.id == other.id);
+        let node = placed.get(&other.id).copied().or(other.owner);
+        let Some(node) = node.filter(|_| !itself && other.trashed_until.is_none()) else { return };
+        if let Some(set) = matching_set(&wanted.spec.placement.apart_from, &other.labels) {
+            let message =
+                || format!("a grain with {}, from which this one must stay apart", selector(set));
+            conflicts.entry(node).or_insert_with(message);
+        } else if let Some(set) = matching_set(&other.spec.placement.apart_from, wanted.labels) {
+            let message =
+                || format!("a grain that must stay apart from grains with {}", selector(set));
+            conflicts.entry(node).or_insert_with(message);
+        }
+    };
+    if wanted.spec.placement.apart_from.is_empty() {
+        selective_grains.iter().filter_map(|id| cluster.grains.get(id)).for_each(&mut add_conflict);
+    } else {
+        cluster.grains.values().for_each(&mut add_conflict);
+    }
+    conflicts
+}

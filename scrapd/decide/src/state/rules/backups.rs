@@ -1,0 +1,156 @@
+//! Relations between grains, backup targets and the catalog.
+
+use scrap_schema::backup::{Backup, Origin, Relation};
+use scrap_schema::command::{GrainDefinition, SeriesRecord};
+use scrap_schema::id::{GrainId, Name, NodeId};
+use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::app::MountKind;
+use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec};
+
+use crate::state::cluster::{BackupSource, Cluster, Grain, Series, Stage, TargetState};
+
+/// A backup in the catalog.
+#[derive(Debug, Clone, Copy)]
+pub struct CatalogEntry<'a> {
+    /// Name of its target.
+    pub target: &'a Name,
+    /// Its series.
+    pub series: &'a Series,
+    /// The backup.
+    pub backup: &'a Backup,
+}
+
+/// Finds a backup that can be restored.
+#[must_use]
+pub fn find_backup(cluster: &Cluster, id: Guid) -> Option<CatalogEntry<'_>> {
+    cluster.series.iter().find_map(|((target, _), series)| {
+        let backup = series.backups().find(|backup| backup.id == id)?;
+        Some(CatalogEntry { target, series, backup })
+    })
+}
+
+/// Returns the id of the series that contains the backups of a grain.
+#[must_use]
+pub fn series_id(grain: &Grain) -> GrainId {
+    grain.backups.series.unwrap_or(grain.id)
+}
+
+/// Returns the grain whose backups a series contains, even if it is in the trash.
+#[must_use]
+pub fn grain_of_series(cluster: &Cluster, series: GrainId) -> Option<&Grain> {
+    let continues = || cluster.grains.values().find(|grain| grain.backups.series == Some(series));
+    cluster.grains.get(&series).or_else(continues)
+}
+
+/// Returns the backup settings of a grain. Grains in the trash and copies for restore tests have none.
+#[must_use]
+pub fn backup_policy<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a BackupPolicy> {
+    let policy = cluster.policies.get(&grain.spec.policy)?.policy.backup.as_ref();
+    policy.filter(|_| grain.trashed_until.is_none() && !grain.backups.is_test)
+}
+
+/// Returns the backup settings of a grain if they name this target.
+pub(crate) fn policy_for<'a>(
+    cluster: &'a Cluster,
+    grain: &Grain,
+    target: &Name,
+) -> Option<&'a BackupPolicy> {
+    backup_policy(cluster, grain).filter(|policy| policy.targets.contains(target))
+}
+
+/// Returns a series without backups that describes a grain as it is now.
+#[must_use]
+pub fn describe_grain(grain: &Grain) -> SeriesRecord {
+    let with_addresses = |network: &GrainNetwork| {
+        let addresses = grain.addresses_in(&network.name);
+        GrainNetwork { address: addresses.v4, address6: addresses.v6, ..network.clone() }
+    };
+    SeriesRecord {
+        id: series_id(grain),
+        children: grain.children.clone(),
+        definition: GrainDefinition {
+            name: grain.name.clone(),
+            labels: grain.labels.clone(),
+            annotations: grain.annotations.clone(),
+            spec: grain.spec.clone(),
+        },
+        networks: grain.spec.networks().map(with_addresses).collect(),
+        backups: Vec::new(),
+    }
+}
+
+/// Returns the only node that can reach a target, if the target names one and it is a member.
+#[must_use]
+pub fn node_of_target(cluster: &Cluster, target: &TargetState) -> Option<NodeId> {
+    cluster.node_named(target.spec.node.as_ref()?).map(|node| node.id)
+}
+
+/// Returns the nodes that need the data of a grain, because only they can reach one of its targets.
+pub(crate) fn backup_nodes(cluster: &Cluster, grain: &Grain) -> impl Iterator<Item = NodeId> {
+    let targets = backup_policy(cluster, grain).into_iter().flat_map(|policy| &policy.targets);
+    targets.filter_map(|name| node_of_target(cluster, cluster.targets.get(name)?))
+}
+
+/// Returns the backup whose data a grain is waiting for.
+#[must_use]
+pub fn awaited_backup(grain: &Grain) -> Option<&BackupSource> {
+    let is_waiting = !grain.has_dataset || matches!(grain.stage, Stage::Restoring { .. });
+    grain.backups.source.as_ref().filter(|_| is_waiting && grain.trashed_until.is_none())
+}
+
+/// Returns the only node on which a new grain can get its data, because no other node can reach its backup.
+pub(crate) fn restore_node(cluster: &Cluster, grain: &Grain) -> Option<NodeId> {
+    node_of_target(cluster, cluster.targets.get(&awaited_backup(grain)?.target)?)
+}
+
+/// Returns the cluster from whose backups this one was recovered.
+#[must_use]
+pub fn origin(cluster: &Cluster) -> Option<Origin> {
+    cluster.identity.as_ref()?.origin
+}
+
+/// Returns whether the cluster was recovered beside its origin, which the operator still uses.
+#[must_use]
+pub fn is_trial(cluster: &Cluster) -> bool {
+    origin(cluster).is_some_and(|origin| origin.relation != Relation::Replacement)
+}
+
+/// Returns whether a node may have the password and the other secrets of a target.
+#[must_use]
+pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
+    let Some(target) = cluster.targets.get(name) else { return false };
+    let worker = target.job.as_ref().and_then(|job| job.worker);
+    let restores = |grain: &Grain| {
+        grain.owner == Some(node) && awaited_backup(grain).is_some_and(|it| it.target == *name)
+    };
+    worker.is_some_and(|(worker, _)| worker == node)
+        || node_of_target(cluster, target) == Some(node)
+        || cluster.grains.values().any(restores)
+}
+
+/// Returns the spec of a grain that cannot reach anything. A program without isolation is not started.
+#[must_use]
+pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
+    let services = spec.app.iter_mut().flat_map(|app| app.services.values_mut());
+    for mount in services.flat_map(|it| &mut it.mounts).filter(|it| it.kind == MountKind::Shared) {
+        (mount.kind, mount.source) = (MountKind::Tmpfs, String::new());
+    }
+    let running = spec.running && spec.template.is_isolated();
+    GrainSpec {
+        network: None,
+        second_network: None,
+        ingress: Vec::new(),
+        proxy: None,
+        volumes: Vec::new(),
+        devices: Vec::new(),
+        adopt: None,
+        running,
+        ..spec
+    }
+}
+
+/// Returns the node that has the dataset which a volume has adopted.
+#[must_use]
+pub fn adopting_node(cluster: &Cluster, volume: &Grain) -> Option<NodeId> {
+    cluster.node_named(&volume.spec.adopt.as_ref()?.node).map(|node| node.id)
+}

@@ -1,0 +1,65 @@
+//! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
+
+use scrap_schema::feature::Feature;
+use scrap_schema::spec::{GrainSpec, ProxySpec, Resources};
+
+use crate::state::cluster::{Cluster, Grain};
+
+/// Returns the fields of a new spec that the running program gets only when it is started again, as JSON pointers.
+/// Returns nothing if no program with the present spec can be running.
+pub(crate) fn changes_needing_restart(
+    cluster: &Cluster,
+    grain: &Grain,
+    new: &GrainSpec,
+) -> Vec<&'static str> {
+    // Without data the grain has not been started. If it has data and has not answered yet, it may have been started
+    // with the old settings.
+    let will_run = new.running && grain.trashed_until.is_none();
+    if grain.started.is_none() && !(grain.has_dataset && will_run) {
+        return Vec::new();
+    }
+    let old = &grain.spec;
+    // All fields are listed, so that a new one needs a decision here.
+    let GrainSpec {
+        app,
+        command,
+        env,
+        secrets,
+        network,
+        second_network,
+        resources,
+        proxy,
+        volumes,
+        devices,
+        adopt: _,
+        template: _,
+        ingress: _,
+        egress: _,
+        health: _,
+        policy: _,
+        placement: _,
+        stop: _,
+        backup: _,
+        running: _,
+    } = new;
+    let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
+    // Nodes of version 0.1.0 set these limits only when a grain starts.
+    let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
+    // The other settings of the proxy are part of its routes.
+    let acme = |proxy: &Option<ProxySpec>| proxy.as_ref().map(|it| it.acme.clone());
+    let changes = [
+        ("/spec/app", old.app != *app),
+        ("/spec/command", old.command != *command),
+        ("/spec/env", old.env != *env),
+        ("/spec/secrets", old.secrets != *secrets),
+        ("/spec/volumes", old.volumes != *volumes),
+        ("/spec/devices", old.devices != *devices),
+        ("/spec/network", old.network != *network),
+        ("/spec/secondNetwork", old.second_network != *second_network),
+        ("/spec/proxy/acme", acme(&old.proxy) != acme(proxy)),
+        ("/spec/resources/cpu", has_fixed_limits && old.resources.cpu != *cpu),
+        ("/spec/resources/memory", has_fixed_limits && old.resources.memory != *memory),
+        ("/spec/resources/pids", has_fixed_limits && old.pids() != new.pids()),
+    ];
+    changes.into_iter().filter(|(_, restarts)| *restarts).map(|(field, _)| field).collect()
+}
