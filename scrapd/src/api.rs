@@ -1,9 +1,9 @@
-//! The HTTP API `/v1`: parses requests strictly, proposes changes to the consensus and returns views. One module for
-//! each kind of object.
+//! The HTTP API `/v1`: parses requests strictly, proposes changes to the consensus and returns views. The handlers are
+//! in `workloads`, `data`, `cluster`, `settings` and `reports`, with one module for each kind of object.
 //!
 //! `server` carries the requests. `access` identifies clients and checks their role (`docs/decisions/0036-roles.md`,
 //! `docs/decisions/0037-tokens.md`). `browser` serves the dashboard. The API makes no decisions about grains or nodes.
-//! Only `error` maps problems to HTTP statuses.
+//! Only `request::error` maps problems to HTTP statuses.
 //!
 //! **Invariant:** every endpoint states the role that it requires, or that it is public. The role is checked before the
 //! body is read and before the request is forwarded. A client that is limited to some grains sees no others. A change
@@ -14,40 +14,16 @@
 //! them.
 
 pub mod access;
-mod availability;
-mod backups;
 mod browser;
-mod catalogue;
-mod changes;
 mod cluster;
-mod daemon;
-mod error;
-mod events;
-mod forecast;
-mod forecast_cache;
-mod grains;
-mod images;
-mod input;
-mod kinds;
-mod manifests;
-pub(crate) mod metrics;
-mod names;
-mod networks;
-mod nodes;
-mod notifiers;
+mod data;
 mod openapi;
-mod operations;
-mod orphans;
-mod policies;
-mod routes;
-mod secrets;
+pub(crate) mod reports;
+mod request;
 pub(crate) mod server;
-mod snapshots;
-mod state;
-mod templates;
-mod usage;
+mod settings;
 mod view;
-mod volumes;
+mod workloads;
 
 use std::sync::{Arc, OnceLock};
 
@@ -61,11 +37,17 @@ use utoipa_axum::routes;
 pub use crate::config::ApiLimits;
 use crate::consensus::Consensus;
 use access::authorization::RequiredRole;
+use cluster::nodes;
+use data::{backups, orphans, snapshots};
+use reports::{availability, events, forecast, metrics, usage};
+use request::state::Api;
+use request::{error, input};
 use scrap_schema::access::Role;
 use scrap_schema::kind;
-use state::Api;
+use settings::{kinds, notifiers, routes, secrets};
+use workloads::{catalogue, grains, images, manifests, names, operations, templates, volumes};
 
-pub use daemon::Daemon;
+pub use request::daemon::Daemon;
 pub use server::limits::ClientLimits;
 pub(crate) use server::limits::client_prefix;
 pub(crate) use server::serve::serve_with;

@@ -21,7 +21,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use self::header_text::text;
-use super::error::{ApiError, ApiResult};
+use super::request::error::{ApiError, ApiResult};
 
 /// Sizes of the JSON responses that are compressed, in bytes.
 const COMPRESSED: std::ops::Range<u64> = 1_400..16 << 20;

@@ -3,15 +3,17 @@
 pub(super) mod arm;
 pub(super) mod git;
 pub(super) mod health;
+pub(super) mod nodes;
 pub(super) mod timing;
 
 use scrap_schema::api::{ApiInfo, ClusterView, OrphanView, QuorumView, StateHash};
 use scrap_schema::problem::Code;
 
-use super::error::{ApiError, ApiResult};
-use super::input::{Head, Named};
-use super::state::{Api, json_response};
-use super::{forecast, view};
+use super::reports::forecast;
+use super::request::error::{ApiError, ApiResult};
+use super::request::input::{Head, Named};
+use super::request::state::{Api, json_response};
+use super::view;
 
 /// Describes the node that handles the request: its version, its name and its cluster.
 #[utoipa::path(get, path = "/v1", tag = "cluster",

@@ -21,7 +21,7 @@ use utoipa::openapi::{
 use utoipa::{PartialSchema, ToSchema};
 
 use super::access::authorization::RequiredRole;
-use super::error::PROBLEM_JSON;
+use super::request::error::PROBLEM_JSON;
 
 /// The responses of an endpoint that starts an operation and has a dry run.
 #[derive(utoipa::IntoResponses)]

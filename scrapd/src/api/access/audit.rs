@@ -3,9 +3,9 @@
 use scrap_schema::api::AuditView;
 use scrap_schema::audit::AuditEntry;
 
-use crate::api::error::ApiResult;
-use crate::api::input::Head;
-use crate::api::state::{Api, json_response};
+use crate::api::request::error::ApiResult;
+use crate::api::request::input::Head;
+use crate::api::request::state::{Api, json_response};
 
 /// Default number of entries in a list.
 const LIMIT: u64 = 100;

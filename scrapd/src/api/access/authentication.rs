@@ -18,8 +18,8 @@ use tokio::sync::Semaphore;
 
 use super::forwarded_identity::{HEADER_CLIENT_IDENTITY, HEADER_HOP, TOKEN};
 use super::principal::{GROUPS, Principal, PrincipalSource};
-use crate::api::error::ApiError;
-use crate::api::state::Api;
+use crate::api::request::error::ApiError;
+use crate::api::request::state::Api;
 use crate::consensus::Consensus;
 use crate::trust::Caller;
 

@@ -16,10 +16,10 @@ use scrap_schema::problem::{Code, Problem};
 use super::authentication;
 use super::forwarded_identity::{HEADER_CLIENT_IDENTITY, HEADER_HOP};
 use super::principal::{GrainScope, Principal, PrincipalSource};
-use crate::api::error::{AlreadyAudited, ApiError, ApiResult};
+use crate::api::request::error::{AlreadyAudited, ApiError, ApiResult};
+use crate::api::request::state::Api;
 use crate::api::server::connection_limit::ConnectionSlot;
 use crate::api::server::serve::ClientAddress;
-use crate::api::state::Api;
 use crate::trust::Caller;
 
 /// The health checks.

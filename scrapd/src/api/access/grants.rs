@@ -7,7 +7,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::spec::GrainSpec;
 
 use super::principal::Principal;
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult};
 
 /// Checks the specs in a command.
 ///

@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use super::oidc::{Login, LoginError, Person};
 use super::principal::PrincipalSource;
 use super::tokens;
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::input::{ApiRequest, Head, Named};
-use crate::api::state::Api;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::input::{ApiRequest, Head, Named};
+use crate::api::request::state::Api;
 
 /// Maximum number of logins at the same time. The leader waits for the provider in each of them.
 static BUSY: Semaphore = Semaphore::const_new(BUSY_MAX);

@@ -8,7 +8,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::spec::app::{App, Service};
 use scrap_schema::spec::{Discovery, GrainSpec, Labels, has_all, selector};
 
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult};
 
 /// Groups of the operating system whose members have a role in the cluster.
 pub(crate) const GROUPS: [(&str, Role); 3] =

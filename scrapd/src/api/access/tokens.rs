@@ -15,9 +15,9 @@ use scrap_schema::unit::Span;
 use scrap_wire::{ConnectionString, Token};
 
 use super::authentication::digest_of;
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::input::{ApiRequest, Head, Named};
-use crate::api::state::{Api, json_response};
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::input::{ApiRequest, Head, Named};
+use crate::api::request::state::{Api, json_response};
 use crate::logging::chain;
 
 /// Default and maximum validity of a token.

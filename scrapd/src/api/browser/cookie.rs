@@ -10,7 +10,7 @@ use scrap_wire::dashboard::{Provenance, cookie};
 use super::header_text::text;
 use super::socket;
 use crate::api::access::tokens::no_store;
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult};
 use crate::trust::Caller;
 
 /// With this prefix, browsers do not let other hosts of the domain set the cookie.

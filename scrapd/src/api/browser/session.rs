@@ -17,10 +17,10 @@ use super::cookie;
 use crate::api::access::links::{LINKS_MAX, Link};
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::access::{authentication, tokens};
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::input::{ApiRequest, Head};
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::input::{ApiRequest, Head};
+use crate::api::request::state::Api;
 use crate::api::server::leader_routing;
-use crate::api::state::Api;
 
 /// How long a link can be opened.
 const LINK_LIFETIME: Span = Span::from_secs(600);

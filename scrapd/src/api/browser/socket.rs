@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::header_text::text;
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult};
 
 /// Ends of the paths that a WebSocket can carry.
 const PATHS: [&str; 2] = ["/exec", "/console"];

@@ -7,11 +7,11 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{Name, NodeId};
 
 use crate::api::cluster;
-use crate::api::error::ApiResult;
-use crate::api::input::ApiRequest;
-use crate::api::nodes::find_node_id;
-use crate::api::nodes::power::person_name;
-use crate::api::state::Api;
+use crate::api::cluster::nodes::find_node_id;
+use crate::api::cluster::nodes::power::person_name;
+use crate::api::request::error::ApiResult;
+use crate::api::request::input::ApiRequest;
+use crate::api::request::state::Api;
 
 /// Disarms the cluster or a node: its grains neither fail over automatically nor stop when a lease expires.
 ///

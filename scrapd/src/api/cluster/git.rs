@@ -9,9 +9,9 @@ use scrap_schema::kind::{ObjectSpec, ObjectStatus};
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::input::{ApiRequest, Head};
-use crate::api::state::Api;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::input::{ApiRequest, Head};
+use crate::api::request::state::Api;
 
 /// The name of the object that stores the report.
 const NAME: &str = "git";

@@ -6,9 +6,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use scrap_schema::unit::Span;
 
-use crate::api::error::ApiResult;
-use crate::api::input::Head;
-use crate::api::state::Api;
+use crate::api::request::error::ApiResult;
+use crate::api::request::input::Head;
+use crate::api::request::state::Api;
 
 /// Maximum time since this node was last up to date.
 const FRESH: Span = Span::from_secs(10);

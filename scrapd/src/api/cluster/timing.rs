@@ -4,9 +4,9 @@ use scrap_schema::api::{ClusterView, TimingBody};
 use scrap_schema::command::Command;
 
 use crate::api::cluster;
-use crate::api::error::ApiResult;
-use crate::api::input::ApiRequest;
-use crate::api::state::Api;
+use crate::api::request::error::ApiResult;
+use crate::api::request::input::ApiRequest;
+use crate::api::request::state::Api;
 
 /// Changes the lease timeouts to those of a preset, while all nodes are online.
 ///

@@ -10,8 +10,8 @@ use scrap_schema::api::HEADER_AGE;
 
 use super::proxy;
 use crate::api::access::forwarded_identity::HEADER_HOP;
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::state::Api;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::state::Api;
 
 /// Middleware of endpoints that need the newest state or the data of the leader.
 pub(crate) async fn require_leader(

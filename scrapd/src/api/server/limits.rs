@@ -13,7 +13,7 @@ use scrap_schema::problem::Code;
 
 use super::keyed_semaphore::{KeyedSemaphore, Permit};
 use crate::api::access::principal::{Principal, PrincipalSource};
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult};
 use crate::config::ApiLimits;
 
 /// With more accounts or addresses than this, the inactive ones are forgotten.

@@ -8,8 +8,8 @@ use scrap_schema::problem::Code;
 
 use super::proxy;
 use crate::api::access::forwarded_identity::HEADER_HOP;
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::state::{Api, find_grain};
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::state::{Api, find_grain};
 
 /// How long a request waits for a node that is offline. Its daemon can be running without a connection to the leader,
 /// and then its log shows the reason.

@@ -12,8 +12,8 @@ use scrap_schema::id::NodeId;
 use crate::api::access::forwarded_identity::{
     HEADER_CLIENT_IDENTITY, HEADER_HOP, OnBehalfOf, forwarded_identity,
 };
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::state::Api;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::state::Api;
 use crate::logging::chain;
 use crate::trust::Caller;
 

@@ -12,7 +12,7 @@ use tracing::Instrument;
 
 use crate::api::access::authorization;
 use crate::api::access::forwarded_identity::HEADER_HOP;
-use crate::api::error::{ApiError, PROBLEM_JSON};
+use crate::api::request::error::{ApiError, PROBLEM_JSON};
 use crate::trust::Caller;
 
 /// Header with the id of a request. Log lines contain the same id.

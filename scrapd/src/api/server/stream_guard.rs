@@ -10,8 +10,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::api::access::authentication::token_expiry;
 use crate::api::access::principal::{GrainScope, Principal, PrincipalSource};
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::state::Api;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::state::Api;
 
 /// Maximum time between two checks whether a token has expired.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,0 +1,167 @@
+//! The metrics of this node: its part in the consensus, its storage, and the grains that run here.
+
+use scrap_host::os::clock;
+use scrap_schema::id::{GrainId, Name};
+use scrap_schema::node::{PoolFacts, PoolState};
+use scrap_schema::unit::Bytes;
+
+use super::exposition::MetricType::{Counter, Gauge};
+use super::exposition::{Exposition, sample, seconds, unix_time};
+use crate::api::request::daemon::Daemon;
+
+/// A grain that runs on this node.
+struct RunningGrain {
+    name: Name,
+    /// Processor time since the start of the grain.
+    cpu_ms: u64,
+    memory: Bytes,
+    memory_limit: Bytes,
+    disk: Bytes,
+    disk_limit: Bytes,
+    /// `None`: the grain has no network, or this node does not count them.
+    dropped_packets: Option<u64>,
+}
+
+/// Adds the metrics of this node. `name` is its present name.
+pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
+    let version = [("version", env!("CARGO_PKG_VERSION"))];
+    metrics.add("scrap_build_info", Gauge, "Version of the daemon", [sample(version, 1)]);
+    add_raft(metrics, daemon);
+    add_statistics(metrics, daemon);
+    add_copies(metrics, daemon);
+    if let Some(pool) = daemon.agent.with(|state| state.facts.pool.clone()) {
+        add_pool(metrics, name, &pool);
+    }
+    add_grains(metrics, name, &running_grains(daemon));
+}
+
+fn add_raft(metrics: &mut Exposition, daemon: &Daemon) {
+    let consensus = &daemon.consensus;
+    let leadership = *consensus.leadership().borrow();
+    let index = consensus.read(|cluster| cluster.index);
+    let mut add = |name, of, help, value: u64| metrics.add(name, of, help, [sample([], value)]);
+    add("scrap_raft_is_leader", Gauge, "Whether this node leads", leadership.is_leader.into());
+    add("scrap_raft_term", Gauge, "Number of the last election", leadership.term);
+    add("scrap_raft_last_applied_index", Gauge, "Log index of the state of this node", index);
+    let voters = u64::try_from(consensus.members().voters.len()).unwrap_or(u64::MAX);
+    add("scrap_raft_voters", Gauge, "Number of voters", voters);
+    let has_leader = consensus.live_leader().is_some();
+    let help = "Whether this node has contact with a leader that a majority follows";
+    add("scrap_raft_quorum_ok", Gauge, help, has_leader.into());
+}
+
+/// Adds what has happened since the start of the daemon.
+fn add_statistics(metrics: &mut Exposition, daemon: &Daemon) {
+    let counted = daemon.consensus.statistics();
+    let help = "New leaders that this node has seen";
+    metrics.add(
+        "scrap_raft_leader_changes_total",
+        Counter,
+        help,
+        [sample([], counted.leader_changes)],
+    );
+    let help = "Time that this node took as the leader to commit an entry";
+    metrics.add_histogram("scrap_raft_commit_duration_seconds", help, &counted.commits);
+    let help = "Failovers in the whole cluster since the start of this daemon";
+    metrics.add("scrap_failovers_total", Counter, help, [sample([], counted.failovers)]);
+    let help = "Time from the last contact with the failed node until the grain answered again";
+    metrics.add_histogram("scrap_failover_duration_seconds", help, &counted.failover_durations);
+    let fences = counted.fences.iter().map(|((node, method), count)| {
+        let node = daemon.consensus.read(|cluster| cluster.node_name(*node));
+        sample([("node", &node), ("method", method)], count)
+    });
+    metrics.add("scrap_fence_total", Counter, "Proofs that a node is stopped", fences);
+}
+
+/// Adds when this node last reached the copies of its grains.
+fn add_copies(metrics: &mut Exposition, daemon: &Daemon) {
+    let now = clock::now();
+    let contacts: Vec<_> = daemon.consensus.read(|cluster| {
+        daemon.agent.with(|state| {
+            let contacts = state.facts.copies.iter().filter_map(|((grain, node), copy)| {
+                let grain = cluster.grains.get(grain).filter(|it| it.trashed_until.is_none())?;
+                let at = now.wall - now.boot.since(copy.last_contact?);
+                let node = cluster.node_name(*node);
+                Some(sample([("grain", grain.name.as_str()), ("node", &node)], unix_time(at)))
+            });
+            contacts.collect()
+        })
+    });
+    let help = "When the owner last updated or checked the copy";
+    metrics.add("scrap_replica_last_success_timestamp_seconds", Gauge, help, contacts);
+}
+
+fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
+    let states = [
+        PoolState::Online,
+        PoolState::Degraded,
+        PoolState::ReadOnly,
+        PoolState::Suspended,
+        PoolState::Faulted,
+    ];
+    let states = states.map(|state| {
+        let word = state.to_string();
+        sample([("node", node), ("state", word.as_str())], u8::from(state == pool.state))
+    });
+    metrics.add("scrap_pool_health", Gauge, "1 for the state of the storage", states);
+    let size = pool.used.0.saturating_add(pool.free.0);
+    let mut add =
+        |name, help, value: u64| metrics.add(name, Gauge, help, [sample([("node", node)], value)]);
+    add("scrap_pool_size_bytes", "Used and free space of the storage", size);
+    add("scrap_pool_free_bytes", "Free space of the storage", pool.free.0);
+    add("scrap_pool_errors", "Data errors that are not repaired", pool.errors);
+    let scrubbed = pool.scrubbed.map(|at| sample([("node", node)], unix_time(at)));
+    let help = "When the last complete scrub ended";
+    metrics.add("scrap_pool_last_scrub_timestamp_seconds", Gauge, help, scrubbed);
+}
+
+fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
+    // The lock of the replicated state always comes before the one of the agent.
+    daemon.consensus.read(|cluster| {
+        daemon.agent.with(|state| {
+            let grain = |id: &GrainId| {
+                let grain = cluster.grains.get(id).filter(|grain| grain.trashed_until.is_none())?;
+                let used = state.measured.get(id)?;
+                let resources = cluster.allowed(grain);
+                Some(RunningGrain {
+                    name: grain.name.clone(),
+                    cpu_ms: used.cpu_total_ms(),
+                    memory: used.memory,
+                    memory_limit: resources.memory,
+                    disk: state.facts.data.get(id).map(|data| data.live).unwrap_or_default(),
+                    disk_limit: resources.disk,
+                    dropped_packets: state.egress_drops.get(id).map(|drops| drops.packets),
+                })
+            };
+            let alive = state.facts.runs.iter().filter(|(_, run)| run.alive);
+            alive.filter_map(|(id, _)| grain(id)).collect()
+        })
+    })
+}
+
+fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
+    let mut add = |name, of, help, value: fn(&RunningGrain) -> String| {
+        let samples = grains
+            .iter()
+            .map(|grain| sample([("grain", grain.name.as_str()), ("node", node)], value(grain)));
+        metrics.add(name, of, help, samples);
+    };
+    add("scrap_grain_cpu_seconds_total", Counter, "Processor time since the start", |grain| {
+        seconds(grain.cpu_ms)
+    });
+    add("scrap_grain_memory_bytes", Gauge, "Used memory", |grain| grain.memory.0.to_string());
+    add("scrap_grain_memory_limit_bytes", Gauge, "Limit for the memory", |grain| {
+        grain.memory_limit.0.to_string()
+    });
+    add("scrap_grain_disk_used_bytes", Gauge, "Disk space of the files", |grain| {
+        grain.disk.0.to_string()
+    });
+    add("scrap_grain_disk_quota_bytes", Gauge, "Limit for the disk space", |grain| {
+        grain.disk_limit.0.to_string()
+    });
+    let dropped = grains.iter().filter_map(|grain| {
+        Some(sample([("grain", grain.name.as_str()), ("node", node)], grain.dropped_packets?))
+    });
+    let help = "Packets that the egress rules have dropped";
+    metrics.add("scrap_grain_egress_dropped_packets_total", Counter, help, dropped);
+}
