@@ -31,14 +31,19 @@ async fn grain(lab: &Lab) -> anyhow::Result<WebSite> {
 
 /// Measures the first copy of a grain, compared with the same amount of data through the plain tools.
 pub(crate) async fn stream(lab: &Lab) -> anyhow::Result<()> {
-    let site = grain(lab).await?;
+    grain(lab).await?;
     // Only ben receives copies, so that there is no other traffic on the network.
     lab.ctl(&["node", "cordon", "cleo"]).await?;
-    site.fill(WHOLE).await?;
+    let fill = format!("head -c {WHOLE} /dev/urandom >/data");
+    lab.ctl(&["exec", "book", "--", "sh", "-c", &fill]).await?;
     let received_bytes = ReceivedBytes::start(lab, "ben")?;
     lab.apply(&policy(1)).await?;
     let first = received_bytes.wait_for_data().await?;
     let copied = wait_for(10 * SOON, "the copy is complete", async || {
+        // Requests would take processor time from the stream, but not from the plain tools.
+        if received_bytes.bytes()? < WHOLE as u64 {
+            return Ok(None);
+        }
         let grain = lab.api.grain("book").await?;
         Ok(grain.status.copies.iter().any(|copy| copy.snapshot.is_some()).then(Instant::now))
     })
