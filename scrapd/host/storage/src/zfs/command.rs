@@ -2,6 +2,7 @@
 //! without progress (see `flow`). Repeats a `zfs` command for a while if the pool or a dataset is busy.
 
 use std::ffi::{OsStr, OsString};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use scrap_host_os::run;
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::flow::ZfsStream;
@@ -64,6 +65,20 @@ fn command_text(program: &OsStr, arguments: &[String]) -> String {
 /// Quotes an argument for the shell that sshd starts. ssh has no other way to pass arguments.
 fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Returns the reading and the writing end of a pipe for a stream. By default, a pipe is smaller than one block of a
+/// pool, so its two ends would take turns. It is enlarged before the program starts, because some versions of Linux
+/// do not wake a writer that already waits.
+fn stream_pipe() -> Result<(OwnedFd, OwnedFd), Cause> {
+    let (reader, writer) = std::io::pipe().map_err(pipe_error)?;
+    #[cfg(target_os = "linux")]
+    rustix::pipe::fcntl_setpipe_size(&writer, 1 << 20).ok();
+    Ok((reader.into(), writer.into()))
+}
+
+fn pipe_error(source: std::io::Error) -> Cause {
+    Cause::Io { what: "cannot create a pipe for a stream".to_owned(), source }
 }
 
 impl ZfsCommand {
@@ -180,17 +195,17 @@ impl ZfsCommand {
 
     /// Starts a command whose output is a stream, such as `zfs send`.
     pub(super) fn start_output_stream(&self, arguments: &[String]) -> Result<ZfsStream, Cause> {
-        let mut command = self.command(&self.zfs, arguments);
-        command.stdout(Stdio::piped());
-        let child = self.spawn(&self.zfs, &mut command)?;
+        let (reader, writer) = stream_pipe()?;
+        let mut child = self.spawn(&self.zfs, self.command(&self.zfs, arguments).stdout(writer))?;
+        child.stdout = Some(ChildStdout::from_std(reader.into()).map_err(pipe_error)?);
         Ok(ZfsStream::from_child(child, command_text(&self.zfs, arguments), &self.root, self.limit))
     }
 
     /// Starts a command whose input is a stream, such as `zfs receive`.
     pub(super) fn start_input_stream(&self, arguments: &[String]) -> Result<ZfsStream, Cause> {
-        let mut command = self.command(&self.zfs, arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::null());
-        let child = self.spawn(&self.zfs, &mut command)?;
+        let (reader, writer) = stream_pipe()?;
+        let mut child = self.spawn(&self.zfs, self.command(&self.zfs, arguments).stdin(reader))?;
+        child.stdin = Some(ChildStdin::from_std(writer.into()).map_err(pipe_error)?);
         Ok(ZfsStream::from_child(child, command_text(&self.zfs, arguments), &self.root, self.limit))
     }
 }

@@ -10,6 +10,8 @@ use crate::zfs::{ZfsBackend, ZfsSettings};
 /// Longer than any of these tests takes.
 const FOR_EVER: Duration = Duration::from_mins(1);
 const SHORT: Duration = Duration::from_secs(1);
+/// More bytes than the pipe of a stream holds.
+const LARGE: usize = 2 << 20;
 
 /// A program `zfs` that runs a line of shell. The file `pid` contains its process id.
 struct Fake {
@@ -63,7 +65,7 @@ async fn stalled_send_is_killed_and_reported() {
 async fn stalled_receive_is_killed_and_reported() {
     let fake = Fake::new(SHORT, "exec sleep 60");
     let mut stream = fake.start_input_stream();
-    assert_hanging(stream.write(&vec![0; 1 << 20]).await, "zfs receive");
+    assert_hanging(stream.write(&vec![0; LARGE]).await, "zfs receive");
     stream.kill().await;
     assert!(!fake.has_process());
 }
@@ -81,7 +83,7 @@ async fn slow_stream_is_not_stalled() {
     let fake = Fake::new(limit, slow);
     let mut stream = fake.start_input_stream();
     let began = Instant::now();
-    assert!(stream.write(&vec![0; 1 << 20]).await.unwrap());
+    assert!(stream.write(&vec![0; LARGE]).await.unwrap());
     assert!(began.elapsed() > limit, "it took longer than the limit");
     stream.end().await.unwrap();
 }
@@ -106,8 +108,8 @@ async fn relay_reports_the_stalled_stream() {
         let line = format!("if [ \"$1\" = send ]; then {sends}; else {receives}; fi");
         Fake::new(limit, &line).inner.pipe_stream(&send, &receive).await
     };
-    let zeros = "head -c 1000000 /dev/zero";
-    let same = "test $(wc -c) = 1000000";
+    let zeros = &format!("head -c {LARGE} /dev/zero");
+    let same = &format!("test $(wc -c) = {LARGE}");
     copy(Duration::from_secs(20), zeros, same).await.unwrap();
     assert_hanging(copy(SHORT, "echo x; exec sleep 60", same).await, "zfs send");
     assert_hanging(copy(SHORT, zeros, "exec sleep 60").await, "zfs receive");
