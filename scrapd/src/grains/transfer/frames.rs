@@ -20,6 +20,8 @@ use crate::peer::pacer::Pacer;
 pub const IDLE: Duration = Duration::from_secs(60);
 /// Maximum size of a frame.
 pub(super) const FRAME_MAX: usize = 256 * 1024;
+/// Size of the length at the beginning of a frame.
+const LENGTH: usize = 4;
 /// The bit in the length of a frame that marks it as compressed.
 const COMPRESSED: usize = 1 << 31;
 /// Length of the trailer after its zero.
@@ -57,26 +59,26 @@ pub(super) async fn write_frames(
 ) -> io::Result<Trailer> {
     let (mut trailer, mut compressor) = (Trailer::default(), Compressor::default());
     loop {
-        let mut payload = BytesMut::with_capacity(FRAME_MAX);
-        while payload.len() < FRAME_MAX {
-            let room = FRAME_MAX - payload.len();
-            if (&mut from).take(room as u64).read_buf(&mut payload).await? == 0 {
-                break;
-            }
-            // Data from a slow source is sent without waiting for a full frame.
-            if payload.len() >= FRAME_MAX / 4 {
-                break;
-            }
-        }
-        if payload.is_empty() {
+        // The length is filled in below. Data from a slow source is sent without waiting for a full frame.
+        let mut frame = BytesMut::with_capacity(LENGTH + FRAME_MAX);
+        frame.put_u32(0);
+        let mut source = (&mut from).take(FRAME_MAX as u64);
+        while frame.len() < LENGTH + FRAME_MAX / 4 && source.read_buf(&mut frame).await? > 0 {}
+        let mut payload = frame.split_off(LENGTH);
+        let (size, mut mark) = (payload.len(), 0);
+        if size == 0 {
             return Ok(trailer);
         }
         trailer.add(&payload);
-        let packed = out.rate().and_then(|rate| compressor.compress(&payload, rate));
-        let (data, mark) = packed.as_deref().map_or((&*payload, 0), |data| (data, COMPRESSED));
-        let length = u32::try_from(data.len() | mark).map_err(io::Error::other)?;
-        let frame = [&length.to_be_bytes(), data].concat();
-        out.put(frame.into(), payload.len() - data.len(), progress).await?;
+        if let Some(packed) = out.rate().and_then(|rate| compressor.compress(&payload, rate)) {
+            payload.clear();
+            payload.put_slice(&packed);
+            mark = COMPRESSED;
+        }
+        let (saved, length) = (size - payload.len(), u32::try_from(payload.len() | mark));
+        frame.copy_from_slice(&length.map_err(io::Error::other)?.to_be_bytes());
+        frame.unsplit(payload);
+        out.put(frame.freeze(), saved, progress).await?;
         progress.bytes.store(trailer.bytes, Ordering::Relaxed);
     }
 }
@@ -100,7 +102,7 @@ impl Trailer {
 
     /// Returns the trailer as it is sent, including the zero before it.
     pub(super) fn to_bytes(&self) -> Bytes {
-        let mut wire = BytesMut::with_capacity(4 + TRAILER);
+        let mut wire = BytesMut::with_capacity(LENGTH + TRAILER);
         wire.put_u32(0);
         wire.put_u64(self.bytes);
         wire.put_slice(self.hash.finalize().as_bytes());
@@ -119,11 +121,11 @@ where
     S: Stream<Item = Result<Bytes, E>> + Unpin,
     E: std::error::Error + Send + Sync + 'static,
 {
-    let mut wire = BufferedStream { stream: wire, buffer: BytesMut::new(), idle };
+    let mut wire = BufferedStream { stream: wire, unread: Bytes::new(), idle };
     let mut trailer = Trailer::default();
     let mut held: Option<Bytes> = None;
     loop {
-        let length = wire.take(4).await?;
+        let length = wire.take(LENGTH).await?;
         let length = length.iter().fold(0_usize, |value, byte| (value << 8) | usize::from(*byte));
         let (length, is_compressed) = (length & !COMPRESSED, length & COMPRESSED != 0);
         if length > FRAME_MAX {
@@ -131,7 +133,7 @@ where
         }
         if length == 0 && !is_compressed {
             let end = wire.take(TRAILER).await?;
-            if end.as_ref() != trailer.to_bytes().get(4..).unwrap_or_default() {
+            if end.as_ref() != trailer.to_bytes().get(LENGTH..).unwrap_or_default() {
                 return Err(invalid_stream("the byte count or the hash does not match".to_owned()));
             }
             if let Some(last) = held.take() {
@@ -158,7 +160,7 @@ fn invalid_stream(problem: String) -> io::Error {
 
 struct BufferedStream<S> {
     stream: S,
-    buffer: BytesMut,
+    unread: Bytes,
     idle: Duration,
 }
 
@@ -168,10 +170,12 @@ where
     E: std::error::Error + Send + Sync + 'static,
 {
     async fn take(&mut self, length: usize) -> io::Result<Bytes> {
-        while self.buffer.len() < length {
+        let mut taken = BytesMut::with_capacity(length);
+        while taken.len() + self.unread.len() < length {
+            taken.put(std::mem::take(&mut self.unread));
             let next = timeout(self.idle, self.stream.next()).await;
             match next.map_err(|_| timeout_error("the sender sent no data", self.idle))? {
-                Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
+                Some(Ok(bytes)) => self.unread = bytes,
                 Some(Err(error)) => return Err(io::Error::other(error)),
                 None => {
                     return Err(io::Error::new(
@@ -181,7 +185,8 @@ where
                 }
             }
         }
-        Ok(self.buffer.split_to(length).freeze())
+        taken.put(self.unread.split_to(length - taken.len()));
+        Ok(taken.freeze())
     }
 }
 
