@@ -10,7 +10,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::{
     AtFlags, Dir, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, XattrFlags, chownat,
@@ -41,6 +43,8 @@ const DATA_MODE: u32 = 0o710;
 const TEMPLATE_IDS: IdRange = IdRange { base: 0, count: IDS_DEFAULT };
 /// Ids that no grain has. Files can have them for a moment, while their owners change between overlapping ranges.
 const INTERMEDIATE_IDS: IdRange = IdRange { base: 4_150_000_000, count: IDS_MAX };
+/// Number of threads that walk a tree.
+const THREADS: usize = 4;
 /// The setuid and setgid bits.
 const SETID_BITS: u32 = 0o6000;
 
@@ -77,6 +81,9 @@ fn open_folder(path: &Path) -> IdmapResult<OwnedFd> {
     open(path, flags, Mode::empty()).map_err(io_at(path))
 }
 
+/// Gets an open folder, and the path, name and status of an entry. An empty name stands for the folder itself.
+type Visitor<'a, T> = dyn Fn(&OwnedFd, &Path, &Path, &Stat) -> IdmapResult<Option<T>> + Sync + 'a;
+
 struct IdmapTree {
     root: OwnedFd,
     ids: IdMapping,
@@ -94,50 +101,58 @@ impl IdmapTree {
         openat2(&self.root, path, flags, Mode::empty(), below)
     }
 
-    /// Visits every entry: the contents of a folder before the folder, and the root last. Keeps at most one folder
-    /// open.
-    fn walk(
-        &self,
-        visit: &mut dyn FnMut(&OwnedFd, &Path, &Path, &Stat) -> IdmapResult<()>,
-    ) -> IdmapResult<()> {
-        let mut todo = vec![(PathBuf::new(), false)];
-        while let Some((path, listed)) = todo.pop() {
-            if listed {
-                let folder = path.parent().unwrap_or(Path::new(""));
-                let (folder, name) = match path.file_name() {
-                    Some(name) => (folder, Path::new(name)),
-                    None => (Path::new(""), Path::new("")),
-                };
-                let parent = self.open_below(folder, OFlags::PATH).map_err(io_at(&path))?;
-                let stat = if name.as_os_str().is_empty() {
-                    rustix::fs::fstat(&parent)
-                } else {
-                    statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)
-                };
-                visit(&parent, &path, name, &stat.map_err(io_at(&path))?)?;
-                continue;
-            }
-            todo.push((path.clone(), true));
-            let opened = self.open_below(&path, OFlags::RDONLY | OFlags::DIRECTORY);
-            let folder = opened.map_err(io_at(&path))?;
-            let entries = Dir::read_from(&folder).map_err(io_at(&path))?;
-            for entry in entries {
-                let entry = entry.map_err(io_at(&path))?;
-                let name = Path::new(std::ffi::OsStr::from_bytes(entry.file_name().to_bytes()));
-                if name == Path::new(".") || name == Path::new("..") {
-                    continue;
-                }
-                let entry_path = path.join(name);
-                let stat =
-                    statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io_at(&entry_path))?;
-                if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                    todo.push((entry_path, false));
-                } else {
-                    visit(&folder, &entry_path, name, &stat)?;
-                }
+    /// Visits every entry, in any order, and returns the results that are not `None`. The folders of one level are
+    /// divided among threads, because each call can wait for the disk.
+    fn walk<T: Send>(&self, visit: &Visitor<'_, T>) -> IdmapResult<Vec<T>> {
+        let (mut level, mut results) = (vec![PathBuf::new()], Vec::new());
+        while !level.is_empty() {
+            let (folders, next) = (std::mem::take(&mut level), AtomicUsize::new(0));
+            let work = || {
+                let own = std::iter::from_fn(|| folders.get(next.fetch_add(1, Ordering::Relaxed)));
+                own.map(|path| self.visit_folder(path, visit)).collect::<IdmapResult<Vec<_>>>()
+            };
+            let visited = std::thread::scope(|scope| {
+                // This thread does the work of those that cannot be started.
+                let start = |_| std::thread::Builder::new().spawn_scoped(scope, work).ok();
+                let others = Vec::from_iter((1..THREADS.min(folders.len())).filter_map(start));
+                let ends = others.into_iter().map(|other| other.join());
+                let ends = ends.map(|end| end.unwrap_or_else(|panic| resume_unwind(panic)));
+                [work()].into_iter().chain(ends).collect::<IdmapResult<Vec<_>>>()
+            })?;
+            for (below, found) in visited.into_iter().flatten() {
+                level.extend(below);
+                results.extend(found);
             }
         }
-        Ok(())
+        Ok(results)
+    }
+
+    /// Visits a folder and its files. Returns its subfolders, and the results.
+    fn visit_folder<T>(
+        &self,
+        path: &Path,
+        visit: &Visitor<'_, T>,
+    ) -> IdmapResult<(Vec<PathBuf>, Vec<T>)> {
+        let (mut below, mut results) = (Vec::new(), Vec::new());
+        let opened = self.open_below(path, OFlags::RDONLY | OFlags::DIRECTORY);
+        let folder = opened.map_err(io_at(path))?;
+        for entry in Dir::read_from(&folder).map_err(io_at(path))? {
+            let entry = entry.map_err(io_at(path))?;
+            let name = Path::new(std::ffi::OsStr::from_bytes(entry.file_name().to_bytes()));
+            if name == Path::new(".") || name == Path::new("..") {
+                continue;
+            }
+            let path = path.join(name);
+            let stat = statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io_at(&path))?;
+            if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
+                below.push(path);
+            } else {
+                results.extend(visit(&folder, &path, name, &stat)?);
+            }
+        }
+        let stat = rustix::fs::fstat(&folder).map_err(io_at(path))?;
+        results.extend(visit(&folder, path, Path::new(""), &stat)?);
+        Ok((below, results))
     }
 
     fn owner(&self, path: &Path, stat: &Stat) -> IdmapResult<(u32, u32)> {
@@ -151,15 +166,14 @@ impl IdmapTree {
     /// rejects.
     fn collect_attributes(
         &self,
-        is_known: impl Fn(u32) -> bool,
+        is_known: impl Fn(u32) -> bool + Sync,
     ) -> IdmapResult<Vec<SavedAttributes>> {
-        let mut notes = Vec::new();
-        self.walk(&mut |folder, path, name, stat| {
+        self.walk(&|folder, path, name, stat| {
             if let Some(id) = [stat.st_uid, stat.st_gid].into_iter().find(|id| !is_known(*id)) {
                 return Err(IdmapError::Foreign { path: path.to_owned(), id });
             }
             if FileType::from_raw_mode(stat.st_mode) != FileType::RegularFile {
-                return Ok(());
+                return Ok(None);
             }
             let capability = match stat.st_mode & 0o111 {
                 0 => None,
@@ -167,22 +181,20 @@ impl IdmapTree {
                     .and_then(|file| attribute(&file, CAPABILITY))
                     .map_err(io_at(path))?,
             };
-            if stat.st_mode & SETID_BITS != 0 || capability.is_some() {
+            Ok((stat.st_mode & SETID_BITS != 0 || capability.is_some()).then(|| {
                 let (path, mode) = (path.as_os_str().as_bytes().to_vec(), stat.st_mode & 0o7777);
-                notes.push(SavedAttributes { path, mode, capability });
-            }
-            Ok(())
-        })?;
-        Ok(notes)
+                SavedAttributes { path, mode, capability }
+            }))
+        })
     }
 
     /// Changes the owners of all files. Access control lists are searched only with `has_access_lists`, because this
     /// needs two more system calls for each file.
     fn change_owners(&self, has_access_lists: bool) -> IdmapResult<()> {
-        self.walk(&mut |folder, path, name, stat| {
+        self.walk::<()>(&|folder, path, name, stat| {
             let (user, group) = self.owner(path, stat)?;
             if (user, group) == (stat.st_uid, stat.st_gid) {
-                return Ok(());
+                return Ok(None);
             }
             // The owner is changed last, because it shows that the file is done.
             if has_access_lists {
@@ -190,8 +202,10 @@ impl IdmapTree {
             }
             let (user, group) = (Uid::from_raw(user), Gid::from_raw(group));
             let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
-            chownat(folder, name, Some(user), Some(group), flags).map_err(io_at(path))
-        })
+            chownat(folder, name, Some(user), Some(group), flags).map_err(io_at(path))?;
+            Ok(None)
+        })?;
+        Ok(())
     }
 
     /// Maps the ids in the access control lists of a file or folder.
