@@ -10,7 +10,7 @@ use scrap_schema::id::GrainId;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 use tokio::process::Child;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Containers, rootfs};
 use crate::keeper::protocol::InstanceRecord;
@@ -147,20 +147,27 @@ async fn kill_with_parent(outer: &Child) -> std::io::Result<()> {
     let Ok(pidfd) = pidfd_open(pidfd, PidfdFlags::NONBLOCK) else { return Ok(()) };
     // A pidfd is not a pipe, but it becomes readable when the process has ended, and only then.
     let ended = pipe::Receiver::from_file_unchecked(File::from(pidfd))?;
-    let limit = Instant::now() + BEGIN;
-    let inner = loop {
-        if let Some(inner) = blocking(move || processes::linux::find_namespaced_child(pid)).await? {
-            break inner;
+    let search = tokio::spawn(async move {
+        if let Some(inner) = wait_for_program(pid).await? {
+            tokio::spawn(async move {
+                let _ = ended.ready(Interest::READABLE).await;
+                inner.signal(Signal::KILL);
+            });
         }
-        let over = processes::stat(pid)?.is_none_or(|stat| stat.ended) || Instant::now() >= limit;
-        if over {
-            return Ok(());
-        }
-        sleep(Duration::from_millis(2)).await;
-    };
-    tokio::spawn(async move {
-        let _ = ended.ready(Interest::READABLE).await;
-        inner.signal(Signal::KILL);
+        Ok(())
     });
-    Ok(())
+    // On a busy machine the program can start later. The search then continues without the caller.
+    timeout(BEGIN, search).await.map_or(Ok(()), |result| result?)
+}
+
+/// Returns the program that a process starts in a container; `None`: the process has ended first.
+async fn wait_for_program(pid: i32) -> std::io::Result<Option<Process>> {
+    let began = Instant::now();
+    loop {
+        let inner = blocking(move || processes::linux::find_namespaced_child(pid)).await?;
+        if inner.is_some() || processes::stat(pid)?.is_none_or(|stat| stat.ended) {
+            return Ok(inner);
+        }
+        sleep(Duration::from_millis(if began.elapsed() < BEGIN { 2 } else { 50 })).await;
+    }
 }
