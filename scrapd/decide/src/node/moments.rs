@@ -87,11 +87,20 @@ pub(super) fn add_snapshots(
         let lock = ActionLock::Snapshots(volume.id);
         let own = actions.iter().position(|it| purpose_of(it, volume.id).is_some());
         let own = own.map(|at| actions.remove(at));
+        // Measurements that take longer than their interval would never leave a gap for the snapshot.
+        let is_overdue = context.is_free(lock)
+            && due_purpose(context, &users, &[]) == Some(Purpose::Replication);
+        if is_overdue {
+            actions.retain(|it| *it != HostAction::MeasureWrites { grain: volume.id });
+        }
         // A snapshot that begins now could overtake an earlier one of a grain.
         if users
             .iter()
             .any(|it| it.is_alive() && host.busy.contains(&ActionLock::Snapshots(it.grain.id)))
         {
+            for user in users.iter().filter(|_| is_overdue) {
+                actions.retain(|it| *it != HostAction::MeasureWrites { grain: user.grain.id });
+            }
             continue;
         }
         let is_free = context.is_free(lock) && actions.iter().all(|it| it.lock() != lock);
