@@ -78,7 +78,10 @@ async fn start_survivor(lab: &mut Lab) {
 async fn start_in(lab: &mut Lab, node: NodeId, generation: u64) {
     let address = lab.peer_addresses()[&node].parse().unwrap();
     let settings = of(settings(lab.path(node), node), generation);
-    lab.nodes.insert(node, Node::start(settings, Some(address)).await);
+    let started = Node::start(settings, Some(address)).await;
+    // Even the only voter has to be elected again after a restart.
+    wait_for("the survivor to lead", || started.consensus.live_leader()).await;
+    lab.nodes.insert(node, started);
 }
 
 async fn is_left_behind(lab: &Lab, node: u64) {
