@@ -22,12 +22,7 @@ pub fn listening_sockets(
     port: u16,
     destination: Option<IpAddr>,
 ) -> io::Result<BTreeSet<u64>> {
-    let mut sockets = Vec::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        // Without IPv6 the second table is missing.
-        sockets.extend(parse_table(&read(pid, table)?.unwrap_or_default(), port));
-    }
-    Ok(receivers(&sockets, destination))
+    Ok(receivers(&parse_table(&read_tables(pid)?, port), destination))
 }
 
 /// Returns the TCP ports on which connections to an address reach a socket in the network namespace of a process.
@@ -35,15 +30,24 @@ pub fn listening_sockets(
 /// # Errors
 /// If the sockets cannot be read.
 pub fn listening_ports(pid: i32, destination: IpAddr) -> io::Result<BTreeSet<u16>> {
-    let mut ports = BTreeSet::new();
-    for table in ["net/tcp", "net/tcp6"] {
-        let text = read(pid, table)?.unwrap_or_default();
-        let sockets = text.lines().skip(1).filter_map(parse_line);
-        let reached =
-            sockets.filter(|(socket, _)| !receivers(&[*socket], Some(destination)).is_empty());
-        ports.extend(reached.map(|(_, port)| port));
+    let tables = read_tables(pid)?;
+    let sockets = tables.lines().filter_map(parse_line);
+    let reached = sockets.filter(|(socket, _)| !receivers(&[*socket], Some(destination)).is_empty());
+    Ok(reached.map(|(_, port)| port).collect())
+}
+
+/// Returns the tables of the TCP sockets for IPv4 and, if the kernel has it, for IPv6. For each table, the kernel
+/// searches the connections of the whole machine, which takes milliseconds. So an empty one is not read.
+fn read_tables(pid: i32) -> io::Result<String> {
+    let mut tables = String::new();
+    for version in ["", "6"] {
+        let counters = read(pid, &format!("net/sockstat{version}"))?.unwrap_or_default();
+        let unused = [&format!("TCP{version}:"), "inuse", "0"];
+        if !counters.lines().any(|line| line.split(' ').take(3).eq(unused)) {
+            tables.extend(read(pid, &format!("net/tcp{version}"))?);
+        }
     }
-    Ok(ports)
+    Ok(tables)
 }
 
 /// Returns those of the sockets that the processes have open. If the files of a process cannot be read, and no other
@@ -72,7 +76,7 @@ fn socket_inode(link: &str) -> Option<u64> {
 
 /// Returns the sockets in a table that listen on a port.
 fn parse_table(table: &str, port: u16) -> Vec<ListeningSocket> {
-    table.lines().skip(1).filter_map(parse_line).filter(|it| it.1 == port).map(|it| it.0).collect()
+    table.lines().filter_map(parse_line).filter(|it| it.1 == port).map(|it| it.0).collect()
 }
 
 /// Parses a line such as `0: 0100007F:0019 00000000:0000 0A 0:0 0:0 0 1000 0 8412 …`. The fields are number, local
