@@ -218,13 +218,6 @@ const RULES: &[DependencyRule] = &[
         forbidden: &["openraft", "sqlx"],
     },
     DependencyRule {
-        package: "base2histogram",
-        workspace: &[],
-        // Nothing but the standard library.
-        external: &["core"],
-        forbidden: &[],
-    },
-    DependencyRule {
         package: "scrapctl",
         workspace: &["scrap-schema", "scrap-wire", "scrap-archive", "scrap-compose"],
         external: &[],

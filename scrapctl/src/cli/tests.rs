@@ -209,7 +209,7 @@ fn add_sources(folder: &Path, files: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        if ["tests", "tests.rs", "stand-ins"].contains(&name.as_str()) {
+        if ["tests", "tests.rs"].contains(&name.as_str()) {
             continue;
         }
         if path.is_dir() {

@@ -1,7 +1,4 @@
-//! Sends the heartbeats of the leader, and stops the timer of `openraft` while the cluster has a working leader
-//! (`docs/decisions/0041`).
-//!
-//! That timer wakes five times for each heartbeat. It only sends heartbeats and starts elections.
+//! Sends the heartbeats of the leader, at the moments at which the nodes wake anyway (`docs/decisions/0041`).
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -21,20 +18,14 @@ pub(crate) const COMMON_ROUND: Duration = Duration::from_millis(10);
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// Runs once for each heartbeat until the consensus is closed.
-///
-/// The timer of `openraft` runs again one heartbeat after `Timers::overdue` at the latest. An election is not due
-/// before four heartbeats.
 pub(super) async fn send_heartbeats(inner: Weak<ConsensusInner>) {
     let (mut quiet_since, mut index, mut interval) = (Instant::now(), None, Duration::ZERO);
     while let Some(inner) = inner.upgrade() {
         let (timers, metrics) = (inner.settings.timers, inner.metrics());
-        let follows = metrics.current_leader.is_some_and(|leader| leader != metrics.id);
         let (leads, silence) = (metrics.state == ServerState::Leader, inner.silence(&metrics));
-        let needed = needs_timer(metrics.state, follows, silence, timers.overdue());
-        inner.raft.runtime_config().tick(needed);
         let is_requested = leads
             && interval > timers.heartbeat
-            && !needed
+            && silence.is_some_and(|silence| silence < timers.overdue())
             && request_confirmation(&inner, &metrics);
         if leads && !is_requested && inner.raft.trigger().heartbeat().await.is_err() {
             return;
@@ -67,22 +58,6 @@ fn heartbeat_interval(heartbeat: Duration, renew: Duration, quiet_for: Duration)
     if fits && quiet_for >= QUIET_AFTER { renew } else { heartbeat }
 }
 
-/// Returns whether the timer of `openraft` has to run. `follows` states whether another node is known as the leader.
-/// `silence` is the time since the last contact with the leader or, on the leader, with a majority.
-fn needs_timer(
-    state: ServerState,
-    follows: bool,
-    silence: Option<Duration>,
-    overdue: Duration,
-) -> bool {
-    let has_leader = match state {
-        ServerState::Leader => true,
-        ServerState::Follower | ServerState::Learner => follows,
-        ServerState::Candidate | ServerState::Shutdown => false,
-    };
-    !has_leader || silence.is_none_or(|silence| silence >= overdue)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,27 +75,6 @@ mod tests {
         ] {
             let found = heartbeat_interval(ms(heartbeat), ms(renew), ms(quiet_for));
             assert_eq!(found, ms(expected), "{case}");
-        }
-    }
-
-    #[test]
-    fn timer_stops_only_while_a_leader_is_in_contact() {
-        use ServerState::{Candidate, Follower, Leader, Learner};
-        for (state, follows, silence_ms, expected) in [
-            (Leader, false, Some(499), false),
-            (Follower, true, Some(999), false),
-            (Learner, true, Some(0), false),
-            (Leader, false, Some(1000), true),
-            (Leader, false, None, true),
-            (Follower, true, Some(1000), true),
-            (Follower, true, None, true),
-            (Candidate, true, Some(0), true),
-            // The only voter after its restart: it is its own majority, but has to be elected again.
-            (Follower, false, Some(0), true),
-        ] {
-            let silence = silence_ms.map(Duration::from_millis);
-            let found = needs_timer(state, follows, silence, Duration::from_secs(1));
-            assert_eq!(found, expected, "{state:?} {follows} {silence:?}");
         }
     }
 }

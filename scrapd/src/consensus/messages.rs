@@ -92,29 +92,55 @@ macro_rules! same_fields {
 }
 
 same_fields!(AppendRequest, AppendEntriesRequest { vote, prev_log_id, entries, leader_commit });
-same_fields!(VoteRequest, VoteRequest { vote, last_log_id, leadership_transfer });
 same_fields!(VoteResponse, VoteResponse { vote, vote_granted, last_log_id });
 same_fields!(SnapshotResponse, SnapshotResponse { vote });
 
-impl From<theirs::AppendEntriesResponse<Types>> for AppendResponse {
-    fn from(response: theirs::AppendEntriesResponse<Types>) -> Self {
-        match response {
-            theirs::AppendEntriesResponse::Success => Self::Success,
-            theirs::AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            theirs::AppendEntriesResponse::Conflict => Self::Conflict,
-            theirs::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
-        }
+impl From<theirs::VoteRequest<Types>> for VoteRequest {
+    fn from(request: theirs::VoteRequest<Types>) -> Self {
+        let theirs::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
     }
 }
 
-impl From<AppendResponse> for theirs::AppendEntriesResponse<Types> {
-    fn from(response: AppendResponse) -> Self {
-        match response {
-            AppendResponse::Success => Self::Success,
-            AppendResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendResponse::Conflict => Self::Conflict,
-            AppendResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl VoteRequest {
+    /// Converts the request for a voter with this vote. The message does not say which leader has named the candidate,
+    /// so it counts as the voter's own. That is safe, because no read relies on the lease of a leader.
+    pub(super) fn received_with(self, own: Vote) -> theirs::VoteRequest<Types> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let leadership_transfer_from = leadership_transfer.then_some(own);
+        theirs::VoteRequest { vote, last_log_id, leadership_transfer_from }
+    }
+}
+
+impl AppendRequest {
+    /// Returns the ids of the entry before its entries, and of the last one.
+    pub(super) fn range(&self) -> (Option<LogId>, Option<LogId>) {
+        (self.prev_log_id, self.entries.last().map(|it| it.log_id).or(self.prev_log_id))
+    }
+}
+
+impl AppendResponse {
+    /// Returns the answer to a request that ends with the entry `last`.
+    pub(super) fn new(result: theirs::AppendResult<Types>, last: Option<LogId>) -> Self {
+        match result {
+            Ok(accepted) if accepted >= last => Self::Success,
+            Ok(accepted) => Self::PartialSuccess(accepted),
+            Err(theirs::AppendError::Conflict { log_id: _, hint: _ }) => Self::Conflict,
+            Err(theirs::AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
+    }
+
+    /// Returns the result of a request with this range. `None`: a conflict, although there is no previous entry.
+    pub(super) fn into_result(
+        self,
+        (previous, last): (Option<LogId>, Option<LogId>),
+    ) -> Option<theirs::AppendResult<Types>> {
+        Some(match self {
+            Self::Success => Ok(last),
+            Self::PartialSuccess(accepted) => Ok(accepted),
+            Self::Conflict => Err(theirs::AppendError::Conflict { log_id: previous?, hint: None }),
+            Self::HigherVote(vote) => Err(theirs::AppendError::HigherVote(vote)),
+        })
     }
 }
 

@@ -16,8 +16,8 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use scrap_decide::leader::voters::{self, needs_ca_key};
@@ -328,8 +328,8 @@ fn unreachable_error(error: CallError) -> RPCError<Types> {
 }
 
 impl Peer {
-    /// The request continues if the caller gives up, as `openraft` does after one heartbeat. Cancelling it would close
-    /// its connection. The next heartbeat would need a handshake and be even later, and so on until all leases expire.
+    /// The request continues if the caller gives up. Cancelling it would close its connection. The next heartbeat would
+    /// need a handshake and be even later, and so on until all leases expire.
     async fn call<Q: Serialize, A: DeserializeOwned + Send + 'static>(
         &self,
         path: &str,
@@ -397,16 +397,22 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         question: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> RaftResult<AppendEntriesResponse<Types>> {
+    ) -> RaftResult<AppendResult<Types>> {
         let question = messages::AppendRequest::from(question);
-        self.call(wire::APPEND, &question).await.map(messages::AppendResponse::into)
+        let answer: messages::AppendResponse = self.call(wire::APPEND, &question).await?;
+        answer.into_result(question.range()).ok_or_else(|| {
+            Unreachable::new(&io::Error::other(
+                "the node reports a conflict before the first entry",
+            ))
+            .into()
+        })
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         messages: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RaftResult<BoxStream<'s, RaftResult<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, RaftResult<BoxStream<'s, RaftResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {

@@ -43,13 +43,12 @@ impl Consensus {
         let peers = RaftPeers::new(&settings, Arc::clone(&published))?;
         // This comes before the node votes, because a node that was left behind by a recovery must not elect a leader.
         peers.query_generations().await;
-        let raft = Raft::new(settings.node.0, config, peers.clone(), log.clone(), machine)
+        let raft = Raft::build(settings.node.0, config, peers.clone(), log.clone(), machine)
             .await
             .map_err(|error| RaftOpenError::Start(error.to_string()))?;
         let is_newest_generation = peers.generation.newer().is_none();
-        if !is_newest_generation {
-            raft.runtime_config().elect(false);
-        }
+        raft.runtime_config().elect(is_newest_generation);
+        raft.run();
         // The entries that were applied again during this start are not new.
         published.with_statistics(|counted| *counted = Statistics::default());
         let leadership = watch::Sender::default();
@@ -112,6 +111,9 @@ impl Consensus {
             Err(RaftError::APIError(
                 InitializeError::NotAllowed(_) | InitializeError::NotInMembers(_),
             )) => Err(FormError::AlreadyFormed),
+            Err(RaftError::APIError(InitializeError::InvalidMembership(error))) => {
+                Err(closed(&error))
+            }
             Err(RaftError::Fatal(error)) => Err(closed(&error)),
         }
     }
@@ -119,7 +121,7 @@ impl Consensus {
     /// Leaves the consensus and closes the databases.
     pub async fn close(&self) {
         self.inner.closing.store(true, Ordering::SeqCst);
-        if let Err(error) = self.inner.raft.shutdown().await {
+        if let Err(error) = self.inner.raft.try_shutdown().await {
             tracing::warn!(%error, "the consensus did not stop cleanly");
         }
         self.inner.log.close().await;
@@ -174,10 +176,10 @@ fn config(settings: &RaftSettings) -> Result<Arc<Config>, RaftOpenError> {
         max_in_snapshot_log_to_keep: compaction.keep,
         // A follower that is further behind receives the snapshot, even if the log still contains the entries.
         replication_lag_threshold: compaction.snapshot_every.saturating_mul(2),
+        // `heartbeats` sends them. Elections have a timer of their own.
+        enable_tick: false,
         enable_pre_vote: Some(true),
-        // A leader that was killed can have sent entries that were not on its own disk yet, and the others can have
-        // committed them. If it continued to lead in the same term, it would write other entries with the same index,
-        // and the states would differ. So it has to be elected again, in a new term (`docs/decisions/0008`).
+        // Otherwise a restarted leader would become a candidate although it must not (`docs/decisions/0008`).
         enable_leader_restore: Some(false),
         ..Config::default()
     };

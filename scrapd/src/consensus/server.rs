@@ -178,8 +178,9 @@ async fn append(
     let arrived = clock::boot_time();
     check_vote_sender(&consensus, caller, &question.vote).await?;
     let committed = question.leader_commit.map_or(0, |committed| committed.index);
+    let (_, last) = question.range();
     let answer = consensus.inner.raft.append_entries(question.into()).await;
-    let answer = AppendResponse::from(answer.map_err(stopped_error)?);
+    let answer = AppendResponse::new(answer.map_err(stopped_error)?, last);
     match &answer {
         AppendResponse::Success | AppendResponse::PartialSuccess(_) => {
             consensus.inner.record_leader_message(arrived, committed);
@@ -195,7 +196,8 @@ async fn vote(
     Json(question): Json<VoteRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     check_vote_sender(&consensus, caller, &question.vote).await?;
-    let answer = consensus.inner.raft.vote(question.into()).await;
+    let question = question.received_with(consensus.inner.metrics().vote);
+    let answer = consensus.inner.raft.vote(question).await;
     Ok(Json(VoteResponse::from(answer.map_err(stopped_error)?)))
 }
 
@@ -205,7 +207,8 @@ async fn pre_vote(
     Json(question): Json<VoteRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     check_vote_sender(&consensus, caller, &question.vote).await?;
-    let answer = consensus.inner.raft.pre_vote(question.into()).await;
+    let question = question.received_with(consensus.inner.metrics().vote);
+    let answer = consensus.inner.raft.pre_vote(question).await;
     Ok(Json(VoteResponse::from(answer.map_err(stopped_error)?)))
 }
 

@@ -20,14 +20,27 @@ where
     serde_json::to_string(&Ours::from(Theirs::from(ours))).unwrap()
 }
 
+fn append_response(json: &str) -> String {
+    let id = |index| Some(LogId::new(Vote::new(7, 1).leader_id, index));
+    let ours: AppendResponse = serde_json::from_str(json).unwrap();
+    let result = ours.into_result((id(40), id(43))).unwrap();
+    serde_json::to_string(&AppendResponse::new(result, id(43))).unwrap()
+}
+
+fn vote_request(json: &str) -> String {
+    let ours: VoteRequest = serde_json::from_str(json).unwrap();
+    serde_json::to_string(&VoteRequest::from(ours.received_with(Vote::new_committed(7, 1))))
+        .unwrap()
+}
+
 #[test]
 fn messages_and_stored_values_keep_their_bytes() {
     let lines = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/raft.txt")).lines();
     for (kind, json) in lines.map(|line| line.split_once(' ').unwrap()) {
         let write_again = match kind {
             "append-request" => through::<AppendRequest, theirs::AppendEntriesRequest<Types>>,
-            "append-response" => through::<AppendResponse, theirs::AppendEntriesResponse<Types>>,
-            "vote-request" => through::<VoteRequest, theirs::VoteRequest<Types>>,
+            "append-response" => append_response,
+            "vote-request" => vote_request,
             "vote-response" => through::<VoteResponse, theirs::VoteResponse<Types>>,
             "transfer-request" => through::<TransferRequest, theirs::TransferLeaderRequest<Types>>,
             "transfer-response" => {
