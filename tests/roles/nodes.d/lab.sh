@@ -15,7 +15,7 @@ on() { lab exec "$1" -- sh -ec "$2"; }
 # controller COMMAND...: runs a command as an operator who has Ansible, but nothing of SCRAP.
 controller() {
   lab client -- env -i -C "$PLAYBOOKS" PATH="$VENV/bin:/usr/bin:/bin" HOME="$WORK/home" LANG=C.UTF-8 \
-    PYTHONPYCACHEPREFIX="$VENV/../bytecode" ANSIBLE_SSH_CONTROL_PATH_DIR=/run/ansible \
+    PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX="$VENV/../bytecode" ANSIBLE_SSH_CONTROL_PATH_DIR=/run/ansible \
     ANSIBLE_DISPLAY_SKIPPED_HOSTS=false "$@"
 }
 
