@@ -32,6 +32,7 @@ mod target;
 mod template;
 mod updates;
 mod volume;
+mod workload;
 
 pub use auto::{AUTO, Amounts};
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
@@ -53,6 +54,7 @@ pub use target::{
 pub use template::{PROCESS, Template};
 pub use updates::UpdateWindow;
 pub use volume::{Adoption, CHILDREN_MAX, ChildVolume, FoundChild, VolumeMount, VolumeSpec};
+pub use workload::Workload;
 
 /// Labels: short texts by which objects are selected.
 pub type Labels = BTreeMap<String, String>;

@@ -41,13 +41,10 @@ impl Template {
     /// Returns whether the grain has its own user ids, processes and addresses.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        matches!(self, Self::Named(_) | Self::Oci)
-    }
-
-    /// Returns whether the grain has an init system, which knows services by name.
-    #[must_use]
-    pub fn has_init(&self) -> bool {
-        self.name().is_some()
+        match self {
+            Self::Named(_) | Self::Oci => true,
+            Self::Process | Self::Volume => false,
+        }
     }
 }
 

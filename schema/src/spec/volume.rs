@@ -103,12 +103,6 @@ impl VolumeMount {
 }
 
 impl GrainSpec {
-    /// Returns whether this is the stored form of a [`VolumeSpec`].
-    #[must_use]
-    pub fn is_volume(&self) -> bool {
-        self.template == Template::Volume
-    }
-
     /// Returns the names of the volumes that the grain mounts.
     pub fn volume_names(&self) -> impl Iterator<Item = &Name> {
         self.volumes.iter().filter_map(|mount| mount.name.as_ref())

@@ -36,6 +36,7 @@ mod without_voter;
 use std::collections::BTreeSet;
 
 use scrap_schema::id::{Epoch, GrainId, NodeId};
+use scrap_schema::spec::Workload;
 use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
@@ -80,8 +81,11 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         if !context.owns() && context.data.is_none() && context.run.is_none() && !orphaned {
             continue;
         }
-        if !grain.is_volume() {
-            run::decide(context, &mut actions);
+        match grain.spec.workload() {
+            Workload::Process { .. } | Workload::System { .. } | Workload::Application(_) => {
+                run::decide(context, &mut actions)
+            }
+            Workload::Volume { .. } => {}
         }
         data::decide(context, &mut actions);
         streams::decide(context, &mut actions);

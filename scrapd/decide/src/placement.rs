@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
-use scrap_schema::spec::{Amounts, GrainSpec, Labels};
+use scrap_schema::spec::{Amounts, GrainSpec, Labels, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::facts::observed::Observed;
@@ -300,11 +300,13 @@ fn storage_refusal(wanted: PlacementRequest<'_>, candidate: &NodeCandidate<'_>) 
 fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
     lacks_platform(view.wanted.grain, view.wanted.spec, view.template, &candidate.node.facts)
         .or_else(|| {
-            let is_app = view.wanted.spec.app.is_some();
             let (report, spec) = (candidate.report?, view.wanted.spec);
             let is_sync = || view.cluster.policy_of_spec(spec).replicate.is_sync();
-            let why = report.runtime.as_ref().filter(|_| view.template.is_some() || is_app);
-            let why = why.or(report.apps.as_ref().filter(|_| is_app));
+            let why = match spec.workload() {
+                Workload::System { .. } => report.runtime.as_ref(),
+                Workload::Application(_) => report.runtime.as_ref().or(report.apps.as_ref()),
+                Workload::Process { .. } | Workload::Volume { .. } => None,
+            };
             let why = why.or(report.sync.as_ref().filter(|_| is_sync()))?;
             Some(Unfit::Runtime { why: why.clone() })
         })

@@ -17,7 +17,7 @@ use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::JobResult;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::{GrainSpec, PreSnapshot};
+use scrap_schema::spec::{GrainSpec, PreSnapshot, Workload};
 use scrap_schema::time::Timestamp;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
@@ -198,9 +198,11 @@ pub(super) async fn save(
     };
     let write = async {
         let backup = Backup { disk: open.disk.clone(), ..Backup::new(id, time, String::new()) };
-        let backup = match spec.app {
-            Some(_) => add_images(local, &open, (grain, spec), &label, backup).await?,
-            None => backup,
+        let backup = match spec.workload() {
+            Workload::Application(_) => {
+                add_images(local, &open, (grain, spec), &label, backup).await?
+            }
+            Workload::Process { .. } | Workload::System { .. } | Workload::Volume { .. } => backup,
         };
         let save = || open.target.save(&local.host.datasets, source, &label);
         let saved = despite_stale_locks(local, &open, save).await?;

@@ -11,6 +11,7 @@ use scrap_decide::state::routes::known_names;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::{app, runtime};
 use scrap_schema::id::GrainId;
+use scrap_schema::spec::Workload;
 use tokio_util::sync::CancellationToken;
 
 use crate::local::LocalNode;
@@ -23,8 +24,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// without the names.
 pub(crate) async fn write(local: &LocalNode, id: GrainId) {
     let found = local.consensus.read(|cluster| {
-        let grain = cluster.grains.get(&id).filter(|grain| grain.spec.template.is_isolated())?;
-        Some((known_names(cluster, grain), grain.spec.app.is_some()))
+        let grain = cluster.grains.get(&id)?;
+        let is_app = match grain.spec.workload() {
+            Workload::Application(_) => true,
+            Workload::System { .. } => false,
+            Workload::Process { .. } | Workload::Volume { .. } => return None,
+        };
+        Some((known_names(cluster, grain), is_app))
     });
     let Some((lines, is_app)) = found else { return };
     local.agent.with(|state| state.names.insert(id, lines.clone()));

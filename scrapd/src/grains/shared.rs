@@ -23,7 +23,7 @@ use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
 use scrap_schema::spec::app::{App, Service};
-use scrap_schema::spec::{DeviceSource, GPUS, GrainDevice, VolumeMount};
+use scrap_schema::spec::{DeviceSource, GPUS, GrainDevice, VolumeMount, Workload};
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -49,11 +49,15 @@ pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Atta
     let mut attached = Attached::default();
     for mount in &grain.spec.volumes {
         let source = source_of(local, grain, mount).await?;
-        if !grain.spec.template.is_isolated() {
-            let name = mount.source().to_uppercase().replace('-', "_");
-            attached.env.insert(format!("SCRAP_VOLUME_{name}"), source.display().to_string());
-        }
-        let own = mount.path.clone().filter(|_| grain.spec.app.is_none());
+        let own = match grain.spec.workload() {
+            Workload::Process { .. } => {
+                let name = mount.source().to_uppercase().replace('-', "_");
+                attached.env.insert(format!("SCRAP_VOLUME_{name}"), source.display().to_string());
+                None
+            }
+            Workload::System { .. } => mount.path.clone(),
+            Workload::Application(_) | Workload::Volume { .. } => None,
+        };
         let target =
             own.unwrap_or_else(|| format!("{}/{}", scrap_host::app::SHARED, mount.source()));
         let (user, group) = (mount.user, mount.group.or(mount.user));

@@ -19,10 +19,7 @@ impl GrainSpec {
     /// Returns an error if a check names a service, but the grain is no container.
     pub(super) fn services(&self) -> Option<FieldError> {
         let mut probes = self.health.iter().flat_map(Health::each);
-        if self.template.has_init()
-            || self.app.is_some()
-            || !probes.any(|probe| probe.restarts().is_some())
-        {
+        if self.template.is_isolated() || !probes.any(|probe| probe.restarts().is_some()) {
             return None;
         }
         let detail = "a grain of the template `process` has no services of its own";

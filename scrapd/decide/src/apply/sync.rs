@@ -6,7 +6,7 @@ use scrap_schema::command::SyncStep;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId};
 use scrap_schema::node::RuntimeKind;
-use scrap_schema::spec::{GrainSpec, Policy, Template};
+use scrap_schema::spec::{GrainSpec, Policy, Workload};
 
 use super::change::{EventSubject, StateChange};
 use crate::mutant::{self, Mutant};
@@ -142,16 +142,16 @@ fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> 
             it.name == *template && Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of()
         })
     };
-    match &spec.template {
-        Template::Process => {
+    match spec.workload() {
+        Workload::Process { .. } => {
             Some("a program of the template `process` shares the network of its node")
         }
-        Template::Named(template) if is_for_jails(template) => {
+        Workload::System { template, .. } if is_for_jails(template) => {
             Some("FreeBSD cannot do this for a jail")
         }
         // The state stores refusals, so this is the text of version 0.1.6.
-        Template::Volume => Some("a volume sends no answers that could wait for a copy"),
-        Template::Named(_) | Template::Oci => None,
+        Workload::Volume { .. } => Some("a volume sends no answers that could wait for a copy"),
+        Workload::System { .. } | Workload::Application(_) => None,
     }
 }
 

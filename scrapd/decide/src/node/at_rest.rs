@@ -1,6 +1,7 @@
 //! Decides whether files may be copied into the data of a program that does not run.
 
 use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::spec::Workload;
 use scrap_schema::time::Now;
 
 use super::context::GrainContext;
@@ -33,8 +34,14 @@ pub fn accepts_files_at_rest(
     grain: GrainId,
 ) -> bool {
     let is_at_rest = cluster.grains.get(&grain).is_some_and(|grain| {
-        (grain.is_volume() || !GrainContext::new(me, cluster, host, now, grain).is_alive())
-            && (!grain.spec.template.is_isolated() || grain.spec.app.is_some())
+        let is_free = match grain.spec.workload() {
+            Workload::Process { .. } | Workload::Application(_) => {
+                !GrainContext::new(me, cluster, host, now, grain).is_alive()
+            }
+            Workload::System { .. } => false,
+            Workload::Volume { .. } => true,
+        };
+        is_free
             && grain.trashed_until.is_none()
             && grain.stage == Stage::Stable
             && grain.epoch_rejection == EpochRejection::No

@@ -1,6 +1,7 @@
 //! Decides when a grain counts as unhealthy, what its owner restarts then, and what it reports about it.
 
 use scrap_schema::command::{Command, RestartTarget};
+use scrap_schema::spec::Workload;
 
 use super::context::GrainContext;
 use crate::facts::host::ActionLock;
@@ -9,6 +10,14 @@ use crate::state::cluster::DaemonVersion;
 /// Number of consecutive failed checks after which a grain counts as unhealthy. A single failure may be chance.
 const UNHEALTHY_AFTER: u32 = 3;
 
+/// Returns whether a supervisor in the grain checks its services, and restarts each alone.
+fn has_supervisor(context: GrainContext<'_>) -> bool {
+    match context.grain.spec.workload() {
+        Workload::Application(_) => true,
+        Workload::Process { .. } | Workload::System { .. } | Workload::Volume { .. } => false,
+    }
+}
+
 /// Returns why a grain that runs here is unhealthy, if it is. Failures in the grace period after its start, during its
 /// maintenance, and of checks from before the last change of its spec do not count.
 fn failure(context: GrainContext<'_>) -> Option<String> {
@@ -16,8 +25,7 @@ fn failure(context: GrainContext<'_>) -> Option<String> {
     let run = context.run.filter(|run| run.alive && run.epoch == context.grain.epoch)?;
     let generation = context.grain.generation;
     // A service that has failed for good counts during the grace period, too.
-    let counts = (context.now.boot.since(run.since) >= health.grace
-        || context.grain.spec.app.is_some())
+    let counts = (context.now.boot.since(run.since) >= health.grace || has_supervisor(context))
         && context.grain.maintenance.is_none()
         && run.checked_generation.is_none_or(|checked| checked == generation);
     let fails = run.healthy == Some(false) && run.failing >= UNHEALTHY_AFTER;
@@ -29,8 +37,7 @@ fn failure(context: GrainContext<'_>) -> Option<String> {
 /// Returns what the owner restarts because the grain is unhealthy: the service that the failed check names, once,
 /// and then the whole grain.
 pub(super) fn restart_target(context: GrainContext<'_>) -> Option<RestartTarget> {
-    // The supervisor of an application restarts each service alone.
-    failure(context).filter(|_| context.grain.spec.app.is_none())?;
+    failure(context).filter(|_| !has_supervisor(context))?;
     // Other checks can fail until the service has started again.
     if context.host.busy.contains(&ActionLock::Service(context.grain.id)) {
         return None;
@@ -49,7 +56,7 @@ pub(super) fn restart_target(context: GrainContext<'_>) -> Option<RestartTarget>
 /// Returns why the grain is unhealthy, unless the restart of a service can still help.
 pub(super) fn lasting_failure(context: GrainContext<'_>) -> Option<String> {
     let why = failure(context)?;
-    if context.grain.spec.app.is_some() {
+    if has_supervisor(context) {
         return Some(why);
     }
     let grace = context.grain.spec.health.as_ref()?.grace;

@@ -3,12 +3,14 @@
 
 use scrap_schema::id::NodeId;
 use scrap_schema::node::{NodeFacts, NodeRole, RuntimeKind};
-use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::{GrainSpec, Workload};
 
 use super::network::lacks_network;
 use super::unfit::Unfit;
 use crate::state::cluster::{Cluster, Grain, Node, TemplateState};
-use crate::state::rules::lacks_offer;
+use crate::state::rules::{architecture_obstacle, lacks_offer};
+
+const LINUX: &str = "linux";
 
 /// Returns why a node cannot run a grain and can only store its data. `None`: it can run the grain.
 #[must_use]
@@ -66,49 +68,52 @@ pub(super) fn lacks_platform(
     template: Option<&TemplateState>,
     facts: &NodeFacts,
 ) -> Option<Unfit> {
-    if spec.is_volume() {
-        let needs_linux =
-            facts.os == "freebsd" && grain.is_some_and(|it| !it.mounted_children().is_empty());
-        return needs_linux
-            .then(|| Unfit::System { has: facts.os.clone(), needs: "linux".to_owned() });
+    match spec.workload() {
+        Workload::Process { .. } => {
+            (!facts.runtimes.contains(&RuntimeKind::Process)).then_some(Unfit::Template)
+        }
+        Workload::System { .. } => {
+            // A grain whose template does not exist runs nowhere.
+            let Some(TemplateState { os, arch, .. }) = template else {
+                return Some(Unfit::Template);
+            };
+            let other = || Unfit::Arch { has: facts.arch.clone(), needs: arch.clone() };
+            lacks_system(os, facts).or_else(|| (facts.arch != *arch).then(other))
+        }
+        Workload::Application(_) => lacks_system(LINUX, facts).or_else(|| {
+            let why = architecture_obstacle(grain, spec, &facts.arch)?;
+            Some(Unfit::AppArch { has: facts.arch.clone(), why })
+        }),
+        Workload::Volume { .. } => {
+            let needs_linux =
+                facts.os == "freebsd" && grain.is_some_and(|it| !it.mounted_children().is_empty());
+            needs_linux.then(|| Unfit::System { has: facts.os.clone(), needs: LINUX.to_owned() })
+        }
     }
-    let Some((os, arch)) = platform(spec, template) else {
-        // A grain whose template does not exist runs nowhere.
-        let fits = facts.runtimes.contains(&RuntimeKind::Process) && !spec.template.is_isolated();
-        return (!fits).then_some(Unfit::Template);
-    };
-    let systems = || facts.runtimes.iter().filter_map(|kind| kind.runs_systems_of());
-    if !systems().any(|has| has == os) {
-        let other = |has: &str| Unfit::System { has: has.to_owned(), needs: os.to_owned() };
-        return Some(systems().next().map_or(Unfit::Template, other));
-    }
-    if spec.app.is_some() {
-        let why = crate::state::rules::architecture_obstacle(grain, spec, &facts.arch)?;
-        return Some(Unfit::AppArch { has: facts.arch.clone(), why });
-    }
-    let needs = arch.filter(|arch| facts.arch != *arch)?;
-    Some(Unfit::Arch { has: facts.arch.clone(), needs: needs.to_owned() })
 }
 
-/// Returns the operating system and the architecture that the template or the images of a grain need.
-fn platform<'a>(
-    spec: &'a GrainSpec,
-    template: Option<&'a TemplateState>,
-) -> Option<(&'a str, Option<&'a str>)> {
-    match &spec.app {
-        Some(app) => Some((RuntimeKind::Lxc.runs_systems_of()?, app.architecture.as_deref())),
-        None => template.map(|it| (it.os.as_str(), Some(it.arch.as_str()))),
-    }
+/// Checks that a node has a runtime for containers of an operating system.
+fn lacks_system(os: &str, facts: &NodeFacts) -> Option<Unfit> {
+    let systems = || facts.runtimes.iter().filter_map(|kind| kind.runs_systems_of());
+    let other = |has: &str| Unfit::System { has: has.to_owned(), needs: os.to_owned() };
+    systems().all(|has| has != os).then(|| systems().next().map_or(Unfit::Template, other))
 }
 
 /// Describes the node that a grain needs: ``a node with `runtime = "lxc"` on x86_64``.
 pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
-    let (os, arch) = platform(&grain.spec, template_for(cluster, Some(grain), &grain.spec)).unzip();
+    let (os, arch) = match grain.spec.workload() {
+        Workload::System { .. } => {
+            let template = template_for(cluster, Some(grain), &grain.spec);
+            template.map(|it| (it.os.as_str(), &it.arch)).unzip()
+        }
+        Workload::Application(app) => (Some(LINUX), app.architecture.as_ref()),
+        Workload::Process { .. } | Workload::Volume { .. } => (None, None),
+    };
     let kind =
         [RuntimeKind::Lxc, RuntimeKind::Jail].into_iter().find(|it| it.runs_systems_of() == os);
     let runtime =
         format!("a data node with `runtime = \"{}\"`", kind.unwrap_or(RuntimeKind::Process));
-    let arch = arch.flatten().map(|arch| format!(" on {arch}")).unwrap_or_default();
+    let arch = arch.map(|arch| format!(" on {arch}")).unwrap_or_default();
     let networks = if grain.spec.network.is_some() { " that has its networks" } else { "" };
     format!("{runtime}{arch}{networks}")
 }

@@ -12,7 +12,7 @@ use scrap_host::runtime::secrets::INSIDE;
 use scrap_host::runtime::{Mount, Runtime, RuntimeError, Start, StopOutcome, System};
 use scrap_host::storage::datasets::Datasets;
 use scrap_schema::id::{Epoch, GrainId};
-use scrap_schema::spec::Limits;
+use scrap_schema::spec::{Limits, Workload};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 
@@ -81,9 +81,12 @@ pub(super) async fn start(
     begin_start(local, &desired, index).await;
     host.datasets.ensure_head_mounted(grain).await?;
     let attached = shared::attach(local, &desired).await?;
-    let (command, mut mounts) = match desired.spec.app {
-        Some(_) => apps::stage(local, &desired, &attached.devices).await?,
-        None => (desired.spec.command.clone(), Vec::new()),
+    let (command, mut mounts) = match desired.spec.workload() {
+        Workload::Process { command } | Workload::System { command, .. } => {
+            (command.to_vec(), Vec::new())
+        }
+        Workload::Application(_) => apps::stage(local, &desired, &attached.devices).await?,
+        Workload::Volume { .. } => return Err("a volume has no program".into()),
     };
     prepare(local, grain).await?;
     names::write(local, grain).await;

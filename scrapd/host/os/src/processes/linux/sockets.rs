@@ -32,7 +32,8 @@ pub fn listening_sockets(
 pub fn listening_ports(pid: i32, destination: IpAddr) -> io::Result<BTreeSet<u16>> {
     let tables = read_tables(pid)?;
     let sockets = tables.lines().filter_map(parse_line);
-    let reached = sockets.filter(|(socket, _)| !receivers(&[*socket], Some(destination)).is_empty());
+    let reached =
+        sockets.filter(|(socket, _)| !receivers(&[*socket], Some(destination)).is_empty());
     Ok(reached.map(|(_, port)| port).collect())
 }
 

@@ -11,6 +11,7 @@ use scrap_host::runtime::file_copy::{COPIED, FileCopy};
 use scrap_schema::api::MissingFiles;
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
+use scrap_schema::spec::Workload;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::task::JoinHandle;
@@ -64,8 +65,11 @@ impl CopyProgram {
             false => host.runtime.copy(grain, copy).await,
         };
         let (on_host, is_app) = api.read(|cluster| {
-            let spec = cluster.grains.get(&grain).map(|grain| &grain.spec);
-            spec.map_or((false, false), |it| (!it.template.is_isolated(), it.app.is_some()))
+            match cluster.grains.get(&grain).map(|grain| grain.spec.workload()) {
+                Some(Workload::Process { .. } | Workload::Volume { .. }) => (true, false),
+                Some(Workload::Application(_)) => (false, true),
+                Some(Workload::System { .. }) | None => (false, false),
+            }
         });
         let may_rest = is_app || !matches!(copy, FileCopy::Read { .. });
         let (started, at_rest) = match started.map_err(|error| from_runtime(&error, &name)) {
