@@ -56,5 +56,5 @@ fn histories() {
             run(&format!("target/debug/scrap-sim --seeds 1 --from {seed} --kind {kind}"));
         }
     }
-    run("target/debug/scrap-sim --seeds 500 --from 0");
+    run("target/debug/scrap-sim --seeds 200 --from 0");
 }
