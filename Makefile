@@ -154,8 +154,8 @@ test-roles: build packages ## As root: set up nodes and services in labs with th
 	@./.ci/tools platform
 	@./.ci/tools role-tests
 	@for suite in trixie bookworm; do \
-		tests/roles/nodes --suite $$suite && tests/roles/nodes --suite $$suite --datasets dir machines site && \
-		tests/roles/services --suite $$suite || exit 1; \
+		tests/ansible/roles/nodes --suite $$suite && tests/ansible/roles/nodes --suite $$suite --datasets dir machines site && \
+		tests/ansible/roles/services --suite $$suite || exit 1; \
 	done
 
 test-samba: build ## As root: run the example for Samba in a lab, through a move, a power cut and a restore
@@ -164,14 +164,14 @@ test-samba: build ## As root: run the example for Samba in a lab, through a move
 
 test-guides: build ## As root: run the commands of the guides in labs, or those of some pages: `PAGES=apps.md`
 	@./.ci/tools platform
-	@tests/guides/run $(BIN_DIR) $(PAGES)
+	@tests/docs/guides/run $(BIN_DIR) $(PAGES)
 
 test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
 	@./.ci/tools playbooks
-	@tests/playbooks/run
+	@tests/ansible/playbooks/run
 
 upgrade: tools ## Upgrade a cluster of each earlier release node by node while clients write
-	@CARGO="$(CARGO)" tests/upgrade/run
+	@CARGO="$(CARGO)" tests/daemons/upgrade/run
 
 platform-vm: tools ## As root: test OpenZFS, LXC, clusters, watchdogs and power cuts in virtual machines
 	@tests/vm/platform $(SUITES)

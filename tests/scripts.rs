@@ -34,9 +34,9 @@ scripts! {
     clippy: "tests/lint clippy",
     rustdoc: "tests/lint rustdoc",
     manual: "tests/docs/run",
-    dashboard: "tests/ui/run",
-    playbooks: "tests/playbooks/run",
-    molecule: "tests/molecule/run",
+    dashboard: "tests/daemons/ui/run",
+    playbooks: "tests/ansible/playbooks/run",
+    molecule: "tests/ansible/molecule/run",
     installer: "tests/packages/installer",
     freebsd_package: "tests/packages/freebsd",
 }
@@ -44,14 +44,16 @@ scripts! {
 scripts! {
     #[ignore = "needs lab"]
     recipes: "tests/packages/recipes",
-    guides: "tests/guides/run target/debug",
+    guides: "tests/docs/guides/run target/debug",
 }
 
 /// Plays the same histories in every run, so that a failure is caused by the change.
 #[test]
 #[ignore = "needs setup"]
 fn histories() {
-    for line in include_str!("simulate/repaired.txt").lines().filter(|it| !it.starts_with('#')) {
+    for line in
+        include_str!("simulation/histories/repaired.txt").lines().filter(|it| !it.starts_with('#'))
+    {
         if let [seed, kind, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             run(&format!("target/debug/scrap-sim --seeds 1 --from {seed} --kind {kind}"));
         }

@@ -10,7 +10,7 @@ on:
       - scrapd/decide/src/apply/proposal_policy*
       - scrapd/src/consensus*
       - scrapd/src/consensus*/**
-      - tests/upgrade/**
+      - tests/daemons/upgrade/**
       - .github/workflows/upgrade.yml
   pull_request:
     paths:
@@ -19,7 +19,7 @@ on:
       - scrapd/decide/src/apply/proposal_policy*
       - scrapd/src/consensus*
       - scrapd/src/consensus*/**
-      - tests/upgrade/**
+      - tests/daemons/upgrade/**
       - .github/workflows/upgrade.yml
   workflow_dispatch:
 

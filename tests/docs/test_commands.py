@@ -17,7 +17,9 @@ from pathlib import Path
 PROGRAMS = Path(os.environ["BIN_DIR"]).resolve()
 PAGES = Path(os.environ["SITE"]).parent / "book/src"
 # They quote earlier versions, or come from the programs themselves.
-EXCLUDED = re.compile(r"CHANGELOG|tests/compat/|files/|docs/reference/(commands|manifests|api)/")
+EXCLUDED = re.compile(
+    r"CHANGELOG|tests/daemons/compat/|files/|docs/reference/(commands|manifests|api)/"
+)
 CODE = re.compile(r"^ *```(\w*)\n(.*?)^ *```|``.+?``|`([^`]+)`", re.MULTILINE | re.DOTALL)
 # A program at the beginning of a command. Its arguments end at a comment, or at an operator of the shell.
 COMMAND = re.compile(

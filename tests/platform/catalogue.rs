@@ -3,7 +3,7 @@
 use scrap_tests::platform::LabSpec;
 use scrap_tests::platform::proxy::ProxyLab;
 
-const CATALOGUE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/catalogue");
+const CATALOGUE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/platform/catalogue");
 
 #[tokio::test]
 #[ignore = "needs lab, traefik"]

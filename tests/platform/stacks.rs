@@ -65,12 +65,12 @@ async fn synchronous_book_loses_no_entry_in_updates_and_a_power_cut() -> anyhow:
 #[tokio::test]
 #[ignore = "needs lab"]
 async fn ansible_applies_the_site() -> anyhow::Result<()> {
-    let venv = run(Command::new(format!("{TESTS}/playbooks/run")).arg("venv")).await?;
+    let venv = run(Command::new(format!("{TESTS}/ansible/playbooks/run")).arg("venv")).await?;
     let site = Example::start("site", LabSpec::default().option("--nodes", "1"), 0).await?;
     let script = format!(
         "cd {} && ANSIBLE_HOME=$PWD/ansible PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX={venv}/../bytecode LC_ALL=C.UTF-8 \
          ANSIBLE_COLLECTIONS_PATH={TESTS}/../playbooks/collections \
-         {venv}/bin/ansible-playbook -vv --diff -e project=$PWD/site {TESTS}/playbooks/compose.yml",
+         {venv}/bin/ansible-playbook -vv --diff -e project=$PWD/site {TESTS}/ansible/playbooks/compose.yml",
         site.folder.path().display(),
         venv = venv.trim()
     );

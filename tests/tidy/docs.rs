@@ -117,7 +117,7 @@ fn incomplete_scenarios(paths: &[String]) -> Vec<String> {
     let mut scenarios: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for path in paths {
         if let Some((name, file)) =
-            path.strip_prefix("tests/scenarios/").and_then(|rest| rest.split_once('/'))
+            path.strip_prefix("tests/simulation/scenarios/").and_then(|rest| rest.split_once('/'))
         {
             scenarios.entry(name).or_default().push(file);
         }
@@ -129,7 +129,7 @@ fn incomplete_scenarios(paths: &[String]) -> Vec<String> {
 #[test]
 fn every_scenario_has_all_its_files() {
     let paths = |names: &[&str]| {
-        names.iter().map(|name| format!("tests/scenarios/a/{name}")).collect::<Vec<_>>()
+        names.iter().map(|name| format!("tests/simulation/scenarios/a/{name}")).collect::<Vec<_>>()
     };
     assert_eq!(incomplete_scenarios(&paths(&SCENARIO)).len(), 0);
     assert_eq!(incomplete_scenarios(&paths(&SCENARIO[1..])).len(), 1);
@@ -170,7 +170,7 @@ fn every_row_of_the_crash_tables_has_its_tests() {
         assert_eq!(missing_tests(wrong, &one, "fn c_d()").len(), 1, "{wrong}");
     }
     let all = files(&root());
-    let scenarios = all.iter().filter_map(|path| path.strip_prefix("tests/scenarios/"));
+    let scenarios = all.iter().filter_map(|path| path.strip_prefix("tests/simulation/scenarios/"));
     let scenarios: BTreeSet<&str> =
         scenarios.filter_map(|path| path.split_once('/').map(|(name, _)| name)).collect();
     let sources = all.iter().filter(|path| path.ends_with(".rs"));

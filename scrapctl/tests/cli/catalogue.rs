@@ -10,7 +10,7 @@ use crate::fake::FakeNode;
 use crate::values::grain;
 use crate::{CommandOutput, command, command_output, ok};
 
-const CATALOGUE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/catalogue");
+const CATALOGUE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/platform/catalogue");
 
 fn new(home: &Path, source: &str, args: &[&str]) -> CommandOutput {
     let node = FakeNode::start(|_, _| ok(&[grain("web")]));

@@ -37,6 +37,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::ServiceExt;
 
+const CATALOGUE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/platform/catalogue");
 /// Time limit for every wait.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
@@ -326,7 +327,7 @@ impl Node {
             }),
             login: None,
             dashboard_name: None,
-            catalogue: concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/catalogue").parse().unwrap(),
+            catalogue: CATALOGUE.parse().unwrap(),
             log_dir: root.join(format!("{number}/log")),
             host_needs: Default::default(),
             started: clock::boot_time(),

@@ -1,4 +1,4 @@
-// The search in the catalogue `tests/catalogue` of this repository.
+// The search in the catalogue `tests/platform/catalogue` of this repository.
 import assert from 'node:assert/strict';
 import { card, click, field, open, page, row, scenario, see } from './browser';
 import { folder, shell } from './cluster';

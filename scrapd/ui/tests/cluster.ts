@@ -21,7 +21,7 @@ const demoFolder = join(folder, 'demo');
 const env = {
   PATH: `${programs}:${process.env.PATH ?? ''}`,
   HOME: folder,
-  SCRAP_CATALOGUE: resolve('../../tests/catalogue'),
+  SCRAP_CATALOGUE: resolve('../../tests/platform/catalogue'),
   SCRAP_SERVER: NODES.map((node) => `unix:${demoFolder}/${node}/run/scrapd.sock`).join(),
 };
 const children: ChildProcess[] = [];

@@ -1,4 +1,4 @@
-//! Tests of forecasts and of their notice. `tests/forecast.rs` compares forecasts with simulated failures.
+//! Tests of forecasts and of their notice. `tests/simulation/forecast.rs` compares forecasts with simulated failures.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,0 +1,515 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2034,SC2153,SC2154 # steps.sh shares its variables
+# What the pages assume: grains, files, failures, and values for placeholders. `page_NAME` belongs to NAME.md, and uses
+# the functions of steps.sh. The commands that it has not reached run after it. Other pages get an empty cluster.
+
+# BusyBox stands in for Debian, because it is copied much faster.
+small_debian() { ctl template import debian "$("$RECIPES/busybox")"; }
+
+network() { ctl network create grains 10.99.1.100-10.99.1.199; }
+
+# grains NAME...: starts a cluster with these containers.
+grains() {
+  local name
+  cluster
+  small_debian
+  for name; do ctl launch debian "$name" --memory 64MiB; done
+}
+
+# write GRAIN PATH: creates a file in a grain.
+write() { ctl exec "$1" -- sh -c "mkdir -p '${2%/*}' && echo text >'$2' && sync"; }
+
+# file PATH: creates a file in the folder of the page.
+file() { install -D -m 644 <(echo text) "$work/$1"; }
+
+node_of() { query .status.node info "$1"; }
+
+# move GRAIN NODE
+move() { [ "$(node_of "$1")" = "$2" ] || ctl migrate "$1" --to "$2"; }
+
+# copied GRAIN: takes a snapshot, and waits until all nodes have it.
+copied() {
+  local name=copied-$next-$SECONDS
+  ctl snapshot "$1" "$name"
+  await "$1 is copied" query "any(.name == \"$name\" and (.nodes | length) == 3)" snapshots "$1"
+}
+
+# now: lets the times of the page mean the present.
+now() {
+  local time
+  time=$(date '+%F %T')
+  replace 14:00 "${time#* }"
+  replace '2026-11-20 14:00' "$time"
+  replace 'at 2026-11-20 ' "at ${time% *} "
+}
+
+# power_off NODE: cuts the power, and waits until the cluster has detected it.
+power_off() {
+  lab kill "$1"
+  await "$1 is fenced" query '.status.state == "fenced"' node info "$1"
+}
+
+# policy NAME SPEC
+policy() { ctl apply -f - <<<"{apiVersion: scrap/v1, kind: Policy, metadata: {name: $1}, spec: $2}"; }
+
+# Lets the policy `standard` copy so rarely that a failure loses the latest writes.
+rare_copies() { policy standard '{replicate: {every: 1h, alertAfter: 2h}, failover: {after: 0s, maxDataLoss: 3h}}'; }
+
+# orphan GRAIN PATH...: lets a failover leave these files behind. `ID` then means the orphan.
+orphan() {
+  local path
+  move "$1" ben
+  copied "$1"
+  rare_copies
+  for path in "${@:2}"; do write "$1" "$path"; done
+  # zfs-fuse ignores `sync`, but a snapshot makes the files durable.
+  on ben zfs snapshot -r guides-ben@durable
+  power_off ben
+  await "$1 has failed over" query '.status.node != "ben"' info "$1"
+  ctl wait "grain/$1" --for healthy
+  lab start ben
+  await 'there is an orphan' query 'length == 1' orphan ls
+  replace ID "$(ctl -o name orphan ls)"
+}
+
+# Starts a registry with the images of the pages, and an ACME server for `proxy create`.
+registry() {
+  local options image layout=$work/.image
+  local copy=(skopeo --insecure-policy copy --quiet --src-tls-verify=false --dest-tls-verify=false)
+  # As in tests/needs.sh, this need is optional.
+  [ -x target/proxy/bin/traefik ] || { echo 'SKIPPED: it needs Traefik (see .ci/tools platform)' && exit 77; }
+  options=$(tests/lab/ingress --name guides up)
+  replace 'proxy create' "proxy create $options"
+  on client "${copy[@]}" docker://127.0.0.1:5000/library/echo "oci:$layout:echo"
+  for image in vaultwarden/server:1.32.0 library/busybox:1.37 library/busybox:1.38; do
+    umoci config --image "$layout:echo" --config.label "name=$image"
+    on client "${copy[@]}" "oci:$layout:echo" "docker://127.0.0.1:5000/$image"
+  done
+}
+
+# restart NODE LINE...: restarts the daemon with further lines in its configuration.
+restart() {
+  lab daemon "$1" stop
+  printf '%s\n' "${@:2}" >>"$NODES/$1/scrapd.toml"
+  lab daemon "$1" start
+  await "$1 is ready" on "$1" scrapctl api get /readyz
+  ctl wait "node/$1" --for online
+}
+
+has_no_daemon() { lab status | grep "^$1 .* down$"; }
+
+certificate() {
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout "$work/key.pem" \
+    -out "$work/fullchain.pem" -subj /CN=home.example.org -addext 'subjectAltName=DNS:*.home.example.org'
+}
+
+# Start
+
+page_demo() {
+  cluster --bare --nodes 1 --datasets dir
+  machine=client assignments=$'unset SCRAP_PASS\n'
+  allow ./target/debug/scrapctl ./target/debug/scrap-demo
+  mkdir "$work/target"
+  ln -s "$BIN_DIR" "$work/target/debug"
+  on client env -u SCRAP_PASS sh -c 'scrap-demo up && scrap-demo tour'
+}
+
+page_first_grain() {
+  cluster --runtime process --datasets dir
+  step 'scrapctl launch process'
+  cluster
+}
+
+# Run services
+
+page_apps() {
+  cluster
+  network
+  registry
+  cp -R docs/examples/notes/. "$work"
+  echo COMPOSE_PROJECT_NAME=notes >>"$work/.env"
+  upto 'scrapctl services'
+  ctl exec notes --service web -- touch /srv/notes.txt
+  answer 'scrapctl update notes --undo' notes
+}
+
+page_catalogue() {
+  cluster
+  network
+  registry
+  cp -R tests/platform/catalogue "$work"
+  replace 'compose new' 'compose new --catalogue catalogue'
+  replace immich echo
+}
+
+page_containers() {
+  cluster --runtime process --datasets dir
+  ctl launch process old -- sleep infinity
+  ctl launch process new -- sleep infinity
+  answer 'scrapctl node rm' ben
+  upto 'scrapctl network create'
+  cluster --nodes 1 --datasets dir
+  cp -R docs/examples/site "$work"
+  step 'scrapctl shell' <<<'exit'
+  # The host can have only two cores.
+  upto 'scrapctl template import docker'
+  cluster --nodes 1 --datasets dir
+  network
+}
+
+page_templates() {
+  cluster --nodes 1 --datasets dir
+  network
+  allow file
+}
+
+page_move_in() {
+  cluster --runtime process --datasets dir
+  # The page allows this for files on the same machine.
+  replace 'ssh root@old tar -C /var/www/html' 'tar -C html'
+  allow ssh
+  file html/index.html
+  yaml apiVersion >"$work/site.yaml"
+  upto 'scrapctl exec site -- ls'
+  { yaml apiVersion | grep -v command:; yaml python3; } >"$work/site.yaml"
+  upto 'ssh root@old'
+  cluster --nodes 1 --datasets dir
+  ctl template import debian "$("$RECIPES/debian" --suite trixie)"
+  ctl launch debian web
+}
+
+page_services() {
+  cluster --nodes 1 --datasets dir
+  small_debian
+  ctl template import trixie "$("$RECIPES/debian" --suite trixie)"
+  ctl launch debian mail
+  ctl launch trixie web
+  ctl launch trixie blog
+  ctl exec blog -- mkdir /srv/blog
+  file public/index.html
+  allow tar
+}
+
+page_health() { grains mail; }
+
+page_secrets() {
+  cluster
+  certificate
+  step 'scrapctl secret set db-password' <<<password
+}
+
+page_devices() { grains; }
+
+# Network
+
+page_networking() {
+  cluster --nodes 1 --datasets dir
+  replace fd00:60::/64 fd99::100/120
+  allow iptables nft
+  upto 'scrapctl forward'
+  ctl template import debian-13 "$("$RECIPES/debian" --suite trixie)"
+  ctl launch debian-13 web --network grains
+  ctl launch debian-13 db --network grains --expose 5432/tcp
+  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Grain, metadata: {name: app},
+    spec: {template: debian-13, network: {name: grains}, egress: [{to: any}]}}'
+  # The resolver of the lab.
+  replace 9.9.9.9 "$WAN4.8"
+  upto 'manifest Network Grain'
+  on ada sh -c 'ip link add eth0.20 type veth peer name cameras && ip address add 10.0.20.1/24 dev eth0.20 &&
+    ip link set cameras up && ip link set eth0.20 up'
+  restart ada '[second_networks]' 'devices = "eth0.20"'
+  upto iptables
+  on ada iptables -N DOCKER-USER
+  on ada nft 'add table inet filter; add chain inet filter forward { type filter hook forward priority 0; }'
+}
+
+page_ingress() {
+  cluster
+  network
+  registry
+  certificate
+  allow cat
+  step 'scrapctl secret set cloudflare' <<<token
+}
+
+page_firewall() {
+  cluster
+  machine=client
+  replace 192.168.1.11 "$LAN4.1"
+  allow curl timeout
+}
+
+# Data and backups
+
+page_volumes() {
+  # zfs-fuse has no idmapped mounts, so only the adopted dataset is on ZFS.
+  cluster --datasets dir
+  small_debian
+  ctl target create disk "$work/backup/scrap" --node ada
+  file Pictures/2026/cat.jpg
+  replace 500GiB 1GiB
+  upto 'scrapctl files'
+  ctl snapshot photos earlier
+  ctl backup now photos
+  now
+  upto 'scrapctl volume adopt'
+  cluster --nodes 1
+  on ada zfs create -o "mountpoint=$work/films" guides-ada/films
+  replace tank/ guides-ada/
+  answer 'scrapctl volume release' films
+  cluster --nodes 1 --datasets dir
+  small_debian
+  network
+  ctl volume create photos
+  mkdir -p "$work/films"
+  restart ada '[directories]' "films = \"$work/films\""
+  cp -R docs/examples/samba/. "$work"
+  step 'scrapctl secret set' <<<password
+}
+
+page_files() {
+  grains web
+  file site/index.html
+  upto 'scrapctl pull'
+  # `pull` never replaces a folder.
+  rm -r "$work/site"
+  upto 'scrapctl files'
+  ctl snapshot web earlier
+  now
+  rm -r "$work/site"
+  upto 'scrapctl pull ID'
+  rm -r "$work/site"
+  orphan web /srv/site/lost.html
+}
+
+page_snapshots() {
+  grains web
+  upto 'scrapctl restore'
+  now
+  answer 'scrapctl rm' before-upgrade
+}
+
+page_backup() {
+  local key password
+  grains mail
+  write mail /var/mail/kim/cur/1763.eml
+  allow ssh-keygen scrapd restic
+  upto 'scrapctl backup ls mail'
+  now
+  step 'scrapctl backup restore mail --at'
+  answer 'scrapctl backup restore mail --at' mail
+  key=$(query .key backup key)
+  password=$(ctl backup key --password)
+  cluster --nodes 1
+  step 'scrapd recover' <<<"$key"
+  step 'scrapd recover' <<<"$key"
+  cluster --nodes 1
+  step 'scrapd recover' <<<"$key"
+  assignments="export RESTIC_PASSWORD='$password'"$'\n'
+  replace /tmp/mail mail
+}
+
+page_storage() { grains web; }
+
+# High availability
+
+page_sync() { grains; }
+
+page_lease() {
+  cluster --bare --nodes 1 --datasets dir
+  printf 'name = "ada"\ndata_dir = "%s"\nrun_dir = "%s"\n' "$work/data" "$work/run" >"$NODES/ada/scrapd.toml"
+  allow scrapd
+  step 'scrapd init'
+  cluster
+}
+
+page_fence() {
+  grains web
+  move web ben
+  copied web
+  replace bob ben
+  power_off ben
+  step 'scrapctl node confirm-off'
+  answer 'scrapctl node confirm-off' ben
+  upto 'scrapctl node fence-test'
+  install -D /dev/stdin "$NODES/ada/fence/hooks/plug" <<<$'#!/bin/sh\nexit 0'
+  lab start ben
+  restart ada '[fence]' "hooks = \"$NODES/ada/fence/hooks\""
+  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben},
+    spec: {fence: {program: plug, protocol: hook}}}'
+}
+
+page_orphans() {
+  local queue files=(/var/log/syslog /var/vmail/kim/new/1)
+  grains mail
+  for queue in maildrop incoming active deferred hold; do files+=("/var/spool/postfix/$queue/1"); done
+  # Postfix itself is not part of this test.
+  ctl exec mail -- sh -ec 'mkdir -p /var/spool/postfix
+    cd /usr/bin; rm -f sv; echo "#!/bin/sh" >sv; chmod +x sv; cp sv postqueue'
+  orphan mail "${files[@]}"
+  allow for
+}
+
+page_forecast() {
+  grains web
+  replace attic shelf-ben
+}
+
+page_power() {
+  cluster
+  small_debian
+  allow for
+  step 'scrapctl status' 1
+  upto 'scrapctl node wake'
+  power_off ben
+  step 'scrapctl node wake'
+  # A lab has no firmware that starts a machine.
+  lab start ben
+}
+
+# Run the cluster
+
+page_nodes() {
+  cluster --nodes 1
+  upto 'scrapctl node ls'
+  cluster
+  answer 'scrapctl node rm' ben
+  cluster --nodes 2
+}
+
+page_migrate() {
+  grains web
+  move web ben
+  copied web
+}
+
+page_README() {
+  grains web
+  allow '#!/bin/sh'
+}
+
+page_uninstall() {
+  cluster --runtime process
+  ctl launch process site -- sleep infinity
+  answer 'scrapctl node rm' ben
+  upto 'scrapctl exec web'
+  grains web
+  write web /var/www/html/index.html
+  copied web
+  upto zfs
+  lab daemon ada stop
+  replace tank/ guides-ada/
+  allow zfs
+}
+
+# Monitoring
+
+page_monitoring() {
+  grains web
+  copied web
+  upto 'scrapctl op attach'
+  move web ben
+  replace ID "$(ctl -o name migrate web --to ada --no-wait)"
+  upto 'scrapctl op cancel'
+  # This move would take minutes.
+  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben}, spec: {streams: {maxRate: 16KiB}}}'
+  ctl exec web -- dd if=/dev/urandom of=/large bs=1M count=10
+  replace ID "$(ctl -o name migrate web --to ben --no-wait)"
+}
+
+page_notifications() {
+  cluster
+  on client setsid -f socat TCP-LISTEN:80,fork,reuseaddr "EXEC:$PWD/tests/lab/overlays/ingress/echo"
+  await 'the server answers' on client curl -f http://127.0.0.1
+  replace https://ntfy.sh "http://$LAN4.250"
+  replace https://hc-ping.com "http://$LAN4.250"
+  upto 'manifest Notifier'
+  ctl secret set mail-server <<<"smtp://$LAN4.250?tls=none"
+}
+
+page_availability() {
+  grains mail
+  replace 2026-11 "$(date +%Y-%m)"
+}
+
+# Users and security
+
+page_access() {
+  cluster
+  step 'scrapctl -o json token create'
+  machine=client
+  replace scrap1/home/… "$(jq -er .pass "$work/.output")"
+  allow SCRAP_PASS
+}
+
+# Troubleshooting and disaster recovery
+
+page_replace_a_disk() {
+  grains web
+  move web ben
+  copied web
+  replace NAME ben
+  replace GRAIN web
+  upto 'zpool create'
+  power_off ben
+  answer 'scrapctl node confirm-off' ben
+  await 'web has failed over' query '.status.node != "ben"' info web
+  ctl wait grain/web --for healthy
+  answer 'scrapctl node rm' ben
+  # The other case: the node is still a member, and its grain waits for the operator.
+  grains web
+  policy standard '{failover: {mode: manual}}'
+  move web ben
+  copied web
+  upto 'scrapctl failover'
+  power_off ben
+  ctl node confirm-off ben --yes ben
+  upto 'scrapctl migrate'
+  lab start ben
+  ctl wait node/ben --for online
+}
+
+page_repair_a_backup_target() {
+  grains web
+  ctl target create disk "$work/backup/scrap" --node ada
+  allow export restic
+}
+
+page_the_majority_is_gone() {
+  local nodes
+  grains ada-grain ben-grain cleo-grain
+  ctl secret set password <<<old
+  for machine in ada ben cleo; do move "$machine-grain" "$machine" && copied "$machine-grain"; done
+  replace /tmp/ ./
+  allow scrapd cat
+  for machine in ada ben cleo; do lab daemon "$machine" stop; done
+  for machine in ada ben cleo; do next=0 && upto 'scrapd recover --survivor'; done
+  # The machine with the highest last entry comes first.
+  mapfile -t nodes < <(cd "$work" && grep 'last entry' ./*.txt | sort -k 4,4nr -k 6,6nr | cut -d . -f 2 | tr -d /)
+  machine=${nodes[0]}
+  replace 'ben.txt --survivor /tmp/cleo.txt' "${nodes[1]}.txt --survivor ${nodes[2]}.txt"
+  step 'scrapd recover'
+  answer 'scrapd recover' guides
+  lab daemon "$machine" start
+  await 'the node is ready' ctl api get /readyz
+  # The state is critical until the other grains run.
+  step 'scrapctl status' 1
+  replace NAME password
+  step 'scrapctl secret set' <<<new
+  lab kill "${nodes[1]}"
+  lab kill "${nodes[2]}"
+  replace GRAIN "${nodes[1]}-grain"
+  upto 'scrapctl failover GRAIN --owner-is-off --accept-loss'
+  replace GRAIN "${nodes[2]}-grain"
+  upto 'scrapd join'
+  replace INVITATION "$(ctl node add "${nodes[1]}" | grep -o 'scrap1/[^ ]*')"
+  lab start "${nodes[1]}"
+  await 'the old daemon is rejected, and ends' has_no_daemon "${nodes[1]}"
+  machine=${nodes[1]}
+  step 'scrapd join'
+  lab daemon "$machine" start
+  machine=${nodes[0]}
+  ctl wait "node/${nodes[1]}" --for online
+  replace NAME-left-NUMBER "$(ctl -o name node ls | grep "^${nodes[1]}-left")"
+  answer 'scrapctl node rm' "${values[0]}"
+}
