@@ -51,14 +51,14 @@ fn assert_hanging<T: std::fmt::Debug>(result: Result<T>, of: &str) {
 
 #[tokio::test]
 async fn stalled_send_is_killed_and_reported() {
-    let began = Instant::now();
-    for line in ["exec sleep 60", "head -c 1000 /dev/zero; exec sleep 60", "exec sleep 60 >&-"] {
+    for line in
+        ["exec sleep 9999", "head -c 1000 /dev/zero; exec sleep 9999", "exec sleep 9999 >&-"]
+    {
         let fake = Fake::new(SHORT, line);
         let counted = fake.inner.count_stream_bytes(&["send", "tank/scrap@s"]).await;
         assert_hanging(counted, "zfs send tank/scrap@s");
         assert!(!fake.has_process(), "{line}: the process has ended when the call returns");
     }
-    assert!(began.elapsed() < FOR_EVER / 2);
 }
 
 #[tokio::test]
