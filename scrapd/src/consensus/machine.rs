@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -50,6 +49,8 @@ pub(crate) struct Published {
     pub(crate) applied: watch::Sender<u64>,
     /// The events, as they are applied.
     pub(crate) events: broadcast::Sender<Arc<Vec<Event>>>,
+    /// The number of the snapshots that were begun. It is locked while one is built.
+    pub(crate) snapshots: tokio::sync::Mutex<u64>,
     hashes: RwLock<Hashes>,
     statistics: Mutex<Statistics>,
 }
@@ -106,7 +107,6 @@ pub(crate) struct StateMachine {
     membership: Membership,
     hash: RowHashSum,
     rows: BTreeMap<Key, RowHash>,
-    snapshots: Arc<AtomicU64>,
 }
 
 /// The results of a batch of entries, until all of them are applied.
@@ -151,6 +151,7 @@ impl StateMachine {
             cluster: RwLock::default(),
             applied: watch::Sender::new(0),
             events: broadcast::Sender::new(EVENTS_WAITING),
+            snapshots: tokio::sync::Mutex::default(),
             hashes: RwLock::default(),
             statistics: Mutex::default(),
         });
@@ -162,7 +163,6 @@ impl StateMachine {
             membership: Membership::default(),
             hash: RowHashSum::default(),
             rows: BTreeMap::new(),
-            snapshots: Arc::default(),
         };
         machine.replace_state(&path, stored)?;
         if machine.applied.map(|applied| applied.index) < log.purged.map(|purged| purged.index) {
@@ -351,7 +351,7 @@ impl RaftStateMachine<Types> for StateMachine {
         Builder {
             dir: self.dir.clone(),
             db: self.db.clone(),
-            snapshots: Arc::clone(&self.snapshots),
+            published: Arc::clone(&self.published),
         }
     }
 
@@ -397,15 +397,16 @@ impl RaftStateMachine<Types> for StateMachine {
 pub(crate) struct Builder {
     dir: PathBuf,
     db: StateDb,
-    snapshots: Arc<AtomicU64>,
+    published: Arc<Published>,
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = RaftSnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
-        let number = self.snapshots.fetch_add(1, Ordering::Relaxed);
-        let temporary = snapshot::temporary_path(&self.dir, "building", number);
+        let mut number = self.published.snapshots.lock().await;
+        let temporary = snapshot::temporary_path(&self.dir, "building", *number);
+        *number += 1;
         self.db.flush().await?;
         let meta =
             snapshot::copy_state(self.db.path(), &temporary).await.map_err(io::Error::other)?;

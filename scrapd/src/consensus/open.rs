@@ -126,6 +126,8 @@ impl Consensus {
         }
         self.inner.log.close().await;
         self.inner.state.close().await;
+        // `openraft` does not wait for a snapshot that is being built, which still replaces files. A later one fails.
+        drop(self.inner.published.snapshots.lock().await);
     }
 
     /// Returns the reason when the consensus of this node has stopped because of an error. The process must end then:
