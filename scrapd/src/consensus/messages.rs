@@ -113,7 +113,7 @@ impl VoteRequest {
 }
 
 impl AppendRequest {
-    /// Returns the ids of the entry before its entries, and of the last one.
+    /// Returns the previous log id and the last one. They are equal for a heartbeat.
     pub(super) fn range(&self) -> (Option<LogId>, Option<LogId>) {
         (self.prev_log_id, self.entries.last().map(|it| it.log_id).or(self.prev_log_id))
     }

@@ -126,7 +126,7 @@ impl Consensus {
         }
         self.inner.log.close().await;
         self.inner.state.close().await;
-        // `openraft` does not wait for a snapshot that is being built, which still replaces files. A later one fails.
+        // Waits for a snapshot in progress, which `openraft` does not. With the state closed, no new one can begin.
         drop(self.inner.published.snapshots.lock().await);
     }
 
@@ -178,10 +178,10 @@ fn config(settings: &RaftSettings) -> Result<Arc<Config>, RaftOpenError> {
         max_in_snapshot_log_to_keep: compaction.keep,
         // A follower that is further behind receives the snapshot, even if the log still contains the entries.
         replication_lag_threshold: compaction.snapshot_every.saturating_mul(2),
-        // `heartbeats` sends them. Elections have a timer of their own.
+        // The tick only sends heartbeats, which the module `heartbeats` does instead.
         enable_tick: false,
         enable_pre_vote: Some(true),
-        // Otherwise a restarted leader would become a candidate although it must not (`docs/decisions/0008`).
+        // Otherwise a restarted leader would start an election even if elections are off (`docs/decisions/0008`).
         enable_leader_restore: Some(false),
         ..Config::default()
     };
