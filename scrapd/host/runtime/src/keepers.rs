@@ -126,6 +126,14 @@ pub(crate) async fn blocking<T: Send + 'static>(
     done.unwrap_or_else(|error| Err(std::io::Error::other(error)))
 }
 
+/// Does the same for a step of an operation. `what` describes its failure.
+pub(crate) async fn blocking_step<T: Send + 'static>(
+    what: &str,
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> CauseResult<T> {
+    blocking(work).await.map_err(|error| io_cause(what, error))
+}
+
 pub(crate) fn runtime_error(
     work: &'static str,
     grain: GrainId,
@@ -181,19 +189,18 @@ impl Keepers {
     /// Returns all grains that have a folder in the run directory.
     async fn grains(&self) -> Result<Vec<GrainId>, RuntimeCause> {
         let run = self.run.clone();
-        let grains = blocking(move || list_grains(&run)).await;
-        grains.map_err(|error| io_cause(format!("cannot list {}", self.run.display()), error))
+        blocking_step(&format!("cannot list {}", run.display()), move || list_grains(&run)).await
     }
 
     /// Reads the records of all grains. Uses one thread for all of them, because this costs less than one for each.
     async fn read_all_records(&self) -> CauseResult<Vec<(GrainId, CauseResult<StoredRecord>)>> {
         let run = self.run.clone();
-        let records = blocking(move || {
+        let what = format!("cannot list {}", run.display());
+        let records = blocking_step(&what, move || {
             let record = |grain: GrainId| (grain, read_record(&run.join(grain.to_string())));
             Ok(list_grains(&run)?.into_iter().map(record).collect())
         });
-        let failed = |error| io_cause(format!("cannot list {}", self.run.display()), error);
-        records.await.map_err(failed)
+        records.await
     }
 
     async fn read_record(&self, grain: GrainId) -> Result<StoredRecord, RuntimeCause> {

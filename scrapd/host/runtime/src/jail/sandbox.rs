@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{Jails, start};
 use crate::file_copy::FileCopy;
-use crate::keepers::{GrainRunState, Keepers, blocking, io_cause};
+use crate::keepers::{GrainRunState, Keepers, blocking, blocking_step, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause, ServiceAction,
@@ -73,10 +73,8 @@ impl Sandbox for Jails {
 
     async fn prepare(&self, _grain: GrainId, data: &Path, _ids: IdRange) -> CauseResult<()> {
         let folder = data.to_owned();
-        let prepared = blocking(move || start::prepare(&folder)).await;
-        prepared.map_err(|error| {
-            io_cause(format!("cannot prepare {} for a jail", data.display()), error)
-        })
+        let what = format!("cannot prepare {} for a jail", data.display());
+        blocking_step(&what, move || start::prepare(&folder)).await
     }
 
     async fn console(&self, grain: GrainId, _window: Window) -> CauseResult<ExecChild> {

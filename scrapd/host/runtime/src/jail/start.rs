@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::spec::{self, JailLimits, JailMount, JailSpec, SPEC, START_RESULT};
 use super::{Jails, launcher, resources};
 use crate::keeper::protocol::{StartReply, SystemOrder};
-use crate::keepers::{blocking, io_cause, start_result};
+use crate::keepers::{blocking, blocking_step, io_cause, start_result};
 use crate::sandbox::Sandbox as _;
 use crate::{CauseResult, Device, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
@@ -114,14 +114,12 @@ impl Jails {
         self.clean_up(grain).await?;
         let spec = describe(scope.group.clone(), &start, &system)?;
         etc_files::update(&start.data, &system).await;
-        let to = folder.clone();
-        let written = blocking(move || {
+        let (to, what) = (folder.clone(), format!("cannot write to {}", folder.display()));
+        let written = blocking_step(&what, move || {
             ignore_not_found(fs::remove_file(to.join(START_RESULT)))?;
             spec::write(&to, SPEC, &spec)
         });
-        written
-            .await
-            .map_err(|it| io_cause(format!("cannot write to {}", folder.display()), it))?;
+        written.await?;
         let text = |path: &Path| path.to_string_lossy().into_owned();
         start.command = vec![text(&self.keepers.keeper), launcher::MODE.to_owned(), text(&folder)];
         // The environment is for the grain, and must not influence the launcher.
@@ -162,7 +160,7 @@ impl Jails {
     /// Removes the mounts and limits of a stopped jail. The caller must hold the slot of the grain.
     pub(super) async fn clean_up(&self, grain: GrainId) -> CauseResult<()> {
         let folder = self.keepers.folder(grain);
-        let removed = blocking(move || {
+        let removed = blocking_step("cannot remove the mounts and limits of its jail", move || {
             match spec::read(&folder, SPEC) {
                 Ok(spec) => resources::tear_down(&spec)?,
                 // Only a power failure damages the file, and nothing of a jail survives that.
@@ -171,9 +169,7 @@ impl Jails {
             }
             fs::remove_file(folder.join(SPEC))
         });
-        removed
-            .await
-            .map_err(|error| io_cause("cannot remove the mounts and limits of its jail", error))
+        removed.await
     }
 
     /// Shows devices that have appeared since the start. The caller must hold the slot of the grain.

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{blocking, io_cause};
+use super::blocking_step;
 use crate::keeper::protocol::{self, Fsync, InstanceRecord, KeeperRequest, KeeperState, LINE_MAX};
 use crate::{RuntimeCause, StopOutcome};
 
@@ -40,15 +40,14 @@ pub(crate) async fn send_request<T: DeserializeOwned>(
 /// Returns the remaining processes of an instance. Reads all processes, so it runs on a thread that may block.
 pub(crate) async fn members(record: &InstanceRecord) -> Result<Vec<Process>, RuntimeCause> {
     let grain_processes = record.grain_processes();
-    let found = blocking(move || grain_processes.members()).await;
-    found.map_err(|error| io_cause("cannot list the processes of this machine", error))
+    blocking_step("cannot list the processes of this machine", move || grain_processes.members())
+        .await
 }
 
 /// Kills everything that a dead keeper has left running, and verifies that nothing remains.
 pub(crate) async fn kill_remaining(record: &InstanceRecord) -> Result<(), RuntimeCause> {
     if let Some(scope) = record.scope.clone() {
-        let closed = blocking(move || scope.close()).await;
-        closed.map_err(|error| io_cause("cannot remove its jail", error))?;
+        blocking_step("cannot remove its jail", move || scope.close()).await?;
     }
     let limit = Instant::now() + KILL_TIMEOUT;
     loop {
@@ -94,9 +93,8 @@ pub(crate) async fn clean_up_dead_keeper(
     record.status.state = KeeperState::Stopped;
     record.status.last_exit = Some(record.keeper_death_reason().to_owned());
     let (to, written) = (folder.to_owned(), record.clone());
-    let wrote = blocking(move || protocol::write_record(&to, &written, Fsync::Yes)).await;
-    let what = || format!("cannot write keeper.json in {}", folder.display());
-    wrote.map_err(|error| io_cause(what(), error))?;
+    let what = format!("cannot write keeper.json in {}", folder.display());
+    blocking_step(&what, move || protocol::write_record(&to, &written, Fsync::Yes)).await?;
     Ok(record)
 }
 

@@ -9,7 +9,9 @@ use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
 use tokio::time::{sleep, timeout};
 
-use super::{GrainRunState, Keepers, StoredRecord, blocking, call, io_cause, runtime_error, start};
+use super::{
+    GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error, start,
+};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperOrder, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
@@ -268,8 +270,7 @@ impl Keepers {
         }
         let folder = self.folder(grain);
         let what = format!("cannot read the log in {}", folder.display());
-        let read = blocking(move || log::read(&folder, from, tail, limit)).await;
-        read.map_err(|error| io_cause(what, error))
+        blocking_step(&what, move || log::read(&folder, from, tail, limit)).await
     }
 
     /// See [`crate::Runtime::forget`]. The caller must hold the slot of the grain.

@@ -6,7 +6,7 @@ use scrap_host_os::processes;
 use scrap_schema::id::GrainId;
 
 use super::{Containers, rootfs, supervisor};
-use crate::keepers::{blocking, io_cause};
+use crate::keepers::{blocking, blocking_step, io_cause};
 use crate::{CauseResult, Listener};
 
 /// The file that dpkg and apt lock while they change packages.
@@ -32,7 +32,7 @@ impl Containers {
     /// Returns whether dpkg or apt is changing packages in the container.
     pub(super) async fn holds_dpkg_lock(&self, grain: GrainId) -> CauseResult<bool> {
         let (_, init) = self.running_init(grain).await?;
-        let locked = blocking(move || rootfs::is_locked(init, DPKG_LOCK)).await;
-        locked.map_err(|error| io_cause("cannot read the lock of its package manager", error))
+        let is_locked = move || rootfs::is_locked(init, DPKG_LOCK);
+        blocking_step("cannot read the lock of its package manager", is_locked).await
     }
 }

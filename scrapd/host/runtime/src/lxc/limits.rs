@@ -12,7 +12,7 @@ use super::Containers;
 use super::config::{limit_files, replace_limits};
 use super::start::write;
 use crate::keeper::protocol::{KeeperRequest, KeeperState, KeeperStatus};
-use crate::keepers::{blocking, call, io_cause};
+use crate::keepers::{blocking_step, call, io_cause};
 use crate::{CauseResult, RuntimeCause};
 
 /// Beginning of the line with the OOM score, which LXC gives to the init and to each program that it attaches.
@@ -32,14 +32,13 @@ impl Containers {
         })?;
         let config = self.lxc_folder().join(grain.to_string()).join("config");
         let written = files.clone();
-        let rewritten = blocking(move || rewrite_config(&config, limits, &written)).await;
-        let had_score =
-            rewritten.map_err(|error| io_cause("cannot write its configuration", error))?;
+        let rewrite = move || rewrite_config(&config, limits, &written);
+        let had_score = blocking_step("cannot write its configuration", rewrite).await?;
         if self.init(&record).await?.is_none() {
             return self.check_waits_for_restart(grain).await;
         }
         let Some(scope) = record.scope else { return Ok(()) };
-        let set = blocking(move || {
+        let set = blocking_step("cannot write to its cgroup", move || {
             if let Err(error) = scope.group().reduce_share(limits.has_low_cpu_weight) {
                 tracing::warn!(%grain, %error, "cannot set its CPU and I/O weight");
             }
@@ -49,8 +48,7 @@ impl Containers {
             }
             set_limits(&scope.group, &files)
         });
-        let set = set.await;
-        match set.map_err(|error| io_cause("cannot write to its cgroup", error))? {
+        match set.await? {
             MemoryLimit::Set => Ok(()),
             MemoryLimit::InUse(used) => Err(crate::memory_in_use(used, limits.memory)),
         }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Containers, idmap};
 use crate::file_copy::FileCopy;
-use crate::keepers::{self, Keepers, io_cause};
+use crate::keepers::{Keepers, blocking_step, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
@@ -26,19 +26,11 @@ use crate::{
 /// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
 const FREEZE: Duration = Duration::from_secs(10);
 
-/// Runs work on cgroups and files on a thread that may block. `what` describes its failure.
-async fn blocking<T: Send + 'static>(
-    what: &str,
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> CauseResult<T> {
-    keepers::blocking(work).await.map_err(|error| io_cause(what, error))
-}
-
 /// Runs work on a tree, which returns its own causes, on a thread that may block.
 async fn blocking_on_tree(
     work: impl FnOnce() -> CauseResult<()> + Send + 'static,
 ) -> CauseResult<()> {
-    blocking("the task was aborted", move || Ok(work())).await?
+    blocking_step("the task was aborted", move || Ok(work())).await?
 }
 
 impl Containers {
@@ -75,7 +67,7 @@ impl Sandbox for Containers {
     async fn set_devices(&self, grain: GrainId, devices: &[Device]) -> CauseResult<()> {
         crate::mounts::check_devices(devices)?;
         let (stage, devices) = (self.stage(grain), devices.to_vec());
-        blocking("cannot create its devices", move || stage.set_devices(&devices)).await
+        blocking_step("cannot create its devices", move || stage.set_devices(&devices)).await
     }
 
     async fn set_images(
@@ -85,7 +77,7 @@ impl Sandbox for Containers {
         ids: IdRange,
     ) -> CauseResult<()> {
         let (stage, images) = (self.stage(grain), images.to_vec());
-        blocking("cannot mount its images", move || Ok(stage.set_images(&images, ids))).await?
+        blocking_step("cannot mount its images", move || Ok(stage.set_images(&images, ids))).await?
     }
 
     /// Also removes a cgroup that could not be removed when the grain ended.
@@ -95,15 +87,15 @@ impl Sandbox for Containers {
         self.processors.release(grain);
         let folder = self.lxc_folder().join(grain.to_string());
         let what = format!("cannot remove {}", folder.display());
-        blocking(&what, move || ignore_not_found(std::fs::remove_dir_all(&folder))).await?;
+        blocking_step(&what, move || ignore_not_found(std::fs::remove_dir_all(&folder))).await?;
         let Some(scope) = self.keepers.scope(grain) else { return Ok(()) };
-        blocking("cannot remove its cgroup", move || scope.group().remove()).await
+        blocking_step("cannot remove its cgroup", move || scope.group().remove()).await
     }
 
     async fn usage(&self, grain: GrainId) -> CauseResult<Usage> {
         let scope = self.scope(grain).await?;
         let measured =
-            blocking("cannot read the usage of its cgroup", move || scope.group().usage());
+            blocking_step("cannot read the usage of its cgroup", move || scope.group().usage());
         let (cpu_ms, memory, processes) = measured.await?;
         Ok(Usage { cpu_ms, memory, processes })
     }
@@ -127,11 +119,11 @@ impl Sandbox for Containers {
         let scope = self.scope(grain).await?;
         let what = "cannot freeze its cgroup";
         let freeze = scope.clone();
-        blocking(what, move || freeze.group().freeze()).await?;
+        blocking_step(what, move || freeze.group().freeze()).await?;
         let limit = Instant::now() + FREEZE;
         loop {
             let probe = scope.clone();
-            if blocking(what, move || probe.group().is_frozen()).await? {
+            if blocking_step(what, move || probe.group().is_frozen()).await? {
                 return Ok(());
             }
             if Instant::now() >= limit {
@@ -148,7 +140,7 @@ impl Sandbox for Containers {
             scope.group().thaw();
             Ok(())
         };
-        blocking("cannot thaw its cgroup", thaw).await
+        blocking_step("cannot thaw its cgroup", thaw).await
     }
 
     async fn exec(&self, exec: &Exec) -> CauseResult<ExecChild> {
@@ -174,7 +166,7 @@ impl Sandbox for Containers {
 
     async fn shrink_memory(&self, grain: GrainId, size: Bytes) -> CauseResult<()> {
         let scope = self.scope(grain).await?;
-        blocking("cannot write to its cgroup", move || scope.group().shrink_memory(size)).await
+        blocking_step("cannot write to its cgroup", move || scope.group().shrink_memory(size)).await
     }
 
     async fn services(&self, grain: GrainId) -> CauseResult<Vec<ServiceState>> {

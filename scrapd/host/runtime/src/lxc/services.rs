@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::exec::check_not_frozen;
 use super::{Containers, rootfs, supervisor};
-use crate::keepers::{blocking, io_cause};
+use crate::keepers::{blocking, blocking_step};
 use crate::{Activity, CauseResult, RuntimeCause, ServiceAction, ServiceState};
 
 /// Reads the states of all runit services, in every folder where distributions have them.
@@ -159,9 +159,8 @@ impl Containers {
         check_not_frozen(&record)?;
         let mut services = match find_tool(init).await {
             Some(InitTool::Supervisor) => {
-                let states = blocking(move || supervisor::read_states(init)).await;
-                states
-                    .map_err(|error| io_cause("cannot read the status of its supervisor", error))?
+                let read = move || supervisor::read_states(init);
+                blocking_step("cannot read the status of its supervisor", read).await?
             }
             Some(InitTool::Systemd) => {
                 let (succeeded, text) = self.run_in_container(grain, &SYSTEMD).await?;

@@ -19,7 +19,7 @@ use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
-use crate::keepers::{GrainRunState, blocking, call, io_cause};
+use crate::keepers::{GrainRunState, blocking, blocking_step, call, io_cause};
 use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
@@ -193,9 +193,7 @@ impl Containers {
         {
             return Ok(());
         }
-        blocking(move || stage.remove())
-            .await
-            .map_err(|error| io_cause("cannot unmount its volumes", error))
+        blocking_step("cannot unmount its volumes", move || stage.remove()).await
     }
 
     async fn start_staged(&self, mut start: Start, system: &System) -> CauseResult<()> {

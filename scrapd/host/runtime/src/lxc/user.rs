@@ -7,8 +7,8 @@ use scrap_host_os::processes::Process;
 use scrap_schema::id::GrainId;
 
 use super::{Containers, rootfs};
+use crate::keepers::blocking_step;
 use crate::keepers::exec::{self, Account, login_env, passwd_entry};
-use crate::keepers::{blocking, io_cause};
 use crate::{CauseResult, Exec};
 
 /// Executes a program as the user `$1` with the name `$2`, the group `$3` and the groups `$4`. `lxc-attach` cannot set
@@ -29,15 +29,14 @@ impl Containers {
     ) -> CauseResult<(Exec, Option<(u32, u32)>)> {
         let (grain, mut order) = (order.grain, order.clone());
         let config = self.lxc_folder().join(grain.to_string()).join("config");
-        let read = blocking(move || {
+        let read = blocking_step("cannot read its configuration", move || {
             let has = |program| rootfs::find_program(init, program).is_ok();
             let can_become = has("/bin/sh") && (has("su") || has("setpriv"));
             // A container needs no users, so each error counts as an empty file.
             let users = rootfs::read_text(init, "/etc/passwd").unwrap_or_default();
             Ok((users, fs::read_to_string(config)?, can_become))
         });
-        let (users, config, can_become) =
-            read.await.map_err(|error| io_cause("cannot read its configuration", error))?;
+        let (users, config, can_become) = read.await?;
         let run_id = async |user: String| {
             // The `id` of BusyBox accepts no numbers.
             let entry = user.parse().ok().and_then(|id| passwd_entry(&users, id, None));

@@ -10,7 +10,7 @@ use scrap_host_os::processes::{Process, listening_sockets, open_sockets};
 use scrap_schema::id::GrainId;
 
 use super::Processes;
-use crate::keepers::{blocking, io_cause};
+use crate::keepers::blocking_step;
 use crate::{CauseResult, Listener};
 
 /// The inodes of listening sockets, by grain and port.
@@ -54,9 +54,8 @@ impl Processes {
             let listener = if own.is_empty() { Listener::OtherProgram } else { Listener::Grain };
             Ok((listener, own))
         };
-        let found = blocking(search).await;
         let (listener, own) =
-            found.map_err(|error| io_cause("cannot read the sockets of this machine", error))?;
+            blocking_step("cannot read the sockets of this machine", search).await?;
         self.known_sockets.lock().insert((grain, port), own);
         Ok(listener)
     }

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use super::Processes;
 use crate::file_copy::FileCopy;
-use crate::keepers::{Keepers, blocking, exec, io_cause};
+use crate::keepers::{Keepers, blocking, blocking_step, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceAction, ServiceState, Start,
@@ -24,8 +24,7 @@ use crate::{
 
 /// Writes limits to the cgroups of a program.
 async fn set_limits(groups: Vec<PathBuf>, limits: Limits) -> CauseResult<MemoryLimit> {
-    let set = blocking(move || programs::set_limits(&groups, limits)).await;
-    set.map_err(|error| io_cause("cannot set its limits", error))
+    blocking_step("cannot set its limits", move || programs::set_limits(&groups, limits)).await
 }
 
 impl Sandbox for Processes {
@@ -86,9 +85,8 @@ impl Sandbox for Processes {
 
     async fn usage(&self, grain: GrainId) -> CauseResult<Usage> {
         let keeper = self.keepers.running_record(grain).await?.keeper;
-        let table = blocking(ProcessTable::read).await;
-        let failed = |error| io_cause("cannot read the usage of its processes", error);
-        Ok(table.map_err(failed)?.usage(keeper))
+        let table = blocking_step("cannot read the usage of its processes", ProcessTable::read);
+        Ok(table.await?.usage(keeper))
     }
 
     async fn usage_of_all(&self, grains: &[GrainId]) -> Vec<(GrainId, Usage)> {
