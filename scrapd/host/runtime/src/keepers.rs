@@ -264,8 +264,7 @@ impl Keepers {
         let what = || format!("cannot check the lock in {}", folder.display());
         let is_held = || lock::is_held(&folder).map_err(|error| io_cause(what(), error));
         if is_held()? {
-            let response: std::io::Result<KeeperStatus> =
-                call::send_request(&folder, &KeeperRequest::Note).await;
+            let response = self.request::<KeeperStatus>(grain, KeeperRequest::Note).await;
             if let (Ok(_), StoredRecord::Record(record)) =
                 (response, self.read_record(grain).await?)
             {

@@ -126,8 +126,7 @@ impl Jails {
         port: u16,
         destination: Option<IpAddr>,
     ) -> CauseResult<Listener> {
-        let scope = self.keepers.running_record(grain).await?.scope;
-        let command = commands::list_sockets(&scope.ok_or(RuntimeCause::NotRunning)?.group);
+        let command = commands::list_sockets(&self.keepers.running_scope(grain).await?.group);
         let found =
             blocking(move || parse_sockstat(&jail_kernel::run(&command)?, port, destination));
         let found = found.await;

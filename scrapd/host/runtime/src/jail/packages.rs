@@ -5,8 +5,8 @@ use scrap_host_os::{processes, sys};
 use scrap_schema::id::GrainId;
 
 use super::Jails;
+use crate::CauseResult;
 use crate::keepers::{blocking, io_cause};
-use crate::{CauseResult, RuntimeCause};
 
 const PROGRAMS: [&str; 3] = ["pkg", "pkg-static", "freebsd-update"];
 /// The commands of these programs that change installed files.
@@ -16,8 +16,7 @@ const CHANGES: [&str; 7] =
 impl Jails {
     /// Returns whether `pkg` or `freebsd-update` is changing the jail.
     pub(super) async fn runs_installer(&self, grain: GrainId) -> CauseResult<bool> {
-        let scope = self.keepers.running_record(grain).await?.scope;
-        let name = scope.ok_or(RuntimeCause::NotRunning)?.group;
+        let name = self.keepers.running_scope(grain).await?.group;
         let found = blocking(move || {
             let pids = processes::jail_members(&name)?.into_iter().map(|it| it.pid.unsigned_abs());
             // A process can end meanwhile.

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{Jails, start};
 use crate::file_copy::FileCopy;
-use crate::keepers::{GrainRunState, Keepers, blocking, blocking_step, io_cause};
+use crate::keepers::{Keepers, blocking, blocking_step, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause, ServiceAction,
@@ -23,10 +23,7 @@ use crate::{
 impl Jails {
     /// Removes the mounts and limits of a jail if it has ended. The caller must hold the slot of the grain.
     async fn clean_up_if_ended(&self, grain: GrainId) -> CauseResult<()> {
-        match self.keepers.run_state(grain).await? {
-            GrainRunState::Ended(_) | GrainRunState::Nothing => self.clean_up(grain).await,
-            GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => Ok(()),
-        }
+        if self.keepers.has_ended(grain).await? { self.clean_up(grain).await } else { Ok(()) }
     }
 }
 

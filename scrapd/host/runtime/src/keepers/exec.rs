@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio::process::{ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::{GrainRunState, Keepers, io_cause};
+use super::{Keepers, io_cause};
 use crate::file_copy::FileCopy;
 use crate::keeper::TERMINAL;
 use crate::terminal::Terminal;
@@ -218,14 +218,11 @@ pub(crate) async fn copy_at_rest(
     copy: &FileCopy,
     mode: Option<&str>,
 ) -> CauseResult<ExecChild> {
-    match keepers.run_state(grain).await? {
-        GrainRunState::Nothing | GrainRunState::Ended(_) => (),
-        GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => {
-            return Err(RuntimeCause::NotPossible {
-                what: "its processes have not ended",
-                hint: "repeat the copy in a moment",
-            });
-        }
+    if !keepers.has_ended(grain).await? {
+        return Err(RuntimeCause::NotPossible {
+            what: "its processes have not ended",
+            hint: "repeat the copy in a moment",
+        });
     }
     let mut command = copy.command(&keepers.keeper, None);
     command.extend(mode.map(str::to_owned));

@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use super::exec::program_failed;
 use super::{Keepers, io_cause};
 use crate::keeper::protocol::{self, KeeperOrder, StartReply, SystemOrder};
 use crate::{RuntimeCause, Start};
@@ -25,52 +26,52 @@ fn new_tag(start: &Start) -> Result<String, RuntimeCause> {
     Ok(format!("{}.{}.{:016x}", start.grain, start.epoch, u64::from_ne_bytes(bytes)))
 }
 
-fn program_failed(program: &str, source: std::io::Error) -> RuntimeCause {
-    RuntimeCause::Program { program: program.to_owned(), source }
-}
-
-/// Starts a keeper for this order. Returns when the grain's program was started.
-pub(super) async fn start(
-    keepers: &Keepers,
-    start: Start,
-    system: Option<SystemOrder>,
-    groups: Vec<PathBuf>,
-) -> Result<(), RuntimeCause> {
-    let folder = keepers.folder(start.grain);
-    run::split(&start.command).map_err(|source| program_failed("", source))?;
-    make_folder(&folder).await?;
-    let order = KeeperOrder {
-        grain: start.grain,
-        epoch: start.epoch,
-        tag: new_tag(&start)?,
-        command: start.command,
-        env: start.env,
-        data: start.data,
-        folder: folder.clone(),
-        deadline: start.deadline,
-        grace_ms: start.grace.ms(),
-        system,
-        groups,
-    };
-    let what = || format!("cannot start the keeper {}", keepers.keeper.display());
-    let failed = |error: std::io::Error| io_cause(what(), error);
-    let (daemon_socket, keeper_socket) = std::os::unix::net::UnixStream::pair().map_err(failed)?;
-    daemon_socket.set_nonblocking(true).map_err(failed)?;
-    let mut command = run::command(keepers.keeper.as_os_str(), &[]);
-    command.stdin(Stdio::from(OwnedFd::from(keeper_socket))).stderr(Stdio::null());
-    // The keeper outlives the daemon. Only a keeper that does not answer is killed, below.
-    command.kill_on_drop(false);
-    let mut child = command.spawn().map_err(failed)?;
-    // Closes the daemon's copy of the keeper's end of the socket pair.
-    drop(command);
-    let answer = timeout(START_TIMEOUT, send_order(daemon_socket, &order)).await;
-    let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-    match answer {
-        Ok(reply) => start_result(reply),
-        Err(error) => {
-            // Its program dies with it. The next check of its record cleans up the rest.
-            let _ = child.start_kill();
-            Err(failed(error))
+impl Keepers {
+    /// Starts the grain's keeper, and returns when its program was started. [`Self::prepare_start`] must have returned
+    /// `true`, and the caller must hold the slot of the grain. `groups` are the cgroups for the limits of a program.
+    pub(crate) async fn start_keeper(
+        &self,
+        start: Start,
+        system: Option<SystemOrder>,
+        groups: Vec<PathBuf>,
+    ) -> Result<(), RuntimeCause> {
+        let folder = self.folder(start.grain);
+        run::split(&start.command).map_err(|source| program_failed(&[], source))?;
+        make_folder(&folder).await?;
+        let order = KeeperOrder {
+            grain: start.grain,
+            epoch: start.epoch,
+            tag: new_tag(&start)?,
+            command: start.command,
+            env: start.env,
+            data: start.data,
+            folder: folder.clone(),
+            deadline: start.deadline,
+            grace_ms: start.grace.ms(),
+            system,
+            groups,
+        };
+        let what = || format!("cannot start the keeper {}", self.keeper.display());
+        let failed = |error: std::io::Error| io_cause(what(), error);
+        let (daemon_socket, keeper_socket) =
+            std::os::unix::net::UnixStream::pair().map_err(failed)?;
+        daemon_socket.set_nonblocking(true).map_err(failed)?;
+        let mut command = run::command(self.keeper.as_os_str(), &[]);
+        command.stdin(Stdio::from(OwnedFd::from(keeper_socket))).stderr(Stdio::null());
+        // The keeper outlives the daemon. Only a keeper that does not answer is killed, below.
+        command.kill_on_drop(false);
+        let mut child = command.spawn().map_err(failed)?;
+        // Closes the daemon's copy of the keeper's end of the socket pair.
+        drop(command);
+        let answer = timeout(START_TIMEOUT, send_order(daemon_socket, &order)).await;
+        let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        match answer {
+            Ok(reply) => start_result(reply),
+            Err(error) => {
+                // Its program dies with it. The next check of its record cleans up the rest.
+                let _ = child.start_kill();
+                Err(failed(error))
+            }
         }
     }
 }
@@ -80,7 +81,7 @@ pub(crate) fn start_result(reply: StartReply) -> Result<(), RuntimeCause> {
     match reply {
         StartReply::Started => Ok(()),
         StartReply::TooLate => Err(crate::deadline_passed()),
-        StartReply::Program { program, why } => Err(program_failed(&program, why.into())),
+        StartReply::Program { program, why } => Err(program_failed(&[program], why.into())),
         StartReply::Failed { what, why } => Err(io_cause(what, why.into())),
     }
 }

@@ -1,20 +1,18 @@
 //! Operations that are the same for all runtimes with keepers: listing, starting, stopping, and requests to keepers.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use scrap_host_os::processes::ContainerScope;
+use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
+use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::{
-    GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error, start,
-};
-use crate::keeper::protocol::{
-    InstanceRecord, KeeperOrder, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
-};
+use super::{GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error};
+use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperState, KeeperStatus};
 use crate::{
     CauseResult, Instance, InstanceState, Listing, LogChunk, RuntimeCause, RuntimeError, Start,
     StopOutcome, log,
@@ -155,17 +153,6 @@ impl Keepers {
         Ok(true)
     }
 
-    /// Starts the grain's keeper. [`Self::prepare_start`] must have returned `true`, and the caller must hold the slot
-    /// of the grain. `groups` are the cgroups for the limits of a program.
-    pub(crate) async fn start_keeper(
-        &self,
-        order: Start,
-        system: Option<SystemOrder>,
-        groups: Vec<PathBuf>,
-    ) -> CauseResult<()> {
-        start::start(self, order, system, groups).await
-    }
-
     /// Runs work in a separate task that holds the slot of the grain, after other work on the grain has ended. So it
     /// completes under the lock even if the caller is cancelled.
     pub(crate) async fn run_detached<T: Send + 'static>(
@@ -181,9 +168,13 @@ impl Keepers {
         flatten_task_result(task.await)
     }
 
-    /// Returns the order that a running grain was started with.
-    pub(crate) async fn order(&self, grain: GrainId) -> CauseResult<KeeperOrder> {
-        let response = call::send_request(&self.folder(grain), &KeeperRequest::Order).await;
+    /// Sends a request to the keeper of a grain and returns its answer.
+    pub(crate) async fn request<T: DeserializeOwned>(
+        &self,
+        grain: GrainId,
+        request: KeeperRequest,
+    ) -> CauseResult<T> {
+        let response = call::send_request(&self.folder(grain), &request).await;
         response.map_err(|error| io_cause("its keeper does not answer", error))
     }
 
@@ -207,12 +198,10 @@ impl Keepers {
 
     async fn extend_one(&self, grain: GrainId, deadline: BootTime) -> CauseResult<()> {
         let mut last = std::io::Error::from(std::io::ErrorKind::TimedOut);
+        let (folder, request) = (self.folder(grain), KeeperRequest::Extend { deadline });
         let tries = async {
             loop {
-                let response: std::io::Result<KeeperStatus> =
-                    call::send_request(&self.folder(grain), &KeeperRequest::Extend { deadline })
-                        .await;
-                match response {
+                match call::send_request::<KeeperStatus>(&folder, &request).await {
                     Ok(_) => return Ok(()),
                     // The keeper may be starting or ending.
                     Err(error) => last = error,
@@ -229,9 +218,7 @@ impl Keepers {
     /// See [`crate::Runtime::arm`].
     pub(crate) async fn arm(&self, grain: GrainId, deadline: BootTime) -> CauseResult<()> {
         self.running_record(grain).await?;
-        let response: std::io::Result<KeeperStatus> =
-            call::send_request(&self.folder(grain), &KeeperRequest::Arm { deadline }).await;
-        let status = response.map_err(|error| io_cause("its keeper does not answer", error))?;
+        let status: KeeperStatus = self.request(grain, KeeperRequest::Arm { deadline }).await?;
         // Without a deadline in the answer the keeper has refused: the deadline has passed, or the guard has closed the
         // registration.
         status.deadline.map(|_| ()).ok_or_else(crate::deadline_passed)
@@ -240,9 +227,7 @@ impl Keepers {
     /// See [`crate::Runtime::disarm`].
     pub(crate) async fn disarm(&self, grain: GrainId) -> CauseResult<()> {
         self.running_record(grain).await?;
-        let response: std::io::Result<KeeperStatus> =
-            call::send_request(&self.folder(grain), &KeeperRequest::Disarm).await;
-        let status = response.map_err(|error| io_cause("its keeper does not answer", error))?;
+        let status: KeeperStatus = self.request(grain, KeeperRequest::Disarm).await?;
         // The keeper has kept the deadline, because it had already passed.
         if status.deadline.is_some() { Err(RuntimeCause::NotRunning) } else { Ok(()) }
     }
@@ -255,6 +240,19 @@ impl Keepers {
                 Err(RuntimeCause::NotRunning)
             }
         }
+    }
+
+    /// Returns the cgroup or jail of a running grain.
+    pub(crate) async fn running_scope(&self, grain: GrainId) -> CauseResult<ContainerScope> {
+        self.running_record(grain).await?.scope.ok_or(RuntimeCause::NotRunning)
+    }
+
+    /// Returns whether a grain has no processes on this node.
+    pub(crate) async fn has_ended(&self, grain: GrainId) -> CauseResult<bool> {
+        Ok(match self.run_state(grain).await? {
+            GrainRunState::Nothing | GrainRunState::Ended(_) => true,
+            GrainRunState::Live(_) | GrainRunState::KeeperDied(_) => false,
+        })
     }
 
     /// See [`crate::Runtime::logs`].
@@ -283,12 +281,8 @@ impl Keepers {
             }
         }
         let folder = self.folder(grain);
-        match tokio::fs::remove_dir_all(&folder).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(io_cause(format!("cannot remove {}", folder.display()), error))
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
+        let removed = ignore_not_found(tokio::fs::remove_dir_all(&folder).await);
+        removed.map_err(|error| io_cause(format!("cannot remove {}", folder.display()), error))
     }
 }
 

@@ -12,7 +12,7 @@ use super::Containers;
 use super::config::{limit_files, replace_limits};
 use super::start::write;
 use crate::keeper::protocol::{KeeperRequest, KeeperState, KeeperStatus};
-use crate::keepers::{blocking_step, call, io_cause};
+use crate::keepers::blocking_step;
 use crate::{CauseResult, RuntimeCause};
 
 /// Beginning of the line with the OOM score, which LXC gives to the init and to each program that it attaches.
@@ -57,10 +57,7 @@ impl Containers {
     /// Returns an error if the container is being created, because LXC can have read the old configuration. A container
     /// that waits for its restart gets the new one.
     async fn check_waits_for_restart(&self, grain: GrainId) -> CauseResult<()> {
-        let folder = self.keepers.folder(grain);
-        let status: io::Result<KeeperStatus> =
-            call::send_request(&folder, &KeeperRequest::Status).await;
-        let status = status.map_err(|error| io_cause("its keeper does not answer", error))?;
+        let status: KeeperStatus = self.keepers.request(grain, KeeperRequest::Status).await?;
         match status.state {
             KeeperState::Running => Err(RuntimeCause::NotReady {
                 what: "the container is being started".to_owned(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_host_os::ids::IdRange;
-use scrap_host_os::processes::{ContainerScope, Usage};
+use scrap_host_os::processes::Usage;
 use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
@@ -19,8 +19,8 @@ use crate::file_copy::FileCopy;
 use crate::keepers::{Keepers, blocking_step, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
-    CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
-    ServiceAction, ServiceState, Start, Window,
+    CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, ServiceAction,
+    ServiceState, Start, Window,
 };
 
 /// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
@@ -31,13 +31,6 @@ async fn blocking_on_tree(
     work: impl FnOnce() -> CauseResult<()> + Send + 'static,
 ) -> CauseResult<()> {
     blocking_step("the task was aborted", move || Ok(work())).await?
-}
-
-impl Containers {
-    async fn scope(&self, grain: GrainId) -> CauseResult<ContainerScope> {
-        let record = self.keepers.running_record(grain).await?;
-        record.scope.ok_or(RuntimeCause::NotRunning)
-    }
 }
 
 impl Sandbox for Containers {
@@ -93,7 +86,7 @@ impl Sandbox for Containers {
     }
 
     async fn usage(&self, grain: GrainId) -> CauseResult<Usage> {
-        let scope = self.scope(grain).await?;
+        let scope = self.keepers.running_scope(grain).await?;
         let measured =
             blocking_step("cannot read the usage of its cgroup", move || scope.group().usage());
         let (cpu_ms, memory, processes) = measured.await?;
@@ -116,7 +109,7 @@ impl Sandbox for Containers {
 
     async fn freeze(&self, grain: GrainId) -> CauseResult<()> {
         self.running_init(grain).await?;
-        let scope = self.scope(grain).await?;
+        let scope = self.keepers.running_scope(grain).await?;
         let what = "cannot freeze its cgroup";
         let freeze = scope.clone();
         blocking_step(what, move || freeze.group().freeze()).await?;
@@ -135,7 +128,7 @@ impl Sandbox for Containers {
     }
 
     async fn thaw(&self, grain: GrainId) -> CauseResult<()> {
-        let scope = self.scope(grain).await?;
+        let scope = self.keepers.running_scope(grain).await?;
         let thaw = move || {
             scope.group().thaw();
             Ok(())
@@ -165,7 +158,7 @@ impl Sandbox for Containers {
     }
 
     async fn shrink_memory(&self, grain: GrainId, size: Bytes) -> CauseResult<()> {
-        let scope = self.scope(grain).await?;
+        let scope = self.keepers.running_scope(grain).await?;
         blocking_step("cannot write to its cgroup", move || scope.group().shrink_memory(size)).await
     }
 

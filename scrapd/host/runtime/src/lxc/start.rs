@@ -19,7 +19,7 @@ use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{
     InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
 };
-use crate::keepers::{GrainRunState, blocking, blocking_step, call, io_cause};
+use crate::keepers::{blocking, blocking_step, call, io_cause};
 use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
@@ -185,12 +185,7 @@ impl Containers {
     /// Releases the volumes and devices of a container that does not run. The caller must hold the slot of the grain.
     pub(super) async fn unstage_if_ended(&self, grain: GrainId) -> CauseResult<()> {
         let stage = self.stage(grain);
-        if !stage.0.exists()
-            || !matches!(
-                self.keepers.run_state(grain).await?,
-                GrainRunState::Nothing | GrainRunState::Ended(_)
-            )
-        {
+        if !stage.0.exists() || !self.keepers.has_ended(grain).await? {
             return Ok(());
         }
         blocking_step("cannot unmount its volumes", move || stage.remove()).await
@@ -239,9 +234,7 @@ impl Containers {
             if self.init(&record).await?.is_some() {
                 return Ok(());
             }
-            let response: std::io::Result<KeeperStatus> =
-                call::send_request(&folder, &KeeperRequest::Status).await;
-            match response {
+            match self.keepers.request::<KeeperStatus>(grain, KeeperRequest::Status).await {
                 Ok(status) if status.state != KeeperState::Running => {
                     let end = status.last_exit.unwrap_or_default();
                     match end.strip_prefix("cannot be started: ") {

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 
 use super::Processes;
 use crate::file_copy::FileCopy;
+use crate::keeper::protocol::{KeeperOrder, KeeperRequest};
 use crate::keepers::{Keepers, blocking, blocking_step, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
@@ -110,7 +111,7 @@ impl Sandbox for Processes {
                 hint: "omit the user to run the program as the user of scrapd",
             });
         }
-        let order = self.keepers.order(exec.grain).await?;
+        let order: KeeperOrder = self.keepers.request(exec.grain, KeeperRequest::Order).await?;
         let user = blocking(|| Ok(User::from_uid(Uid::effective())?)).await.ok().flatten();
         // The tag is set last, so that no other variable can replace it. The keeper finds the process by this tag.
         let spawned = exec::spawn(&self.keepers, &exec.command, exec.tty, |command| {
