@@ -40,7 +40,6 @@ mod connect;
 mod copy;
 mod exec;
 mod idmap;
-mod inspect;
 mod limits;
 mod machine;
 mod processors;

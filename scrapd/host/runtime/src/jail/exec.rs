@@ -1,24 +1,19 @@
-//! Runs further programs in a running jail, and reaches its network.
+//! Runs further programs in a running jail.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::time::Duration;
 
-use scrap_host_os::processes::{TAG, parse_sockstat};
-use scrap_host_os::{jail_kernel, run};
+use scrap_host_os::processes::TAG;
+use scrap_host_os::run;
 use scrap_schema::id::GrainId;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::Jails;
 use super::inside::{self, Task};
-use super::{Jails, commands};
-use crate::file_copy::FileCopy;
 use crate::keepers::exec::{self, ANSWER, Account, program_failed};
-use crate::keepers::{blocking, io_cause};
-use crate::{CauseResult, Exec, ExecChild, Listener, RuntimeCause, Window};
+use crate::keepers::io_cause;
+use crate::{CauseResult, Exec, ExecChild, RuntimeCause, Window};
 
 /// Time limit for a helper. The jail can suspend it.
 const HELPER: Duration = Duration::from_secs(30);
@@ -54,13 +49,7 @@ impl Jails {
         spawned.map_err(|source| program_failed(&exec.command, source))
     }
 
-    /// Starts the helper, which copies files in the jail.
-    pub(super) async fn run_copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
-        let spawned = self.spawn_helper(grain, &Task::Copy(copy.clone()), None).await?;
-        spawned.map_err(|source| io_cause("cannot start scrap-keeper", source))
-    }
-
-    async fn spawn_helper(
+    pub(super) async fn spawn_helper(
         &self,
         grain: GrainId,
         task: &Task,
@@ -96,45 +85,5 @@ impl Jails {
             }
             result => Ok(result),
         }
-    }
-
-    /// Connects to a TCP port in the jail, at the first of these addresses that accepts the connection.
-    pub(super) async fn connect_inside(
-        &self,
-        grain: GrainId,
-        port: u16,
-        addresses: Vec<IpAddr>,
-    ) -> CauseResult<TcpStream> {
-        self.keepers.running_record(grain).await?;
-        let failed = |error| io_cause(format!("cannot connect to port {port}"), error);
-        let task =
-            Task::Connect(addresses.into_iter().map(|it| SocketAddr::new(it, port)).collect());
-        let (mine, helpers) = UnixStream::pair().map_err(failed)?;
-        let sent = self.run_helper(grain, &task, OwnedFd::from(helpers).into()).await?;
-        let stream = sent.and_then(|()| {
-            let stream = std::net::TcpStream::from(inside::receive_socket(&mine)?);
-            stream.set_nonblocking(true)?;
-            TcpStream::from_std(stream)
-        });
-        stream.map_err(failed)
-    }
-
-    /// See [`crate::Runtime::listener`]. The jail has a network of its own.
-    pub(super) async fn find_listener(
-        &self,
-        grain: GrainId,
-        port: u16,
-        destination: Option<IpAddr>,
-    ) -> CauseResult<Listener> {
-        let command = commands::list_sockets(&self.keepers.running_scope(grain).await?.group);
-        let found =
-            blocking(move || parse_sockstat(&jail_kernel::run(&command)?, port, destination));
-        let found = found.await;
-        if found.is_err() {
-            // Returns the simpler reason if the jail has ended and is about to start again.
-            self.run_helper(grain, &Task::Find(String::new()), Stdio::null()).await.map(drop)?;
-        }
-        let sockets = found.map_err(|error| io_cause("cannot read its sockets", error))?;
-        Ok(if sockets.is_empty() { Listener::NoProgram } else { Listener::Grain })
     }
 }

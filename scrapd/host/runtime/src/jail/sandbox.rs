@@ -1,17 +1,22 @@
 //! Implements [`Sandbox`] with jails.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_host_os::ids::IdRange;
-use scrap_host_os::processes::{ProcessTable, Usage};
+use scrap_host_os::jail_kernel;
+use scrap_host_os::processes::{ProcessTable, Usage, parse_sockstat};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use tokio::net::TcpStream;
 
-use super::{Jails, start};
+use super::inside::{self, Task};
+use super::{Jails, commands, start};
 use crate::file_copy::FileCopy;
 use crate::keepers::{Keepers, blocking, blocking_step, io_cause};
 use crate::sandbox::Sandbox;
@@ -91,7 +96,8 @@ impl Sandbox for Jails {
     }
 
     async fn copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
-        self.run_copy(grain, copy).await
+        let spawned = self.spawn_helper(grain, &Task::Copy(copy.clone()), None).await?;
+        spawned.map_err(|source| io_cause("cannot start scrap-keeper", source))
     }
 
     async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
@@ -112,17 +118,35 @@ impl Sandbox for Jails {
         self.control_by_script(grain, service, action, limit).await
     }
 
+    /// The jail has a network of its own.
     async fn listener(
         &self,
         grain: GrainId,
         port: u16,
         to: Option<IpAddr>,
     ) -> CauseResult<Listener> {
-        self.find_listener(grain, port, to).await
+        let command = commands::list_sockets(&self.keepers.running_scope(grain).await?.group);
+        let found = blocking(move || parse_sockstat(&jail_kernel::run(&command)?, port, to)).await;
+        if found.is_err() {
+            // Returns the simpler reason if the jail has ended and is about to start again.
+            self.run_helper(grain, &Task::Find(String::new()), Stdio::null()).await.map(drop)?;
+        }
+        let sockets = found.map_err(|error| io_cause("cannot read its sockets", error))?;
+        Ok(if sockets.is_empty() { Listener::NoProgram } else { Listener::Grain })
     }
 
     async fn connect(&self, grain: GrainId, port: u16, to: Vec<IpAddr>) -> CauseResult<TcpStream> {
-        self.connect_inside(grain, port, to).await
+        self.keepers.running_record(grain).await?;
+        let failed = |error| io_cause(format!("cannot connect to port {port}"), error);
+        let task = Task::Connect(to.into_iter().map(|it| SocketAddr::new(it, port)).collect());
+        let (mine, helpers) = UnixStream::pair().map_err(failed)?;
+        let sent = self.run_helper(grain, &task, OwnedFd::from(helpers).into()).await?;
+        let stream = sent.and_then(|()| {
+            let stream = std::net::TcpStream::from(inside::receive_socket(&mine)?);
+            stream.set_nonblocking(true)?;
+            TcpStream::from_std(stream)
+        });
+        stream.map_err(failed)
     }
 
     async fn is_installing(&self, grain: GrainId) -> CauseResult<bool> {

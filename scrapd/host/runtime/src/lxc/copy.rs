@@ -5,7 +5,6 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
-use std::path::Path;
 
 use rustix::process::{DumpableBehavior, Gid, Uid, set_dumpable_behavior};
 use rustix::thread::{
@@ -19,9 +18,9 @@ use scrap_schema::id::GrainId;
 
 use super::Containers;
 use super::exec::check_not_frozen;
-use crate::file_copy::{AT_REST, FileCopy};
+use crate::file_copy::FileCopy;
 use crate::keepers::{exec, io_cause};
-use crate::{CauseResult, ExecChild, RuntimeCause};
+use crate::{CauseResult, ExecChild};
 
 impl Containers {
     pub(super) async fn run_copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
@@ -32,19 +31,6 @@ impl Containers {
             command.env(TAG, &record.tag).current_dir("/");
         });
         spawned.await.map_err(|source| io_cause("cannot start scrap-keeper", source))
-    }
-
-    pub(super) async fn run_copy_at_rest(
-        &self,
-        grain: GrainId,
-        data: &Path,
-        copy: &FileCopy,
-    ) -> CauseResult<ExecChild> {
-        // An application gets its root at its first start.
-        if !data.join(IDS_FILE).exists() {
-            return Err(RuntimeCause::NotRunning);
-        }
-        exec::copy_at_rest(&self.keepers, grain, data, copy, Some(AT_REST)).await
     }
 }
 

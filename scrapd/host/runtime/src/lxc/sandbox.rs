@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_host_os::ids::IdRange;
-use scrap_host_os::processes::Usage;
+use scrap_host_os::ids::{IDS_FILE, IdRange};
+use scrap_host_os::processes::{self, Usage};
 use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
@@ -14,17 +14,19 @@ use scrap_schema::unit::Bytes;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
-use super::{Containers, idmap};
-use crate::file_copy::FileCopy;
-use crate::keepers::{Keepers, blocking_step, io_cause};
+use super::{Containers, idmap, rootfs, supervisor};
+use crate::file_copy::{AT_REST, FileCopy};
+use crate::keepers::{Keepers, blocking_step, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
-    CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, ServiceAction,
-    ServiceState, Start, Window,
+    CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
+    ServiceAction, ServiceState, Start, Window,
 };
 
 /// Time limit for freezing a container. If it is exceeded, a process cannot be frozen.
 const FREEZE: Duration = Duration::from_secs(10);
+/// The file that dpkg and apt lock while they change packages.
+const DPKG_LOCK: &str = "/var/lib/dpkg/lock-frontend";
 
 /// Runs work on a tree, which returns its own causes, on a thread that may block.
 async fn blocking_on_tree(
@@ -150,7 +152,11 @@ impl Sandbox for Containers {
         data: &Path,
         copy: &FileCopy,
     ) -> CauseResult<ExecChild> {
-        self.run_copy_at_rest(grain, data, copy).await
+        // An application gets its root at its first start.
+        if !data.join(IDS_FILE).exists() {
+            return Err(RuntimeCause::NotRunning);
+        }
+        exec::copy_at_rest(&self.keepers, grain, data, copy, Some(AT_REST)).await
     }
 
     async fn set_limits(&self, grain: GrainId, limits: Limits) -> CauseResult<()> {
@@ -176,13 +182,19 @@ impl Sandbox for Containers {
         self.control_by_init(grain, service, action, limit).await
     }
 
+    /// The container has a network of its own.
     async fn listener(
         &self,
         grain: GrainId,
         port: u16,
         to: Option<IpAddr>,
     ) -> CauseResult<Listener> {
-        self.find_listener(grain, port, to).await
+        let (_, init) = self.running_init(grain).await?;
+        let listens = blocking_step("cannot read its sockets", move || {
+            let sockets = processes::listening_sockets(init.pid, port, to)?;
+            Ok(!sockets.is_empty() || supervisor::service_listens(init, port)?)
+        });
+        Ok(if listens.await? { Listener::Grain } else { Listener::NoProgram })
     }
 
     async fn connect(&self, grain: GrainId, port: u16, to: Vec<IpAddr>) -> CauseResult<TcpStream> {
@@ -190,6 +202,8 @@ impl Sandbox for Containers {
     }
 
     async fn is_installing(&self, grain: GrainId) -> CauseResult<bool> {
-        self.holds_dpkg_lock(grain).await
+        let (_, init) = self.running_init(grain).await?;
+        let is_locked = move || rootfs::is_locked(init, DPKG_LOCK);
+        blocking_step("cannot read the lock of its package manager", is_locked).await
     }
 }

@@ -150,8 +150,11 @@ impl Sandbox for Processes {
         self.if_running(grain, Err(crate::no_console())).await
     }
 
+    /// A process that is suspended by a signal is reported to its parent as stopped, and the parent could react to it.
     async fn freeze(&self, grain: GrainId) -> CauseResult<()> {
-        self.if_running(grain, Err(no_freezing())).await
+        let what = "a grain with `template: process` cannot be frozen";
+        let hint = "its snapshots are crash-consistent; stop it first if that is not enough";
+        self.if_running(grain, Err(RuntimeCause::NotPossible { what, hint })).await
     }
 
     async fn services(&self, grain: GrainId) -> CauseResult<Vec<ServiceState>> {
@@ -189,14 +192,5 @@ fn started_without_cgroups() -> RuntimeCause {
     RuntimeCause::NotReady {
         what: "it was started without cgroups".to_owned(),
         hint: "the limits apply when it is started again".to_owned(),
-    }
-}
-
-/// Returns the error for `freeze`. A process that is suspended by a signal is reported to its parent as stopped, and
-/// the parent could react to it.
-fn no_freezing() -> RuntimeCause {
-    RuntimeCause::NotPossible {
-        what: "a grain with `template: process` cannot be frozen",
-        hint: "its snapshots are crash-consistent; stop it first if that is not enough",
     }
 }
