@@ -17,15 +17,13 @@ use scrap_host_os::processes::{Process, TAG};
 use scrap_schema::id::GrainId;
 
 use super::Containers;
-use super::exec::check_not_frozen;
 use crate::file_copy::FileCopy;
 use crate::keepers::{exec, io_cause};
 use crate::{CauseResult, ExecChild};
 
 impl Containers {
     pub(super) async fn run_copy(&self, grain: GrainId, copy: &FileCopy) -> CauseResult<ExecChild> {
-        let (record, init) = self.running_init(grain).await?;
-        check_not_frozen(&record)?;
+        let (record, init) = self.unfrozen_init(grain).await?;
         let command = copy.command(&self.keepers.keeper, Some(init));
         let spawned = exec::spawn(&self.keepers, &command, None, |command| {
             command.env(TAG, &record.tag).current_dir("/");

@@ -20,18 +20,6 @@ use crate::{CauseResult, Exec, ExecChild, RuntimeCause, Window};
 
 /// Time limit for the start of a program in a container.
 const BEGIN: Duration = Duration::from_secs(5);
-/// Returns an error if the grain is frozen. No program starts in it then, so the caller would wait until it is thawed.
-pub(super) fn check_not_frozen(record: &InstanceRecord) -> CauseResult<()> {
-    let frozen =
-        record.scope.as_ref().is_some_and(|scope| scope.group().is_frozen().unwrap_or(false));
-    if frozen {
-        return Err(RuntimeCause::NotReady {
-            what: "the grain is frozen".to_owned(),
-            hint: "try again when it is resumed".to_owned(),
-        });
-    }
-    Ok(())
-}
 
 impl Containers {
     /// Returns the record and the init of a running grain. Waits a limited time if the grain is starting.
@@ -52,10 +40,25 @@ impl Containers {
         }
     }
 
+    /// Does the same, but fails if the grain is frozen. No program starts in it then, so the caller would wait until it
+    /// is thawed.
+    pub(super) async fn unfrozen_init(
+        &self,
+        grain: GrainId,
+    ) -> CauseResult<(InstanceRecord, Process)> {
+        let (record, init) = self.running_init(grain).await?;
+        if record.scope.as_ref().is_some_and(|scope| scope.group().is_frozen().unwrap_or(false)) {
+            return Err(RuntimeCause::NotReady {
+                what: "the grain is frozen".to_owned(),
+                hint: "try again when it is resumed".to_owned(),
+            });
+        }
+        Ok((record, init))
+    }
+
     /// Runs a program in the container.
     pub(super) async fn run_program(&self, exec: &Exec) -> CauseResult<ExecChild> {
-        let (record, init) = self.running_init(exec.grain).await?;
-        check_not_frozen(&record)?;
+        let (_, init) = self.unfrozen_init(exec.grain).await?;
         let name = exec::program_of(&exec.command)?.to_owned();
         let found = blocking(move || rootfs::find_program(init, &name)).await;
         found.map_err(|source| program_failed(&exec.command, source))?;
@@ -99,7 +102,14 @@ impl Containers {
         }
         command.push("--".to_owned());
         command.extend_from_slice(&exec.command);
-        self.spawn(exec.grain, &record, &command, exec.tty).await
+        let child = self.spawn(&record, &command, exec.tty).await?;
+        kill_with_parent(&child.child)
+            .await
+            .map_err(|error| io_cause("cannot supervise the program", error))?;
+        // The keeper may have killed the grain before the child existed. In this case the child is dropped, which kills
+        // it.
+        self.keepers.running_record(exec.grain).await?;
+        Ok(child)
     }
 
     /// Opens the console of the container.
@@ -108,19 +118,13 @@ impl Containers {
         grain: GrainId,
         window: Window,
     ) -> CauseResult<ExecChild> {
-        let (record, _) = self.running_init(grain).await?;
-        check_not_frozen(&record)?;
+        let (record, _) = self.unfrozen_init(grain).await?;
         let command = self.tool_command(&self.tools.console, grain, &["-q", "-t", "0"])?;
-        let tag = record.tag.clone();
-        let spawned = exec::spawn(&self.keepers, &command, Some(window), |command| {
-            command.env_clear().env(TAG, &tag).current_dir("/");
-        });
-        spawned.await.map_err(|source| program_failed(&command, source))
+        self.spawn(&record, &command, Some(window)).await
     }
 
     async fn spawn(
         &self,
-        grain: GrainId,
         record: &InstanceRecord,
         command: &[String],
         tty: Option<Window>,
@@ -128,14 +132,7 @@ impl Containers {
         let spawned = exec::spawn(&self.keepers, command, tty, |command| {
             command.env_clear().env(TAG, &record.tag).current_dir("/");
         });
-        let child = spawned.await.map_err(|source| program_failed(command, source))?;
-        kill_with_parent(&child.child)
-            .await
-            .map_err(|error| io_cause("cannot supervise the program", error))?;
-        // The keeper may have killed the grain before the child existed. In this case the child is dropped, which kills
-        // it.
-        self.keepers.running_record(grain).await?;
-        Ok(child)
+        spawned.await.map_err(|source| program_failed(command, source))
     }
 }
 

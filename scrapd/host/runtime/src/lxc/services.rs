@@ -6,7 +6,6 @@ use scrap_host_os::processes::Process;
 use scrap_schema::id::GrainId;
 use serde::Deserialize;
 
-use super::exec::check_not_frozen;
 use super::{Containers, rootfs, supervisor};
 use crate::keepers::{blocking, blocking_step};
 use crate::{Activity, CauseResult, RuntimeCause, ServiceAction, ServiceState};
@@ -155,8 +154,7 @@ impl Containers {
         ];
         const OPENRC: [&str; 4] = ["rc-status", "--all", "--format", "ini"];
         const RUNIT: [&str; 3] = ["sh", "-c", RUNIT_SCRIPT];
-        let (record, init) = self.running_init(grain).await?;
-        check_not_frozen(&record)?;
+        let (_, init) = self.unfrozen_init(grain).await?;
         let mut services = match find_tool(init).await {
             Some(InitTool::Supervisor) => {
                 let read = move || supervisor::read_states(init);
@@ -189,8 +187,7 @@ impl Containers {
         action: ServiceAction,
         limit: Duration,
     ) -> CauseResult<()> {
-        let (record, init) = self.running_init(grain).await?;
-        check_not_frozen(&record)?;
+        let (_, init) = self.unfrozen_init(grain).await?;
         let (tool, verb) = (find_tool(init).await, action.verb());
         let command = match tool {
             Some(InitTool::Supervisor) => vec![supervisor::PROGRAM, "service", verb, service],

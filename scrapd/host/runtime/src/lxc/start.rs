@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use scrap_host_os::cgroups::Cgroup;
-use scrap_host_os::processes::{ContainerScope, Process, ScopeKind};
+use scrap_host_os::processes::{ContainerScope, Process};
 use scrap_schema::api::LayerUsage;
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::Span;
@@ -80,10 +79,9 @@ impl Containers {
         Ok(command)
     }
 
-    fn group(&self, grain: GrainId) -> CauseResult<String> {
-        self.keepers.scope(grain).map(|scope| scope.group).ok_or_else(|| {
-            io_cause("this runtime has no cgroups", std::io::ErrorKind::Other.into())
-        })
+    fn scope(&self, grain: GrainId) -> CauseResult<ContainerScope> {
+        let missing = || io_cause("this runtime has no cgroups", std::io::ErrorKind::Other.into());
+        self.keepers.scope(grain).ok_or_else(missing)
     }
 
     /// Writes the files that LXC reads.
@@ -98,7 +96,7 @@ impl Containers {
             rootfs: &root,
             seccomp: &profile,
             devices: &self.stage(start.grain).devices(),
-            group: &self.group(start.grain)?,
+            group: &self.scope(start.grain)?.group,
             env: &start.env,
             memory: start.memory,
             cpu: start.cpu,
@@ -131,12 +129,10 @@ impl Containers {
         // The data folder itself is made accessible below, for this grain only.
         start.data.parent().map_or(Ok(()), is_traversable)?;
         is_traversable(&self.keepers.run)?;
-        if !start.data.join("rootfs").is_dir() {
+        let root = start.data.join("rootfs");
+        if !root.is_dir() {
             return Err(RuntimeCause::NotReady {
-                what: format!(
-                    "the root file system {} does not exist",
-                    start.data.join("rootfs").display()
-                ),
+                what: format!("the root file system {} does not exist", root.display()),
                 hint: "create the grain from a template".to_owned(),
             });
         }
@@ -203,11 +199,7 @@ impl Containers {
             command.push(INIT.to_owned());
         }
         let order = SystemOrder {
-            scope: ContainerScope {
-                group: self.group(grain)?,
-                ids: Some(system.ids),
-                kind: ScopeKind::Cgroup,
-            },
+            scope: ContainerScope { ids: Some(system.ids), ..self.scope(grain)? },
             halt: self.tool_command(&self.tools.stop, grain, &["--nowait", "--nokill"])?,
             inside: self.tool_command(&self.tools.attach, grain, &["--clear-env", "--"])?,
         };
@@ -218,7 +210,7 @@ impl Containers {
         start.env = [("PATH".to_owned(), path_text(&self.lxc_folder())?)].into();
         self.keepers.start_keeper(start, Some(order), Vec::new()).await?;
         self.wait_for_init(grain, &program).await?;
-        if let Err(error) = (Cgroup { path: &self.group(grain)? }).reduce_share(false) {
+        if let Err(error) = self.scope(grain)?.group().reduce_share(false) {
             tracing::warn!(%grain, %error, "cannot lower its CPU and I/O weight");
         }
         Ok(())
