@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use scrap_host_net::{Interface, lxc_keys};
+use scrap_host_os::cgroups::SYSTEM;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::{Bytes, MilliCpu};
 use thiserror::Error;
@@ -107,8 +108,8 @@ impl Lines {
         let _ = writeln!(self.text, "{line}");
     }
 
-    fn add_network(&mut self, key: &'static str, value: impl std::fmt::Display) {
-        let _ = writeln!(self.text, "lxc.net.0.{key} = {value}");
+    fn add_mount(&mut self, entry: impl std::fmt::Display) {
+        self.add("lxc.mount.entry", entry);
     }
 }
 
@@ -131,10 +132,8 @@ fn checked_interface_name(name: &str) -> Result<&str, InvalidValue> {
     if (1..=15).contains(&name.len()) && characters && name.trim_matches('.') == name {
         return Ok(name);
     }
-    Err(invalid_value(
-        format!("the interface name {name:?}"),
-        "must have 1 to 15 characters of a-z, 0-9, `-` and `.`",
-    ))
+    let why = "must have 1 to 15 characters of a-z, 0-9, `-` and `.`";
+    Err(invalid_value(format!("the interface name {name:?}"), why))
 }
 
 /// Returns a path if LXC reads it in the same way as this program.
@@ -152,12 +151,8 @@ fn checked_path(path: &Path) -> Result<&str, InvalidValue> {
 
 /// Like [`checked_path`], for the root. There, LXC reads a colon as the start of another path.
 fn checked_root(path: &Path) -> Result<&str, InvalidValue> {
-    let invalid = || {
-        invalid_value(
-            format!("the path {}", path.display()),
-            "must not contain a colon; choose another directory",
-        )
-    };
+    let why = "must not contain a colon; choose another directory";
+    let invalid = || invalid_value(format!("the path {}", path.display()), why);
     Some(checked_path(path)?).filter(|it| !it.contains(':')).ok_or_else(invalid)
 }
 
@@ -225,10 +220,8 @@ impl Description<'_> {
             let why = format!(
                 "must begin at {IDS_MIN} or above, and must not be empty or exceed 32 bits"
             );
-            return Err(invalid_value(
-                format!("the range of {} user ids from {}", ids.count, ids.base),
-                why,
-            ));
+            let what = format!("the range of {} user ids from {}", ids.count, ids.base);
+            return Err(invalid_value(what, why));
         }
         lines.add("lxc.uts.name", checked_hostname(&self.system.hostname)?);
         lines.add("lxc.rootfs.path", format_args!("dir:{}", checked_root(self.rootfs)?));
@@ -236,10 +229,7 @@ impl Description<'_> {
             lines.add("lxc.idmap", format_args!("{kind} 0 {} {}", ids.base, ids.count));
         }
         lines.add("lxc.cgroup.dir.monitor", format_args!("{}/monitor", self.group));
-        lines.add(
-            "lxc.cgroup.dir.container",
-            format_args!("{}/{}", self.group, scrap_host_os::cgroups::SYSTEM),
-        );
+        lines.add("lxc.cgroup.dir.container", format_args!("{}/{SYSTEM}", self.group));
         lines.add("lxc.signal.halt", "SIGRTMIN+3");
         lines.add("lxc.monitor.signal.pdeath", "SIGKILL");
         // The console's output goes to the stdout of `lxc-start`, which the keeper reads.
@@ -256,24 +246,21 @@ impl Description<'_> {
         let force = if self.mounts_cgroups { ":force" } else { "" };
         lines.add("lxc.mount.auto", format_args!("proc:mixed sys:ro cgroup:mixed{force}"));
         for mount in MOUNTS {
-            lines.add("lxc.mount.entry", mount);
+            lines.add_mount(mount);
         }
         let has_mount_in_run = self.system.mounts.iter().any(|it| is_in_run(&it.target));
         for mount in memory_mounts(self.memory, has_mount_in_run) {
-            lines.add("lxc.mount.entry", mount);
+            lines.add_mount(mount);
         }
         if self.lxcfs {
             for file in LIMIT_FILES {
                 // Optional, because the keeper starts the container again with this configuration even if lxcfs has
                 // ended by then.
-                lines.add(
-                    "lxc.mount.entry",
-                    format_args!("{LXCFS}/{file} {file} none bind,optional 0 0"),
-                );
+                lines.add_mount(format_args!("{LXCFS}/{file} {file} none bind,optional 0 0"));
             }
         }
         for mount in &self.system.mounts {
-            lines.add("lxc.mount.entry", mount_entry(mount)?);
+            lines.add_mount(mount_entry(mount)?);
         }
         lines.add("lxc.cap.drop", CAPABILITIES);
         lines.add("lxc.seccomp.profile", checked_path(self.seccomp)?);
@@ -294,10 +281,7 @@ impl Description<'_> {
             lines.add(allow, "c *:* rw");
             let (source, target) =
                 (checked_path(self.devices)?, DEVICE_FOLDER.trim_start_matches('/'));
-            lines.add(
-                "lxc.mount.entry",
-                format_args!("{source} {target} none rbind,create=dir 0 0"),
-            );
+            lines.add_mount(format_args!("{source} {target} none rbind,create=dir 0 0"));
         }
         for link in device_links(&self.system.devices) {
             let link = checked_path(Path::new(&link))?;
@@ -327,7 +311,7 @@ fn add_network_interface(interface: &Interface, lines: &mut Lines) -> Result<(),
         return Err(invalid_value(what, "is too large"));
     }
     for (key, value) in lxc_keys(interface) {
-        lines.add_network(key, value);
+        lines.add_line(format_args!("lxc.net.0.{key} = {value}"));
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ pub(in crate::lxc) fn replace_limits(config: &str, memory: Bytes, files: &[Cgrou
         let has_same_place = |mount: &String| mount.split(' ').take(2).eq(value.split(' ').take(2));
         let mount = mounts.iter().find(|mount| key == "lxc.mount.entry" && has_same_place(mount));
         if let Some(mount) = mount.filter(|_| memory.0 > 0) {
-            lines.add("lxc.mount.entry", mount);
+            lines.add_mount(mount);
         } else if !files.iter().any(|file| controller == Some(file.controller())) {
             lines.add_line(line);
         }
