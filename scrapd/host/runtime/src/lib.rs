@@ -211,6 +211,13 @@ pub struct ServiceState {
     pub restarts: Option<ServiceRestarts>,
 }
 
+impl ServiceState {
+    /// Returns a state without restarts.
+    pub(crate) fn new(name: &str, activity: Activity, words: &str) -> Self {
+        Self { name: name.to_owned(), activity, words: words.to_owned(), restarts: None }
+    }
+}
+
 /// State of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Activity {
@@ -240,10 +247,7 @@ pub(crate) async fn connect_from_here(port: u16, addresses: &[IpAddr]) -> CauseR
     let addresses: Vec<SocketAddr> =
         addresses.iter().map(|address| SocketAddr::new(*address, port)).collect();
     let connected = TcpStream::connect(addresses.as_slice()).await;
-    connected.map_err(|source| RuntimeCause::Io {
-        what: format!("cannot connect to port {port}"),
-        source,
-    })
+    connected.map_err(|source| keepers::io_cause(format!("cannot connect to port {port}"), source))
 }
 
 /// Operations of a node on the processes of grains.
@@ -306,11 +310,8 @@ pub trait Runtime: Send + Sync + 'static {
         _images: &[Mount],
         _ids: IdRange,
     ) -> impl Future<Output = Result<()>> + Send {
-        std::future::ready(Err(RuntimeError {
-            work: "change the images of",
-            grain,
-            cause: no_services(),
-        }))
+        let cause = no_services();
+        std::future::ready(Err(RuntimeError { work: "change the images of", grain, cause }))
     }
 
     /// Reduces the memory that a Linux container uses to this size, if necessary by killing processes. Its limit stays.

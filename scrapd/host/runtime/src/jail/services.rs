@@ -38,12 +38,7 @@ fn parse_states(text: &str) -> Vec<ServiceState> {
             "stopped" => (Activity::Failed, "enabled, but not running"),
             _ => return None,
         };
-        Some(ServiceState {
-            name: script.rsplit('/').next()?.to_owned(),
-            activity,
-            words: words.to_owned(),
-            restarts: None,
-        })
+        Some(ServiceState::new(script.rsplit('/').next()?, activity, words))
     };
     let mut services: Vec<_> = text.lines().filter_map(state).take(SERVICES_MAX).collect();
     services.sort_by(|one, other| one.name.cmp(&other.name));

@@ -77,12 +77,7 @@ fn parse_systemd(text: &str) -> Option<Vec<ServiceState>> {
             "failed" => Activity::Failed,
             _ => Activity::Inactive,
         };
-        ServiceState {
-            name: unit.unit,
-            activity,
-            words: format!("{} ({})", unit.active, unit.sub),
-            restarts: None,
-        }
+        ServiceState::new(&unit.unit, activity, &format!("{} ({})", unit.active, unit.sub))
     };
     Some(units.into_iter().map(state).collect())
 }
@@ -98,12 +93,7 @@ fn parse_openrc(text: &str) -> Vec<ServiceState> {
             "crashed" | "failed" => Activity::Failed,
             _ => Activity::Inactive,
         };
-        ServiceState {
-            name: name.trim().to_owned(),
-            activity,
-            words: words.to_owned(),
-            restarts: None,
-        }
+        ServiceState::new(name.trim(), activity, words)
     };
     lines.map(state).collect()
 }
@@ -123,7 +113,7 @@ fn parse_runit(text: &str) -> Vec<ServiceState> {
             "fail" | "warning" => Activity::Failed,
             _ => Activity::Inactive,
         };
-        let name = folder.rsplit('/').next().unwrap_or(folder).to_owned();
+        let name = folder.rsplit('/').next().unwrap_or(folder);
         // Omits the duration of the state, which differs with every call.
         let why = match status.split_once(", ") {
             Some((_, why)) => why,
@@ -131,7 +121,7 @@ fn parse_runit(text: &str) -> Vec<ServiceState> {
             None => "",
         };
         let words = if why.is_empty() { word.to_owned() } else { format!("{word} ({why})") };
-        Some(ServiceState { name, activity, words, restarts: None })
+        Some(ServiceState::new(name, activity, &words))
     };
     text.lines().filter_map(state).collect()
 }

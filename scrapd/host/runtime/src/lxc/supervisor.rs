@@ -46,8 +46,7 @@ pub(super) fn parse(text: &str) -> Vec<ServiceState> {
     };
     let mut states: Vec<_> = parse_entries(text).into_iter().map(state).collect();
     if states.is_empty() {
-        let (name, words) = (ALL_SERVICES.to_owned(), "starting".to_owned());
-        states.push(ServiceState { name, activity: Activity::Changing, words, restarts: None });
+        states.push(ServiceState::new(ALL_SERVICES, Activity::Changing, "starting"));
     }
     states
 }
