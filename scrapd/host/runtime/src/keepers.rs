@@ -187,7 +187,7 @@ impl Keepers {
     }
 
     /// Returns all grains that have a folder in the run directory.
-    async fn grains(&self) -> Result<Vec<GrainId>, RuntimeCause> {
+    async fn grains(&self) -> CauseResult<Vec<GrainId>> {
         let run = self.run.clone();
         blocking_step(&format!("cannot list {}", run.display()), move || list_grains(&run)).await
     }
@@ -203,13 +203,13 @@ impl Keepers {
         records.await
     }
 
-    async fn read_record(&self, grain: GrainId) -> Result<StoredRecord, RuntimeCause> {
+    async fn read_record(&self, grain: GrainId) -> CauseResult<StoredRecord> {
         let folder = self.folder(grain);
         flatten_task_result(tokio::task::spawn_blocking(move || read_record(&folder)).await)
     }
 
     /// Reads the record of a grain and checks whether its keeper is alive.
-    pub(crate) async fn run_state(&self, grain: GrainId) -> Result<GrainRunState, RuntimeCause> {
+    pub(crate) async fn run_state(&self, grain: GrainId) -> CauseResult<GrainRunState> {
         let stored = self.read_record(grain).await?;
         self.check_record(grain, stored).await
     }
@@ -219,7 +219,7 @@ impl Keepers {
         &self,
         grain: GrainId,
         stored: StoredRecord,
-    ) -> Result<GrainRunState, RuntimeCause> {
+    ) -> CauseResult<GrainRunState> {
         match stored {
             StoredRecord::Nothing => Ok(GrainRunState::Nothing),
             StoredRecord::Record(record) => self.classify(record).await,
@@ -227,7 +227,7 @@ impl Keepers {
         }
     }
 
-    async fn classify(&self, mut record: InstanceRecord) -> Result<GrainRunState, RuntimeCause> {
+    async fn classify(&self, mut record: InstanceRecord) -> CauseResult<GrainRunState> {
         if record.boot != self.boot {
             // The deadline refers to the boot clock, which has started again at zero.
             record.status.deadline = None;
@@ -259,7 +259,7 @@ impl Keepers {
         &self,
         grain: GrainId,
         why: RuntimeCause,
-    ) -> Result<GrainRunState, RuntimeCause> {
+    ) -> CauseResult<GrainRunState> {
         let folder = self.folder(grain);
         let what = || format!("cannot check the lock in {}", folder.display());
         let is_held = || lock::is_held(&folder).map_err(|error| io_cause(what(), error));
@@ -297,7 +297,7 @@ fn list_grains(run: &Path) -> std::io::Result<Vec<GrainId>> {
 }
 
 /// Reads the record in the folder of a grain.
-fn read_record(folder: &Path) -> Result<StoredRecord, RuntimeCause> {
+fn read_record(folder: &Path) -> CauseResult<StoredRecord> {
     let path = protocol::record_path(folder);
     match std::fs::read(&path) {
         Ok(text) => Ok(match serde_json::from_slice(&text) {

@@ -24,11 +24,13 @@ use scrap_schema::unit::{Bytes, Span};
 use tokio::net::TcpStream;
 
 use crate::file_copy::FileCopy;
+use crate::keepers::exec::program_failed;
+use crate::keepers::io_cause;
 use crate::log::{marks_between, tail_offset};
 use crate::terminal::Terminal;
 use crate::{
-    Exec, ExecChild, Instance, InstanceState, Listener, Listing, LogChunk, LogMark, Result,
-    Runtime, RuntimeCause, RuntimeError, ServiceState, Start, StopOutcome, Window,
+    CauseResult, Exec, ExecChild, Instance, InstanceState, Listener, Listing, LogChunk, LogMark,
+    Result, Runtime, RuntimeCause, RuntimeError, ServiceState, Start, StopOutcome, Window,
     connect_from_here,
 };
 
@@ -152,20 +154,19 @@ impl MemRuntime {
         Self { rows: Arc::default(), clock: Arc::new(clock), keeper: "scrap-keeper".into() }
     }
 
-    fn set_frozen(&self, work: &'static str, grain: GrainId, frozen: bool) -> Result<()> {
-        self.with(|rows| {
-            let row = rows.get_mut(&grain).filter(|row| row.is_live());
-            row.ok_or_else(|| not_running(work, grain))?.frozen = frozen;
-            Ok(())
-        })
+    /// Runs an action on a running instance. `work` names it in the error if there is none.
+    fn with_live<T>(
+        &self,
+        work: &'static str,
+        grain: GrainId,
+        action: impl FnOnce(&mut MemInstance) -> T,
+    ) -> Result<T> {
+        let result = self.with(|rows| rows.get_mut(&grain).filter(|row| row.is_live()).map(action));
+        result.ok_or_else(|| not_running(work, grain))
     }
 
     fn change(&self, grain: GrainId, change: impl FnOnce(&mut MemInstance)) {
-        self.with(|rows| {
-            if let Some(row) = rows.get_mut(&grain) {
-                change(row);
-            }
-        });
+        self.with(|rows| rows.get_mut(&grain).map(change));
     }
 
     fn with<T>(&self, action: impl FnOnce(&mut BTreeMap<GrainId, MemInstance>) -> T) -> T {
@@ -180,7 +181,7 @@ impl MemRuntime {
 
 /// Checks a start order against the existing instance. Returns true if a new instance must be started, and false if it
 /// is running already. Rejects an order of an older epoch, and stops an instance of an older epoch.
-fn needs_start(row: &mut MemInstance, order: &Start) -> std::result::Result<bool, RuntimeCause> {
+fn needs_start(row: &mut MemInstance, order: &Start) -> CauseResult<bool> {
     if !row.is_live() {
         return Ok(true);
     }
@@ -210,7 +211,7 @@ fn log_chunk(row: &MemInstance, from: u64, tail: Option<u32>, limit: usize) -> L
 }
 
 impl Runtime for MemRuntime {
-    async fn list(&self) -> std::result::Result<Listing, RuntimeCause> {
+    async fn list(&self) -> CauseResult<Listing> {
         let instances = self.with(|rows| rows.values().map(|row| row.instance.clone()).collect());
         Ok(Listing { instances, unclear: Vec::new() })
     }
@@ -222,11 +223,9 @@ impl Runtime for MemRuntime {
         run::split(&order.command)
             .map_err(|source| failed(RuntimeCause::Program { program: String::new(), source }))?;
         self.with(|rows| {
-            let due = match rows.get_mut(&grain) {
-                Some(row) => needs_start(row, &order).map_err(failed)?,
-                None => true,
-            };
-            if !due {
+            if let Some(row) = rows.get_mut(&grain)
+                && !needs_start(row, &order).map_err(failed)?
+            {
                 return Ok(());
             }
             if order.deadline.is_some_and(|deadline| deadline <= now) {
@@ -258,27 +257,16 @@ impl Runtime for MemRuntime {
     }
 
     async fn arm(&self, grain: GrainId, deadline: BootTime) -> Result<()> {
-        self.with(|rows| {
-            let row = rows.get_mut(&grain).filter(|row| row.is_live());
-            let row = row.ok_or_else(|| not_running("set the deadline of", grain))?;
+        self.with_live("set the deadline of", grain, |row| {
             row.instance.deadline = row.instance.deadline.max(Some(deadline));
-            Ok(())
         })
     }
 
     async fn disarm(&self, grain: GrainId) -> Result<()> {
-        self.with(|rows| {
-            let row = rows.get_mut(&grain).filter(|row| row.is_live());
-            let row = row.ok_or_else(|| not_running("remove the deadline of", grain))?;
-            row.instance.deadline = None;
-            Ok(())
-        })
+        self.with_live("remove the deadline of", grain, |row| row.instance.deadline = None)
     }
 
-    async fn extend(
-        &self,
-        deadline: BootTime,
-    ) -> std::result::Result<Vec<RuntimeError>, RuntimeCause> {
+    async fn extend(&self, deadline: BootTime) -> CauseResult<Vec<RuntimeError>> {
         self.with(|rows| {
             for row in rows
                 .values_mut()
@@ -302,10 +290,7 @@ impl Runtime for MemRuntime {
     }
 
     async fn usage(&self, grain: GrainId) -> Result<Usage> {
-        self.with(|rows| {
-            let row = rows.get(&grain).filter(|row| row.is_live());
-            row.map(|row| row.usage).ok_or_else(|| not_running("read the usage of", grain))
-        })
+        self.with_live("read the usage of", grain, |row| row.usage)
     }
 
     async fn logs(
@@ -325,8 +310,7 @@ impl Runtime for MemRuntime {
         let order =
             self.order(exec.grain).ok_or_else(|| not_running("run a program in", exec.grain))?;
         let failed = |source| {
-            let program = exec.command.first().cloned().unwrap_or_default();
-            let cause = RuntimeCause::Program { program, source };
+            let cause = program_failed(&exec.command, source);
             RuntimeError { work: "run a program in", grain: exec.grain, cause }
         };
         let (program, arguments) = run::split(&exec.command).map_err(failed)?;
@@ -360,7 +344,7 @@ impl Runtime for MemRuntime {
         copy: &FileCopy,
     ) -> Result<ExecChild> {
         let failed = |source| {
-            let cause = RuntimeCause::Io { what: "cannot start the copy".to_owned(), source };
+            let cause = io_cause("cannot start the copy", source);
             RuntimeError { work: "copy files into", grain, cause }
         };
         let words = copy.command(&self.keeper, None);
@@ -371,12 +355,7 @@ impl Runtime for MemRuntime {
         Ok(ExecChild { child: command.spawn().map_err(failed)?, terminal: None })
     }
 
-    async fn prepare(
-        &self,
-        _grain: GrainId,
-        _data: &Path,
-        _ids: IdRange,
-    ) -> std::result::Result<(), RuntimeCause> {
+    async fn prepare(&self, _grain: GrainId, _data: &Path, _ids: IdRange) -> CauseResult<()> {
         Ok(())
     }
 
@@ -386,17 +365,16 @@ impl Runtime for MemRuntime {
     }
 
     async fn freeze(&self, grain: GrainId) -> Result<()> {
-        self.set_frozen("freeze", grain, true)
+        self.with_live("freeze", grain, |row| row.frozen = true)
     }
 
     async fn thaw(&self, grain: GrainId) -> Result<()> {
-        self.set_frozen("thaw", grain, false)
+        self.with_live("thaw", grain, |row| row.frozen = false)
     }
 
     async fn services(&self, grain: GrainId) -> Result<Vec<ServiceState>> {
-        self.order(grain)
-            .map(|_| Vec::new())
-            .ok_or_else(|| not_running("list the services of", grain))
+        self.order(grain).ok_or_else(|| not_running("list the services of", grain))?;
+        Ok(Vec::new())
     }
 
     /// The programs of these grains do not exist, so any program of this machine counts as one of the grain.
@@ -409,8 +387,7 @@ impl Runtime for MemRuntime {
         self.order(grain).ok_or_else(|| not_running("read the sockets of", grain))?;
         let found = processes::listening_sockets(Process::current().pid, port, destination);
         let sockets = found.map_err(|source| {
-            let what = "cannot read the sockets of this machine".to_owned();
-            let cause = RuntimeCause::Io { what, source };
+            let cause = io_cause("cannot read the sockets of this machine", source);
             RuntimeError { work: "read the sockets of", grain, cause }
         })?;
         Ok(if sockets.is_empty() { Listener::NoProgram } else { Listener::Grain })
