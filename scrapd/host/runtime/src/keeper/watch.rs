@@ -97,12 +97,6 @@ struct Main {
     ended: Option<OwnedFd>,
 }
 
-impl Main {
-    fn new(pid: Pid) -> Self {
-        Self { pid, ended: sys::process::watch(pid).ok() }
-    }
-}
-
 /// Returns the pause before the next restart, if the program has run for `ran` and the last pause was `pause`.
 fn next_pause(pause: Span, ran: Span) -> Span {
     if ran >= STABLE_AFTER || pause == Span::ZERO {
@@ -176,28 +170,27 @@ impl Keeper {
             keeper.finish();
             return Err(StartReply::TooLate);
         }
-        match keeper.spawn() {
-            Ok(pid) => {
-                keeper.main = Some(Main::new(pid));
-                Ok(keeper)
-            }
-            Err(error) => {
-                keeper.record.status.last_exit = Some(format!("cannot be started: {error}"));
-                keeper.finish();
-                let program = keeper.order.command.first().cloned().unwrap_or_default();
-                Err(StartReply::program(program, &error))
-            }
+        if let Err(error) = keeper.spawn() {
+            keeper.finish();
+            let program = keeper.order.command.first().cloned().unwrap_or_default();
+            return Err(StartReply::program(program, &error));
         }
+        Ok(keeper)
     }
 
-    fn spawn(&mut self) -> io::Result<Pid> {
+    /// Starts the program. A failure becomes its last exit.
+    fn spawn(&mut self) -> io::Result<()> {
         if let Some(system) = &self.system {
             // LXC would not use an existing cgroup.
             system.remove_cgroup();
             self.oom_counter.0 = 0;
         }
         let errors = self.system.as_mut().map_or(&self.input, ContainerState::prepare_start);
-        spawn::start(&self.order, &self.input, errors)
+        let pid = spawn::start(&self.order, &self.input, errors).inspect_err(|error| {
+            self.record.status.last_exit = Some(format!("cannot be started: {error}"));
+        })?;
+        self.main = Some(Main { pid, ended: sys::process::watch(pid).ok() });
+        Ok(())
     }
 
     /// Runs the loop until the grain has ended.
@@ -445,16 +438,11 @@ impl Keeper {
 
     fn restart(&mut self, now: BootTime) {
         self.record.status.restarts = self.record.status.restarts.saturating_add(1);
-        match self.spawn() {
-            Ok(pid) => {
-                self.main = Some(Main::new(pid));
-                self.phase = KeeperPhase::Running { since: now };
-            }
-            Err(error) => {
-                self.record.status.last_exit = Some(format!("cannot be started: {error}"));
-                self.pause = next_pause(self.pause, Span::ZERO);
-                self.phase = KeeperPhase::BackingOff { until: now + self.pause };
-            }
+        if self.spawn().is_ok() {
+            self.phase = KeeperPhase::Running { since: now };
+        } else {
+            self.pause = next_pause(self.pause, Span::ZERO);
+            self.phase = KeeperPhase::BackingOff { until: now + self.pause };
         }
         self.queue_record();
     }
