@@ -46,52 +46,38 @@ fn select_halt_method(file: &str, name: &str, status: &str) -> HaltMethod {
         bit.and_then(|bit| handled.checked_shr(bit)).is_some_and(|bits| bits & 1 == 1)
     };
     match file {
-        "systemd" => {
-            return if handles(SYSTEMD_HALTS) {
-                HaltMethod::Program
-            } else {
-                HaltMethod::Unsupported
-            };
-        }
+        "systemd" if handles(SYSTEMD_HALTS) => HaltMethod::Program,
+        "systemd" => HaltMethod::Unsupported,
         "busybox" if is_busybox_init => {
             // While busybox waits for USR2 with `sigtimedwait`, no mask shows it. But it installs its handler for TSTP
             // when it begins to wait.
-            let handles_signal = handles(Signal::USR2.as_raw()) || handles(Signal::TSTP.as_raw());
-            return if handles_signal {
-                HaltMethod::Signal(Signal::USR2)
-            } else {
-                HaltMethod::Unsupported
-            };
+            let waits = handles(Signal::USR2.as_raw()) || handles(Signal::TSTP.as_raw());
+            if waits { HaltMethod::Signal(Signal::USR2) } else { HaltMethod::Unsupported }
         }
         // LXC blocks all signals until it executes the init. A signal would be lost.
-        "lxc-start" => return HaltMethod::Unsupported,
+        "lxc-start" => HaltMethod::Unsupported,
         // SysV init does not halt on a signal.
-        "init" => return HaltMethod::Inside(&["/sbin/telinit", "0"]),
-        _ => (),
+        "init" => HaltMethod::Inside(&["/sbin/telinit", "0"]),
+        _ => {
+            let all = [Some(Signal::TERM), POWER_FAILURE, Some(Signal::INT)];
+            let signal = all.into_iter().flatten().find(|one| handles(one.as_raw()));
+            signal.map_or(HaltMethod::Unsupported, HaltMethod::Signal)
+        }
     }
-    let all = [Some(Signal::TERM), POWER_FAILURE, Some(Signal::INT)];
-    all.into_iter()
-        .flatten()
-        .find(|one| handles(one.as_raw()))
-        .map_or(HaltMethod::Unsupported, HaltMethod::Signal)
 }
 
 /// Returns the way to ask this init to halt. Returns [`HaltMethod::Unsupported`] if the process is gone.
 pub(super) fn halt_method(init: Process) -> HaltMethod {
     let read = |name: &str| fs::read(format!("/proc/{}/{name}", init.pid)).unwrap_or_default();
     let file = fs::read_link(format!("/proc/{}/exe", init.pid)).unwrap_or_default();
-    let file = file.file_name().map(|name| name.to_string_lossy().into_owned());
+    let file = file.file_name().unwrap_or_default().to_string_lossy();
     let arguments = read("cmdline");
     let first = arguments.split(|byte| *byte == 0).next().unwrap_or_default();
     let first = String::from_utf8_lossy(first);
-    let name = Path::new(&*first).file_name().map(|name| name.to_string_lossy().into_owned());
+    let name = Path::new(&*first).file_name().unwrap_or_default().to_string_lossy();
     let status = read("status");
-    let file = file.unwrap_or_default();
-    select_halt_method(
-        file.trim_end_matches(" (deleted)"),
-        &name.unwrap_or_default(),
-        &String::from_utf8_lossy(&status),
-    )
+    let status = String::from_utf8_lossy(&status);
+    select_halt_method(file.trim_end_matches(" (deleted)"), &name, &status)
 }
 
 #[cfg(all(test, target_os = "linux"))]
