@@ -228,15 +228,23 @@ fn push_line(text: &mut String, depth: usize, arguments: fmt::Arguments<'_>) {
     text.push('\n');
 }
 
+fn push_chain(text: &mut String, name: &str, rules: impl IntoIterator<Item = impl Display>) {
+    push_line(text, 1, format_args!("chain {name} {{"));
+    for rule in rules {
+        push_line(text, 2, format_args!("{rule}"));
+    }
+    push_line(text, 1, format_args!("}}"));
+}
+
 /// Appends a set or a map. The elements are sorted, one per line.
 fn push_set(
     text: &mut String,
     name: &str,
     kind: &str,
     more: &str,
-    elements: impl Iterator<Item = String>,
+    elements: impl IntoIterator<Item = String>,
 ) {
-    let elements: BTreeSet<String> = elements.collect();
+    let elements: BTreeSet<String> = elements.into_iter().collect();
     push_line(text, 1, format_args!("{name} {{"));
     push_line(text, 2, format_args!("type {kind}"));
     for part in more.split_terminator(';') {
@@ -278,33 +286,23 @@ fn push_inet_sets(
     let intervals = "flags interval;auto-merge;";
     for (name, kind, v4) in [("4", "ipv4_addr", true), ("6", "ipv6_addr", false)] {
         let (never, inside) = (network.unreachable(v4), network.inside(attachments, v4));
-        push_set(text, &format!("set never{name}"), kind, intervals, never.into_iter());
-        push_set(text, &format!("set inside{name}"), kind, intervals, inside.into_iter());
+        push_set(text, &format!("set never{name}"), kind, intervals, never);
+        push_set(text, &format!("set inside{name}"), kind, intervals, inside);
         let destination = format!("ifname . {kind} . inet_proto . inet_service");
         let recent = "size 16384;flags dynamic,timeout;timeout 30s;";
-        push_set(
-            text,
-            &format!("set {DESTINATION_SETS}{name}"),
-            &destination,
-            recent,
-            [].into_iter(),
-        );
+        push_set(text, &format!("set {DESTINATION_SETS}{name}"), &destination, recent, []);
     }
-    let refusing = grains().map(|grain| {
+    let to_chain = |verb: &str, prefix: &str, grain: &Attachment| {
         let name = interface(grain).host;
-        format!("\"{name}\" : goto {REFUSING_CHAIN}{name}")
-    });
+        format!("\"{name}\" : {verb} {prefix}{name}")
+    };
+    let refusing = grains().map(|grain| to_chain("goto", REFUSING_CHAIN, grain));
     push_set(text, "map refusing", "ifname : verdict", "", refusing);
-
-    let advertising = grains().filter(|grain| !grain.sources6().is_empty()).map(|grain| {
-        let name = interface(grain).host;
-        format!("\"{name}\" : goto advertise_{name}")
-    });
+    let advertising = grains().filter(|grain| !grain.sources6().is_empty());
+    let advertising = advertising.map(|grain| to_chain("goto", "advertise_", grain));
     push_set(text, "map advertising", "ifname : verdict", "", advertising);
-    let leaving = grains().filter(|grain| !grain.egress.is_empty()).map(|grain| {
-        let name = interface(grain).host;
-        format!("\"{name}\" : jump leave_{name}")
-    });
+    let leaving = grains().filter(|grain| !grain.egress.is_empty());
+    let leaving = leaving.map(|grain| to_chain("jump", "leave_", grain));
     push_set(text, "map leaving", "ifname : verdict", "", leaving);
     let entering = |v4: bool| {
         let open = grains().filter(|grain| !grain.ingress.is_empty());
@@ -335,42 +333,25 @@ fn sources(grain: &Attachment, addresses: impl Iterator<Item = impl Display>) ->
 
 fn push_grain_chains(text: &mut String, grain: &Attachment) {
     let name = interface(grain).host;
-    push_line(text, 1, format_args!("chain {REFUSING_CHAIN}{name} {{"));
-    push_line(text, 2, format_args!("counter"));
     // One grain must not fill the sets of destinations.
-    push_line(text, 2, format_args!("limit rate 10/second burst 50 packets goto record"));
-    push_line(text, 2, format_args!("drop"));
-    push_line(text, 1, format_args!("}}"));
+    let record = "limit rate 10/second burst 50 packets goto record";
+    push_chain(text, &format!("{REFUSING_CHAIN}{name}"), ["counter", record, "drop"]);
     let advertised = grain.sources6();
     if !advertised.is_empty() {
-        push_line(text, 1, format_args!("chain advertise_{name} {{"));
         // Match the target address by its offset, because nft has no expression for it.
-        for address in advertised {
-            push_line(text, 2, format_args!("@th,64,128 {:#x} goto pass", address.to_bits()));
-        }
-        push_line(text, 2, format_args!("drop"));
-        push_line(text, 1, format_args!("}}"));
+        let rules = advertised.iter().map(|it| format!("@th,64,128 {:#x} goto pass", it.to_bits()));
+        push_chain(text, &format!("advertise_{name}"), rules.chain(["drop".to_owned()]));
     }
     if !grain.egress.is_empty() {
-        push_line(text, 1, format_args!("chain leave_{name} {{"));
         // Limit new connections, so that a faulty grain cannot fill the connection tracking table.
-        push_line(
-            text,
-            2,
-            format_args!("ct state new limit rate over 200/second burst 400 packets goto refuse"),
-        );
-        for matches in grain.egress.iter().flat_map(|opening| match_expressions(opening, "daddr")) {
-            push_line(text, 2, format_args!("{matches}goto leave"));
-        }
-        push_line(text, 1, format_args!("}}"));
+        let limit = "ct state new limit rate over 200/second burst 400 packets goto refuse";
+        let matches = grain.egress.iter().flat_map(|opening| match_expressions(opening, "daddr"));
+        let rules = [limit.to_owned()].into_iter().chain(matches.map(|it| it + "goto leave"));
+        push_chain(text, &format!("leave_{name}"), rules);
     }
     if !grain.ingress.is_empty() {
-        push_line(text, 1, format_args!("chain enter_{name} {{"));
-        for matches in grain.ingress.iter().flat_map(|opening| match_expressions(opening, "saddr"))
-        {
-            push_line(text, 2, format_args!("{matches}goto pass"));
-        }
-        push_line(text, 1, format_args!("}}"));
+        let matches = grain.ingress.iter().flat_map(|opening| match_expressions(opening, "saddr"));
+        push_chain(text, &format!("enter_{name}"), matches.map(|it| it + "goto pass"));
     }
 }
 
