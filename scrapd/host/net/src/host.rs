@@ -236,7 +236,7 @@ impl HostNet {
         for v4 in families.iter().copied() {
             let PresentRouting { entries, mut upgrade, .. } = present_routing(v4).await?;
             upgrade.extend(routing::change_commands(&BTreeSet::new(), &entries));
-            run_ip_commands(&[family(v4)], &upgrade).await?;
+            run_batch(IP, &[family(v4)], &upgrade).await?;
         }
         apply_blocks(&BTreeSet::new()).await?;
         self.set_queue_rules(false).await?;
@@ -297,7 +297,7 @@ impl HostNet {
             match upgrade {
                 // The rules of an earlier version isolate its running grains until the table does.
                 Ok(commands) if is_loaded => {
-                    errors.extend(run_ip_commands(&[family(v4)], &commands).await.err())
+                    errors.extend(run_batch(IP, &[family(v4)], &commands).await.err())
                 }
                 Ok(_) => (),
                 Err(error) => errors.push(error),
@@ -388,7 +388,7 @@ impl HostNetState {
 
 /// Changes the policies of SCRAP that differ from the required ones.
 async fn apply_blocks(required: &BTreeSet<Block>) -> Result<(), NetError> {
-    run_ip_commands(&[], &xfrm::change_commands(required, &present_blocks().await?)).await
+    run_batch(IP, &[], &xfrm::change_commands(required, &present_blocks().await?)).await
 }
 
 /// Returns the policies of SCRAP that the kernel has.
@@ -412,7 +412,7 @@ async fn apply_routing(
     let present = present_routing(requirements.v4).await?;
     let required = routing::required_entries(requirements);
     let commands = routing::change_commands(&required, &present.entries);
-    run_ip_commands(&[family(requirements.v4)], &commands).await?;
+    run_batch(IP, &[family(requirements.v4)], &commands).await?;
     Ok(present.upgrade)
 }
 
@@ -422,24 +422,25 @@ async fn present_routing(v4: bool) -> Result<PresentRouting, NetError> {
     routing::parse_entries(&output).map_err(|source| NetError::Answer { program: IP.name, source })
 }
 
-/// Runs `ip` commands in one batch.
-async fn run_ip_commands(options: &[&str], commands: &[String]) -> Result<(), NetError> {
+/// Runs commands of `ip` or `tc` in one batch.
+async fn run_batch(
+    program: NetProgram,
+    options: &[&str],
+    commands: &[String],
+) -> Result<(), NetError> {
     if commands.is_empty() {
         return Ok(());
     }
-    let mut lines = commands.join("\n");
-    lines.push('\n');
-    IP.run(&[options, &["-batch", "-"]].concat(), &lines).await.map(drop)
+    let lines = commands.join("\n") + "\n";
+    program.run(&[options, &["-batch", "-"]].concat(), &lines).await.map(drop)
 }
 
 /// Removes the unanswered ARP and NDP queries at new interfaces. A packet for a container can arrive before LXC has given
 /// it its addresses. The kernel would then repeat its query only after a second, and hold all packets until then.
 async fn flush_unresolved_neighbours(interfaces: &BTreeSet<String>) {
-    let flush = |name| format!("neigh flush dev {name} nud incomplete\n");
-    let lines: String = interfaces.iter().map(flush).collect();
-    if !lines.is_empty()
-        && let Err(error) = IP.run(&["-force", "-batch", "-"], &lines).await
-    {
+    let flush = |name| format!("neigh flush dev {name} nud incomplete");
+    let commands: Vec<String> = interfaces.iter().map(flush).collect();
+    if let Err(error) = run_batch(IP, &["-force"], &commands).await {
         // An interface can have disappeared meanwhile.
         tracing::debug!(%error, "cannot flush the neighbours of a new interface");
     }
@@ -464,7 +465,8 @@ async fn apply_filters(
             commands.extend(filter.1.clone());
         }
     }
-    filter::install(&commands).await?;
+    // An interface that has just disappeared must not keep the others from getting their filters.
+    run_batch(TC, &["-force"], &commands).await?;
     *filtered = required;
     Ok(())
 }

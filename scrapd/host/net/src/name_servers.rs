@@ -85,11 +85,7 @@ fn parse_server(line: &str) -> Option<IpAddr> {
 
 /// Returns whether one of these networks contains an address.
 fn contains(networks: &[&str], address: IpAddr) -> bool {
-    let mut networks = networks.iter().filter_map(|text| {
-        let (first, length) = text.split_once('/')?;
-        Prefix::new(first.parse().ok()?, length.parse().ok()?)
-    });
-    networks.any(|network| network.contains(address))
+    networks.iter().copied().filter_map(Prefix::parse).any(|network| network.contains(address))
 }
 
 /// Returns whether the firewall lets a grain send DNS queries to an address.

@@ -325,7 +325,7 @@ impl<S: System> PfNet<S> {
         for step in &steps {
             let mut result = step.run(system).await;
             // The epair of a running jail was destroyed. The runtime connects a jail only when it starts it.
-            let grain = step.created_for().and_then(|grain| policy.grains.get(&grain));
+            let grain = step.create.and_then(|grain| policy.grains.get(&grain));
             if let Some((grain, jail)) = grain.zip(record.jails.get(&step.host))
                 && result.is_ok()
             {

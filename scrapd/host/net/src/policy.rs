@@ -2,7 +2,6 @@
 //! no grain can reach, and which ones are not part of the internet. Contains no I/O and no syntax of a firewall.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use scrap_schema::id::GrainId;
 
@@ -157,12 +156,9 @@ pub(super) fn host_network(
 ) -> HostNetwork {
     // Loopback and link-local addresses are always blocked. Omit them, because they change with the interfaces of
     // grains.
-    let own_addresses = interfaces.own_addresses().into_iter().filter(|address| match address {
-        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
-        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
-    });
-    let nodes = cluster_addresses.nodes.iter().copied().chain(own_addresses);
-    let mut never: BTreeSet<Prefix> = nodes.map(Prefix::of).collect();
+    let own = interfaces.own_addresses().into_iter().map(Prefix::of);
+    let mut never: BTreeSet<Prefix> = own.filter(|address| !address.is_link_local()).collect();
+    never.extend(cluster_addresses.nodes.iter().copied().map(Prefix::of));
     let uplinks: Vec<&str> =
         [uplink].into_iter().chain(second.keys().map(String::as_str)).collect();
     let others = interfaces.other_networks(&uplinks).into_iter();

@@ -16,6 +16,12 @@ impl Prefix {
         IpNet::new(address, length).ok().map(|net| Self(net.trunc()))
     }
 
+    /// Parses `ADDRESS/LENGTH`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (address, length) = text.split_once('/')?;
+        Self::new(address.parse().ok()?, length.parse().ok()?)
+    }
+
     /// Returns the network that contains only this address.
     #[must_use]
     pub fn of(address: IpAddr) -> Self {

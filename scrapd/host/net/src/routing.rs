@@ -90,12 +90,9 @@ pub fn required_entries(requirements: &RoutingRequirements) -> BTreeSet<RouteEnt
     }
     // LXC creates these entries once. The kernel can lose them while the other end is moved into the grain.
     let gateway = if requirements.v4 { IpAddr::V4(GATEWAY4) } else { IpAddr::V6(GATEWAY6) };
-    all.extend(
-        requirements
-            .existing_interfaces
-            .iter()
-            .map(|interface| RouteEntry::proxy(gateway, interface)),
-    );
+    for interface in &requirements.existing_interfaces {
+        all.insert(RouteEntry::proxy(gateway, interface));
+    }
     if requirements.v4 {
         all.insert(RouteEntry::gateway());
     }
@@ -135,12 +132,9 @@ pub fn parse_entries(answers: &str) -> Result<PresentRouting, serde_json::Error>
     let addresses = routes.iter().filter_map(|route| route.dst.parse().ok());
     let mut all: BTreeSet<RouteEntry> = addresses.map(RouteEntry::route).collect();
     let proxies: Vec<ProxyAnswer> = serde_json::from_value(next()?)?;
-    let own_proxies =
-        proxies.iter().filter(|proxy| proxy.protocol == Some(PROTOCOL_NUMBER.to_string()));
-    all.extend(
-        own_proxies
-            .filter_map(|proxy| Some(RouteEntry::proxy(proxy.dst.parse().ok()?, &proxy.dev))),
-    );
+    for proxy in proxies.iter().filter(|it| it.protocol == Some(PROTOCOL_NUMBER.to_string())) {
+        all.extend(proxy.dst.parse().ok().map(|address| RouteEntry::proxy(address, &proxy.dev)));
+    }
     let links: Vec<LinkAnswer> = serde_json::from_value(next()?)?;
     let mut addresses = links.iter().flat_map(|link| &link.addr_info);
     if addresses.any(|address| address.local == Some(IpAddr::V4(GATEWAY4))) {

@@ -1,4 +1,4 @@
-//! Finds the interfaces of grains that have no filter, and installs filters.
+//! Finds the interfaces of grains that have no filter.
 
 use std::collections::BTreeSet;
 
@@ -26,14 +26,4 @@ pub(super) async fn find_unfiltered(
     let prepared = queues.into_iter().filter(|queue| queue.kind == "clsact");
     let prepared: BTreeSet<String> = prepared.filter_map(|queue| queue.dev).collect();
     Ok(interfaces.difference(&prepared).cloned().collect())
-}
-
-/// Runs the commands that install filters.
-pub(super) async fn install(commands: &[String]) -> Result<(), NetError> {
-    let lines: String = commands.iter().flat_map(|command| [command.as_str(), "\n"]).collect();
-    if lines.is_empty() {
-        return Ok(());
-    }
-    // An interface that has just disappeared must not keep the others from getting their filters.
-    TC.run(&["-force", "-batch", "-"], &lines).await.map(drop)
 }

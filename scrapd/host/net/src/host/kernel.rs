@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use scrap_host_os::tmpfs::ignore_not_found;
+
 use crate::error::{NetError, NetProblem};
 use crate::interfaces::Interfaces;
 use crate::is_grain_interface;
@@ -205,10 +207,7 @@ impl Kernel {
                 self.set(path, value)?;
             }
         }
-        match fs::remove_file(&self.backup) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.backup_error(error)),
-            _ => Ok(()),
-        }
+        ignore_not_found(fs::remove_file(&self.backup)).map_err(|error| self.backup_error(error))
     }
 
     fn backup_error(&self, source: io::Error) -> NetError {

@@ -12,7 +12,7 @@ use std::path::Path;
 use rustix::net::sockopt::set_ip_add_membership_with_ifindex;
 use scrap_schema::id::GrainId;
 
-use super::{NFT, run_ip_commands};
+use super::{IP, NFT, run_batch};
 use crate::error::NetError;
 use crate::interfaces::Interfaces;
 use crate::link_rules::{self, Lan, Member, destination};
@@ -124,7 +124,7 @@ impl LinkState {
     ) -> Vec<NetError> {
         let results = [
             self.load(table, plan).await,
-            run_ip_commands(&[], &receiver_commands(&plan.receivers, interfaces)).await,
+            run_batch(IP, &[], &receiver_commands(&plan.receivers, interfaces)).await,
             self.join_groups(plan),
         ];
         let Some(error) = results.into_iter().find_map(Result::err) else { return Vec::new() };

@@ -90,13 +90,10 @@ fn parse_block(line: &str) -> Option<Block> {
     else {
         return None;
     };
-    let prefix = |text: &str| {
-        let (address, length) = text.split_once('/')?;
-        Prefix::new(address.parse().ok()?, length.parse().ok()?)
-    };
+    let (source, destination) = (Prefix::parse(source)?, Prefix::parse(destination)?);
     let mark = format!("0/{MARK:#x}");
     let direction = ["in", "fwd"].into_iter().find(|known| known == direction)?;
-    let block = Block { source: prefix(source)?, destination: prefix(destination)?, direction };
+    let block = Block { source, destination, direction };
     rest.windows(2).any(|pair| pair == ["mark", mark.as_str()]).then_some(block)
 }
 

@@ -23,7 +23,7 @@ pub(super) struct Step {
     /// Name of the host end.
     pub(super) host: String,
     /// The grain for which the epair is created before the commands run.
-    create: Option<GrainId>,
+    pub(super) create: Option<GrainId>,
     commands: Vec<Command>,
 }
 
@@ -112,11 +112,6 @@ fn configure(
 }
 
 impl Step {
-    /// Returns the grain if this step creates its epair.
-    pub(super) fn created_for(&self) -> Option<GrainId> {
-        self.create
-    }
-
     pub(super) async fn run(&self, system: &impl System) -> Result<(), NetError> {
         if self.create.is_some() {
             create(system, &self.host).await?;
