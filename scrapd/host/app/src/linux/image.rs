@@ -145,6 +145,11 @@ impl Image {
         Ok(account)
     }
 
+    /// Returns the user and the group of the service.
+    pub(super) fn owner(&self, service: &Service) -> Result<(u32, u32)> {
+        self.account(service, None).map(|account| (account.user, account.group))
+    }
+
     /// Returns the TCP ports that the image declares.
     pub(super) fn declared_ports(&self) -> BTreeSet<u16> {
         let all = self.config.exposed_ports.iter().flat_map(BTreeMap::keys);

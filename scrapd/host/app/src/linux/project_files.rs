@@ -79,8 +79,7 @@ fn owner_of(plan: &Plan, source: &str) -> Result<Owner> {
         mounts.filter(|(_, it)| !it.source.is_empty() && Path::new(source).starts_with(&it.source));
     let Some((name, _)) = mounts.min_by_key(|(_, it)| it.read_only) else { return Ok((0, 0)) };
     let (service, image) = plan.service(name)?;
-    let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
-    Ok((account.user, account.group))
+    image.owner(service).cannot(format_args!("start `{name}`"))
 }
 
 /// Returns the hash of the project's version. `last` is the one that was written before.

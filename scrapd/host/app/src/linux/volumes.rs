@@ -75,12 +75,12 @@ pub(super) fn path_of(source: &str) -> Result<PathBuf> {
 /// Returns the path of a shared volume, or of a folder in it. A missing folder is created for the owner of the volume.
 pub(super) fn shared_path(source: &str) -> Result<PathBuf> {
     let name = source.split('/').next().unwrap_or_default();
-    let Ok(top) = fs::metadata(Path::new(SHARED).join(name)) else {
+    let Ok(owner) = owner_of(&Path::new(SHARED).join(name)) else {
         return Err(format!("the grain has no volume `{name}`: add it to `volumes`"));
     };
     let path = without_links(Path::new(SHARED).join(source))?;
     if !path.exists() {
-        as_owner((top.uid(), top.gid()), || fs::create_dir_all(&path))
+        as_owner(owner, || fs::create_dir_all(&path))
             .cannot(format_args!("create the folder `{source}`"))?;
     }
     Ok(path)
@@ -119,9 +119,8 @@ pub(super) fn create_missing(
                     mount.target
                 ));
             }
-            let account = image.account(service, None).cannot(format_args!("start `{name}`"))?;
-            let new =
-                Content { original, is_folder_of_project, owner: (account.user, account.group) };
+            let owner = image.owner(service).cannot(format_args!("start `{name}`"))?;
+            let new = Content { original, is_folder_of_project, owner };
             if missing.get(&mount.source).is_none_or(|first| first.rank() < new.rank()) {
                 missing.insert(mount.source, new);
             }
@@ -287,13 +286,12 @@ pub(super) fn has_files(values: &PrivateValues, source: &str) -> bool {
     values.files.keys().chain(&values.directories).any(|name| Path::new(name).starts_with(source))
 }
 
-/// Copies a secret of the grain, which only root can read, to a file that only `owner` can read.
-pub(super) fn copy_secret(from: &Path, to: &Path, owner: Owner) -> io::Result<()> {
-    let content = fs::read(from)?;
+/// Writes a file, and creates the directories above it. All of them belong to `owner`.
+pub(super) fn write_file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
     as_owner(owner, || {
-        to.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(to, content)?;
-        set_mode(to, 0o400)
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(path, content)?;
+        set_mode(path, mode)
     })
 }
 
@@ -311,12 +309,7 @@ pub(super) fn write_files(
     for (name, file) in values.files.iter().filter(|(name, _)| is_volume_path(name)) {
         let Ok(rest) = Path::new(name).strip_prefix(source) else { continue };
         let path = if name == source { to.to_owned() } else { to.join(rest) };
-        let content = decode(file)?;
-        as_owner(owner, || {
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            fs::write(&path, content)?;
-            set_mode(&path, file.mode & 0o777)
-        })?;
+        write_file(&path, &decode(file)?, file.mode & 0o777, owner)?;
     }
     Ok(())
 }

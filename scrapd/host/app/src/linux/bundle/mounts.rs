@@ -8,7 +8,6 @@ use scrap_schema::spec::app::{MountKind, ServiceMount};
 use serde_json::{Value, json};
 
 use super::Bundle;
-use crate::linux::image::Account;
 use crate::linux::network::{namespace_owner, sysfs_of};
 use crate::linux::{
     Context as _, Result, SECRETS, folder_of, limits, project_files, remove, volumes,
@@ -33,9 +32,11 @@ impl Bundle<'_> {
             binds.insert(path.clone(), Some(bind(Path::new(path), path, true)));
         }
         for name in self.plan.secrets_of(self.service) {
-            let Account { user, group, .. } = self.image.account(self.service, None)?;
+            let owner = self.image.owner(self.service)?;
             let (path, copy) = (format!("{SECRETS}/{name}"), files.join("secrets").join(name));
-            volumes::copy_secret(Path::new(&path), &copy, (user, group))
+            // Only root can read the secrets of the grain, and only the user of the service can read the copy.
+            std::fs::read(&path)
+                .and_then(|content| volumes::write_file(&copy, &content, 0o400, owner))
                 .cannot(format_args!("copy the secret `{name}`"))?;
             binds.insert(path.clone(), Some(bind(&copy, &path, true)));
         }
@@ -105,8 +106,8 @@ impl Bundle<'_> {
                 if !volumes::has_files(&self.values, source) {
                     return Err(format!("the secret has no file `{source}`: apply the file again"));
                 }
-                let Account { user, group, .. } = self.image.account(self.service, None)?;
-                let written = volumes::write_files(&self.values, source, spare, (user, group));
+                let owner = self.image.owner(self.service)?;
+                let written = volumes::write_files(&self.values, source, spare, owner);
                 written.cannot(format_args!("write the file `{source}`"))?;
                 spare.to_owned()
             }
