@@ -98,18 +98,14 @@ impl Plan {
     fn service(&self, name: &str) -> Result<(&Service, Image)> {
         let found = self.app.services.get(name).zip(self.images.get(name));
         let (service, image) = found.ok_or_else(|| format!("service `{name}` has no image"))?;
-        Ok((
-            service,
-            Image::new(name, image).cannot(format!("read the image of service `{name}`"))?,
-        ))
+        let image =
+            Image::new(name, image).cannot(format!("read the image of service `{name}`"))?;
+        Ok((service, image))
     }
 
     fn mounts(&self, name: &str, service: &Service, image: &Image) -> Vec<ServiceMount> {
-        service.all_mounts(
-            name,
-            image.config.volumes.iter().flat_map(BTreeMap::keys),
-            &self.volumes,
-        )
+        let declared = image.config.volumes.iter().flat_map(BTreeMap::keys);
+        service.all_mounts(name, declared, &self.volumes)
     }
 
     /// Returns the secrets of the grain that a service names, and those that no service names.

@@ -79,11 +79,8 @@ impl<'a> Bundle<'a> {
             command = [words, command].concat();
         }
         let (devices, dev) = (self.devices().1, self.image.root.join("dev"));
-        let link = [&[PROGRAM, "service", "link", &dev.to_string_lossy()], &devices[..]]
-            .concat()
-            .into_iter()
-            .map(str::to_owned)
-            .collect::<Vec<_>>();
+        let dev = dev.to_string_lossy();
+        let link = [&[PROGRAM, "service", "link", &dev], &devices[..]].concat();
         let hook = devices.first().map(|_| json!({"path": PROGRAM, "args": link}));
         let mut linux = json!({
             "namespaces": namespaces,

@@ -133,11 +133,8 @@ impl Namespace {
         let mut others = app.services.iter().filter(|(other, _)| *other != name);
         let is_shared = others.any(|(other, it)| namespace_owner(other, it) == Some(name));
         let interfaces = layout.interfaces_of(name, service).iter().filter(|_| is_shared);
-        Some(Self {
-            zone,
-            present: None,
-            shared_ports: interfaces.map(|it| it.peer.clone()).collect(),
-        })
+        let shared_ports = interfaces.map(|it| it.peer.clone()).collect();
+        Some(Self { zone, present: None, shared_ports })
     }
 
     /// Takes the names and the users of another version, in which its service is the same.

@@ -8,7 +8,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use scrap_schema::spec::app::{MountKind, PrivateValues, ProjectFile, is_volume_path};
+use scrap_schema::spec::app::{
+    MountKind, PrivateValues, ProjectFile, ServiceMount, is_volume_path,
+};
 
 use super::output::log;
 use super::volumes::{self, Owner};
@@ -71,12 +73,16 @@ fn is_followed(values: &PrivateValues, source: &str) -> bool {
     values.is_followed(source) && volumes::path_of(source).is_ok()
 }
 
+/// Returns whether a file of the project is the source of a mount, or lies below it.
+pub(super) fn contains_file(mount: &ServiceMount, file: &str) -> bool {
+    !mount.source.is_empty() && Path::new(file).starts_with(&mount.source)
+}
+
 /// Returns the user of the first service that mounts a file, preferring one that can write to it.
 fn owner_of(plan: &Plan, source: &str) -> Result<Owner> {
     let mounts =
         plan.app.services.iter().flat_map(|(name, it)| it.mounts.iter().map(move |it| (name, it)));
-    let mounts =
-        mounts.filter(|(_, it)| !it.source.is_empty() && Path::new(source).starts_with(&it.source));
+    let mounts = mounts.filter(|(_, it)| contains_file(it, source));
     let Some((name, _)) = mounts.min_by_key(|(_, it)| it.read_only) else { return Ok((0, 0)) };
     let (service, image) = plan.service(name)?;
     image.owner(service).cannot(format_args!("start `{name}`"))

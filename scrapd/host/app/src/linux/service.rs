@@ -106,14 +106,13 @@ impl Unit {
         let signal = signals.map(|it| it.to_uppercase()).find(|it| !it.is_empty());
         let (definition, address) =
             (layers::definition_hash(service, values), layout.address(name, service));
-        let has_ipv6 = layout.has_ipv6 && namespace_owner(name, service).is_some();
+        let owner = namespace_owner(name, service);
+        let network = (address, layout.has_ipv6 && owner.is_some());
         let has_own_check = service.health.as_ref().is_some_and(|it| it.command.is_some());
         Ok(Self {
             name: name.to_owned(),
             depends_on: service.depends_on.clone().into_iter().collect(),
-            network_owner: namespace_owner(name, service)
-                .filter(|it| *it != name)
-                .map(str::to_owned),
+            network_owner: owner.filter(|it| *it != name).map(str::to_owned),
             output: Output::new(Some(name)).cannot("create a pipe")?,
             check_output: Output::new(None).cannot("create a pipe")?,
             must_restart: false,
@@ -124,12 +123,7 @@ impl Unit {
             restart: service.restart,
             timing: image.timing(service),
             restarts_if_unhealthy: has_own_check && service.restart != RestartPolicy::Never,
-            ports: Ports::new(
-                (service, &image),
-                (address, has_ipv6),
-                record.ports,
-                plan.is_on_trial,
-            ),
+            ports: Ports::new((service, &image), network, record.ports, plan.is_on_trial),
             namespace: Namespace::of(&plan.app, layout, name, service),
             has_tty: service.process.tty,
             console: None,
@@ -208,11 +202,6 @@ impl Unit {
     /// Does not count its ends so far.
     pub(super) fn forget_ends(&mut self) {
         self.ends = 0;
-    }
-
-    /// Returns whether another service can join its network.
-    pub(super) fn has_network(&self) -> bool {
-        self.pid().is_some()
     }
 
     /// Returns whether a service that depends on this one can start.
@@ -344,11 +333,8 @@ impl Unit {
                     Some(_) | None => {
                         let line = self.output.finish();
                         let why = line.strip_prefix("error: ").unwrap_or(&line);
-                        self.fail_start(if why.is_empty() {
-                            describe(status)
-                        } else {
-                            why.to_owned()
-                        });
+                        let why = if why.is_empty() { describe(status) } else { why.to_owned() };
+                        self.fail_start(why);
                     }
                 }
             }
@@ -377,7 +363,8 @@ impl Unit {
         }
     }
 
-    fn pid(&self) -> Option<Pid> {
+    /// Returns its first process while it runs. Only then can another service join its network.
+    pub(super) fn pid(&self) -> Option<Pid> {
         if let Phase::Running(pid) = self.phase { Some(pid) } else { None }
     }
 

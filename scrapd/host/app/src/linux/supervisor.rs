@@ -78,10 +78,8 @@ pub(super) fn main() -> ExitCode {
         }
         Err(error) => {
             log(&error);
-            status::publish(&[State::of_all(
-                Activity::Failed,
-                format!("unable to start ({error})"),
-            )]);
+            let words = format!("unable to start ({error})");
+            status::publish(&[State::of_all(Activity::Failed, words)]);
             let until = Instant::now() + REPORT_FAILURE;
             while !is_asked_to_end(&signals) && Instant::now() < until {
                 wait([signals.as_fd()].into_iter(), Some(until));
@@ -208,7 +206,7 @@ impl Supervisor {
         self.units.iter().filter(|other| {
             let mut states = unit.depends_on.iter().filter(|(name, _)| *name == other.name);
             states.any(|(_, state)| !other.has_reached(*state))
-                || unit.network_owner.as_ref() == Some(&other.name) && !other.has_network()
+                || unit.network_owner.as_ref() == Some(&other.name) && other.pid().is_none()
         })
     }
 

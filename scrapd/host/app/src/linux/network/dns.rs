@@ -55,14 +55,8 @@ impl Server {
     /// Starts a server in the network namespace of this thread, whose loopback interface must be up.
     pub(super) fn start(zone: Zone) -> io::Result<Self> {
         let (udp, tcp) = (UdpSocket::bind((ADDRESS, PORT))?, TcpListener::bind((ADDRESS, PORT))?);
-        let is_stopped = AtomicBool::new(false);
-        let server = Self(Arc::new(Shared {
-            records: zone.records.into(),
-            upstream: zone.upstream,
-            udp,
-            tcp,
-            is_stopped,
-        }));
+        let (records, upstream, is_stopped) = (zone.records.into(), zone.upstream, false.into());
+        let server = Self(Arc::new(Shared { records, upstream, udp, tcp, is_stopped }));
         server.0.spawn(Shared::serve_datagrams)?;
         server.0.spawn(Shared::serve_connections)?;
         Ok(server)

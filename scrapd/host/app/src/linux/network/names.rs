@@ -60,11 +60,9 @@ pub(super) fn qualified(
     let plain = [records, &all].concat();
     let networks = service.network.networks.keys().map(String::as_str);
     for network in networks.chain(service.network.networks.is_empty().then_some("default")) {
-        all.extend(
-            plain
-                .iter()
-                .map(|(host, at)| (format!("{host}.{grain}_{network}").to_lowercase(), *at)),
-        );
+        for (host, at) in &plain {
+            all.push((format!("{host}.{grain}_{network}").to_lowercase(), *at));
+        }
     }
     all
 }

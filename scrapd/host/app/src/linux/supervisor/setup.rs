@@ -8,6 +8,7 @@ use scrap_schema::spec::app::{MountKind, PrivateValues, ServiceMount};
 
 use crate::linux::network::Layout;
 use crate::linux::output::{log, summary};
+use crate::linux::project_files::contains_file;
 use crate::linux::record::Records;
 use crate::linux::service::Unit;
 use crate::linux::{
@@ -37,11 +38,8 @@ impl Setup {
         if outer(&plan) != outer(&self.plan) {
             return Err("settings of the whole grain change".to_owned());
         }
-        Ok(Self {
-            values: plan.private_values()?,
-            layout: self.layout.changed_for(&plan.app)?,
-            plan,
-        })
+        let values = plan.private_values()?;
+        Ok(Self { values, layout: self.layout.changed_for(&plan.app)?, plan })
     }
 
     /// Returns whether a service has the same definition, files, secrets and addresses in both plans.
@@ -51,12 +49,7 @@ impl Setup {
 
     fn inputs_of(&self, name: &str) -> Option<impl PartialEq> {
         let (plan, values, service) = (&self.plan, &self.values, self.plan.app.services.get(name)?);
-        let is_mounted = |path: &str| {
-            service
-                .mounts
-                .iter()
-                .any(|it| !it.source.is_empty() && Path::new(path).starts_with(&it.source))
-        };
+        let is_mounted = |path: &str| service.mounts.iter().any(|it| contains_file(it, path));
         let files = values.files.iter().filter(|(path, _)| is_mounted(path));
         let files = files.map(|(path, file)| {
             (path.clone(), file.clone(), project_files::is_kept(plan, values, path))
