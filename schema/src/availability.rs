@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::id::{Epoch, GrainId, Name};
-use crate::problem::FieldError;
-use crate::strict::Validate;
+use crate::strict::{Faults, Validate};
 use crate::text::{as_text, display_as_serialized};
 use crate::time::Timestamp;
 use crate::unit::Span;
@@ -32,18 +31,18 @@ fn default_resolution() -> Span {
 }
 
 impl Validate for Availability {
-    fn validate(&self) -> Vec<FieldError> {
+    fn find_faults(&self, faults: &mut Faults) {
         let limits = [
             ("/downtime", self.downtime, Span::from_secs(31 * 24 * 3600)),
             ("/resolution", self.resolution, Span::from_secs(3600)),
         ];
-        let fault = |(pointer, value, most): (&str, Span, Span)| {
-            let word = if value > most { "long" } else { "short" };
-            let error = FieldError::new(pointer, format!("{value} is too {word}"));
-            let fits = (Span::from_secs(1)..=most).contains(&value);
-            (!fits).then(|| error.with_hint(format!("use 1s to {most}")))
-        };
-        limits.into_iter().filter_map(fault).collect()
+        for (at, value, most) in limits {
+            if !(Span::from_secs(1)..=most).contains(&value) {
+                let word = if value > most { "long" } else { "short" };
+                let hint = format!("use 1s to {most}");
+                faults.add_with_hint(at, format!("{value} is too {word}"), hint);
+            }
+        }
     }
 }
 

@@ -22,9 +22,9 @@ use crate::spec::{
     validate_labels,
 };
 use crate::strict::{
-    Decoded, DocumentStream, FAULTS_MAX, KeyName, PathSegment, SourceTree, SourceValue,
-    SyntaxError, Validate, documents, elements, list, manifest_pointer, nearest, pointer,
-    prefix_pointers, read, truncate,
+    Decoded, DocumentStream, FAULTS_MAX, Faults, KeyName, PathSegment, SourceTree, SourceValue,
+    SyntaxError, Validate, documents, elements, list, manifest_pointer, nearest, pointer, read,
+    truncate,
 };
 
 mod error;
@@ -156,8 +156,8 @@ impl Manifest {
 }
 
 impl Validate for Metadata {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = prefix_pointers("/labels", validate_labels(&self.labels));
+    fn find_faults(&self, faults: &mut Faults) {
+        faults.add_below("/labels", validate_labels(&self.labels));
         for (key, value) in &self.annotations {
             let at = pointer(&[
                 PathSegment::Key("annotations".to_owned()),
@@ -165,19 +165,14 @@ impl Validate for Metadata {
             ]);
             if let Some(reason) = bad_key(key) {
                 let detail = format!("this is not a key for an annotation: {reason}");
-                faults.push(FieldError::new(at.clone(), detail));
+                faults.add(&at, detail);
             }
             if value.contains('\0') {
-                faults.push(FieldError::new(at, "the text contains a NUL character"));
+                faults.add(at, "the text contains a NUL character");
             }
         }
         let size: usize = self.annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if size > ANNOTATION_BYTES_MAX {
-            let detail =
-                format!("{size} bytes of annotations exceed the limit of {ANNOTATION_BYTES_MAX}");
-            faults.push(FieldError::new("/annotations", detail));
-        }
-        faults
+        faults.limit_count("/annotations", size, "bytes of annotations", ANNOTATION_BYTES_MAX);
     }
 }
 
@@ -376,7 +371,7 @@ where
         read::<T>(&entry.value, &[PathSegment::Key(key.to_owned())]);
     if let (Some(value), true) = (&mut value, found.is_empty()) {
         complete(value);
-        found = prefix_pointers(&format!("/{key}"), value.validate());
+        found = Faults::collect(|faults| faults.part(&format!("/{key}"), &*value));
         for fault in &mut found {
             fault.pointer = document_pointer(tree, &fault.pointer);
         }

@@ -17,6 +17,7 @@ mod suggest;
 mod toml_text;
 mod tree;
 mod type_errors;
+mod validate;
 mod yaml;
 
 use serde::de::DeserializeOwned;
@@ -31,17 +32,12 @@ pub use suggest::{list, nearest};
 pub use toml_text::TomlText;
 pub(crate) use tree::{PathSegment, SourceTree, SourceValue, pointer};
 pub(crate) use type_errors::truncate;
+pub use validate::{Faults, Validate};
 pub(crate) use yaml::{DocumentStream, SyntaxError};
 
 /// Maximum number of errors that one call reports. A longer list helps no user, and a small text must not cause a large
 /// response.
 pub(crate) const FAULTS_MAX: usize = 40;
-
-/// A type whose values can be invalid even if each field has the correct type.
-pub trait Validate {
-    /// Returns all errors, each with its JSON pointer inside the value. Empty if the value is valid.
-    fn validate(&self) -> Vec<FieldError>;
-}
 
 /// Parses all documents of a text: one JSON object, or any number of YAML documents. JSON has its own parser, because
 /// the YAML parser rejects a few characters that JSON allows.
@@ -74,14 +70,6 @@ pub(crate) fn elements(text: &str) -> DocumentStream {
         }
         Some(_) | None => yaml::stream(text),
     }
-}
-
-/// Prepends `prefix`, the JSON pointer of a part, to the pointers of the errors in this part.
-#[must_use]
-pub fn prefix_pointers(prefix: &str, faults: Vec<FieldError>) -> Vec<FieldError> {
-    let with_prefix =
-        |fault: FieldError| FieldError { pointer: format!("{prefix}{}", fault.pointer), ..fault };
-    faults.into_iter().map(with_prefix).collect()
 }
 
 /// Error for a rejected JSON text.

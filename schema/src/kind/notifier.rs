@@ -7,9 +7,8 @@ use crate::api::MetadataView;
 use crate::event::Severity;
 use crate::feature::Feature;
 use crate::id::Name;
-use crate::problem::FieldError;
 use crate::spec::needs::Needs;
-use crate::strict::Validate;
+use crate::strict::{Faults, Validate};
 use crate::text::display_as_serialized;
 use crate::time::Timestamp;
 
@@ -99,43 +98,34 @@ impl Needs for NotifierSpec {
 }
 
 impl Validate for NotifierSpec {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
-        let mut add = |key: &str, detail: String, hint| {
-            faults.push(FieldError::new(format!("/{key}"), detail).with_hint(hint))
-        };
-        for (key, is_set, service) in [
-            ("to", !self.to.is_empty(), NotifierService::Mail),
-            ("from", self.from.is_some(), NotifierService::Mail),
-            ("body", self.body.is_some(), NotifierService::Webhook),
+    fn find_faults(&self, faults: &mut Faults) {
+        for (at, is_set, service) in [
+            ("/to", !self.to.is_empty(), NotifierService::Mail),
+            ("/from", self.from.is_some(), NotifierService::Mail),
+            ("/body", self.body.is_some(), NotifierService::Webhook),
         ] {
             if is_set && self.service != service {
-                add(key, format!("only the service `{service}` uses it"), "leave it out");
+                let detail = format!("only the service `{service}` uses it");
+                faults.add_with_hint(at, detail, "leave it out");
             }
         }
         if self.service == NotifierService::Mail && self.to.is_empty() {
-            add("to", "a mail needs a recipient".to_owned(), "add one, such as ana@example.org");
+            let hint = "add one, such as ana@example.org";
+            faults.add_with_hint("/to", "a mail needs a recipient", hint);
         }
-        let recipients = self.to.iter().enumerate().map(|(place, it)| (format!("to/{place}"), it));
-        for (key, address) in recipients.chain(self.from.iter().map(|it| ("from".to_owned(), it))) {
+        let recipients = self.to.iter().enumerate().map(|(place, it)| (format!("/to/{place}"), it));
+        for (at, address) in recipients.chain(self.from.iter().map(|it| ("/from".to_owned(), it))) {
             if !is_mail_address(address) {
-                add(
-                    &key,
-                    format!("`{}` is not a mail address", address.escape_debug()),
-                    "write only the address, such as ana@example.org",
-                );
+                let detail = format!("`{}` is not a mail address", address.escape_debug());
+                faults.add_with_hint(at, detail, "write only the address, such as ana@example.org");
             }
         }
         if let Some(Err(error)) =
             self.body.as_deref().map(serde_json::from_str::<serde_json::Value>)
         {
-            add(
-                "body",
-                format!("it is not JSON: {error}"),
-                r#"such as {"message": "{title}: {text}"}"#,
-            );
+            let hint = r#"such as {"message": "{title}: {text}"}"#;
+            faults.add_with_hint("/body", format!("it is not JSON: {error}"), hint);
         }
-        faults
     }
 }
 

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::problem::FieldError;
-use crate::strict::Validate;
+use crate::strict::{Faults, Validate};
 use crate::unit::Bytes;
 
 /// Lowest limit. Several streams share it, and a stream without progress ends.
@@ -22,15 +21,14 @@ pub struct StreamRates {
 }
 
 impl Validate for StreamRates {
-    fn validate(&self) -> Vec<FieldError> {
+    fn find_faults(&self, faults: &mut Faults) {
         let Self { max_rate, max_zone_rate } = *self;
-        let too_low = |(at, rate): (&str, Option<Bytes>)| {
-            let rate = rate.filter(|rate| *rate < RATE_MIN)?;
-            let detail = format!("{rate} per second is too low for streams");
-            let hint = format!("use at least {RATE_MIN}, or remove the key for no limit");
-            Some(FieldError::new(at, detail).with_hint(hint))
-        };
-        let rates = [("/maxRate", max_rate), ("/maxZoneRate", max_zone_rate)];
-        rates.into_iter().filter_map(too_low).collect()
+        for (at, rate) in [("/maxRate", max_rate), ("/maxZoneRate", max_zone_rate)] {
+            if let Some(rate) = rate.filter(|rate| *rate < RATE_MIN) {
+                let detail = format!("{rate} per second is too low for streams");
+                let hint = format!("use at least {RATE_MIN}, or remove the key for no limit");
+                faults.add_with_hint(at, detail, hint);
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use crate::spec::{
     FailoverMode, GrainSpec, IDS_DEFAULT, IDS_MAX, Labels, NodeSpec, Placement, Policy, Replicate,
     Resources, SnapshotRetention, Template,
 };
-use crate::strict::{PathSegment, Validate, pointer, prefix_pointers, truncate};
+use crate::strict::{Faults, PathSegment, Validate, pointer, truncate};
 use crate::unit::{Bytes, MilliCpu, Span};
 
 mod backup;
@@ -38,7 +38,7 @@ const RECORD_MIN: Bytes = Bytes(4 << 10);
 const RECORD_MAX: Bytes = Bytes(128 << 10);
 const STOP_TIMEOUT_MAX: Span = Span::from_secs(600);
 const REPLICATE_EVERY_MIN: Span = Span::from_secs(1);
-const COPIES_MAX: u32 = 8;
+const COPIES_MAX: usize = 8;
 const KEEP_MAX: u32 = 10_000;
 const FENCE_TIMEOUT_MIN: Span = Span::from_secs(1);
 const FENCE_TIMEOUT_MAX: Span = Span::from_secs(300);
@@ -46,132 +46,117 @@ const FENCE_TIMEOUT_MAX: Span = Span::from_secs(300);
 const NAME_A_PROGRAM: &str = "write the program first, then its arguments";
 
 impl Validate for GrainSpec {
-    fn validate(&self) -> Vec<FieldError> {
+    fn find_faults(&self, faults: &mut Faults) {
         if self.is_volume() || self.adopt.is_some() {
-            return self.stored_volume();
+            return self.stored_volume(faults);
         }
-        let mut faults = self.program();
-        faults.extend(prefix_pointers("/env", environment(&self.env)));
+        self.program(faults);
+        faults.part_with("/env", |faults| environment(&self.env, faults));
         let twice = self.secrets.iter().take(SECRETS_MAX).enumerate();
         let mut twice =
             twice.filter(|(at, name)| self.secrets.iter().take(*at).any(|it| it == *name));
         if let Some((at, name)) = twice.next() {
             let detail = format!("secret `{name}` is listed twice");
-            faults.push(FieldError::new(format!("/secrets/{at}"), detail));
+            faults.add(format!("/secrets/{at}"), detail);
         }
         if self.secrets.len() > SECRETS_MAX {
             let detail = format!("a grain can have at most {SECRETS_MAX} secrets");
-            faults.push(FieldError::new("/secrets", detail));
+            faults.add("/secrets", detail);
         }
-        faults.extend(prefix_pointers("/resources", self.resources.faults(self.app.is_some())));
+        faults.part_with("/resources", |faults| self.resources.check(self.app.is_some(), faults));
         if self.resources.ids.is_some() && !self.template.is_isolated() {
             let detail = "a grain of the template `process` has no user ids of its own";
             let hint = "remove it: the program runs as the user of `scrapd`";
-            faults.push(FieldError::new("/resources/ids", detail).with_hint(hint));
+            faults.add_with_hint("/resources/ids", detail, hint);
         }
-        faults.extend(self.addresses());
-        faults.extend(self.shared());
-        faults.extend(self.routes());
-        if let Some(health) = &self.health {
-            faults.extend(prefix_pointers("/health", health.validate()));
-            faults.extend(self.services());
-        }
+        self.addresses(faults);
+        self.shared(faults);
+        self.routes(faults);
+        faults.part("/health", &self.health);
+        self.services(faults);
         if let Some(backup) = &self.backup {
-            faults.extend(prefix_pointers("/backup/preSnapshot", backup.pre_snapshot.validate()));
+            faults.part("/backup/preSnapshot", &backup.pre_snapshot);
         }
-        faults.extend(prefix_pointers("/place", self.placement.validate()));
+        faults.part("/place", &self.placement);
         if self.stop.timeout > STOP_TIMEOUT_MAX {
             let detail = format!("{} is too long for a stop", self.stop.timeout);
             let hint = format!("use at most {STOP_TIMEOUT_MAX}");
-            faults.push(FieldError::new("/stop/timeout", detail).with_hint(hint));
+            faults.add_with_hint("/stop/timeout", detail, hint);
         }
-        faults
     }
 }
 
 impl GrainSpec {
-    fn program(&self) -> Vec<FieldError> {
-        let mut faults =
-            Vec::from_iter(self.app.iter().flat_map(|app| prefix_pointers("/app", app.validate())));
+    fn program(&self, faults: &mut Faults) {
+        faults.part("/app", &self.app);
         if self.app.is_some() != (self.template == Template::Oci) {
-            let fault = FieldError::new("/template", "a grain has either a template or an `app`");
-            faults.push(fault.with_hint("remove `template` for an application, or else `app`"));
+            let hint = "remove `template` for an application, or else `app`";
+            faults.add_with_hint("/template", "a grain has either a template or an `app`", hint);
         }
         match (&self.template, self.command.first()) {
             (Template::Oci, Some(_)) => {
-                let fault = FieldError::new("/command", "an application has no command of its own");
-                faults.push(fault.with_hint("move it to a service in `app.services`"));
+                let detail = "an application has no command of its own";
+                faults.add_with_hint("/command", detail, "move it to a service in `app.services`");
             }
             // The template has its own init.
             (Template::Named(_) | Template::Oci, None) | (Template::Volume, _) => {}
             (Template::Process, None) => {
                 let detail = "a grain of the template `process` needs a command";
                 let hint = "name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`";
-                faults.push(FieldError::new("/command", detail).with_hint(hint));
+                faults.add_with_hint("/command", detail, hint);
             }
             (Template::Named(_) | Template::Process, Some(_)) => {
-                faults.extend(arguments("/command", &self.command));
+                arguments(&self.command, faults);
             }
         }
-        faults
     }
 }
 
-/// Returns the errors in a program and its arguments.
-fn arguments(at: &str, command: &[String]) -> Vec<FieldError> {
-    let mut faults = Vec::new();
+/// Adds the errors in a program and its arguments.
+fn arguments(command: &[String], faults: &mut Faults) {
     if command.first().is_some_and(String::is_empty) {
-        let fault = FieldError::new(format!("{at}/0"), "the name of the program is empty");
-        faults.push(fault.with_hint(NAME_A_PROGRAM));
+        let detail = "the name of the program is empty";
+        faults.add_with_hint("/command/0", detail, NAME_A_PROGRAM);
     }
     for (index, argument) in command.iter().enumerate() {
-        faults.extend(prefix_pointers(
-            at,
-            no_nul(argument, &[PathSegment::Index(index)]).into_iter().collect(),
-        ));
+        no_nul(&format!("/command/{index}"), argument, faults);
     }
     if command.iter().map(String::len).sum::<usize>() > TEXT_BYTES_MAX {
         let detail = format!("the command is longer than {}", Bytes(TEXT_BYTES_MAX as u64));
-        faults.push(FieldError::new(at, detail));
+        faults.add("/command", detail);
     }
-    faults
 }
 
 /// Returns the errors in a program that is to run inside a grain, at `/command` and `/env`.
 #[must_use]
 pub fn validate_program(command: &[String], env: &BTreeMap<String, String>) -> Vec<FieldError> {
-    let mut faults = arguments("/command", command);
-    if command.is_empty() {
-        let fault = FieldError::new("/command", "the command is empty");
-        faults.push(fault.with_hint(NAME_A_PROGRAM));
-    }
-    faults.extend(prefix_pointers("/env", environment(env)));
-    faults
+    Faults::collect(|faults| {
+        arguments(command, faults);
+        faults.require(!command.is_empty(), "/command", "the command is empty", NAME_A_PROGRAM);
+        faults.part_with("/env", |faults| environment(env, faults));
+    })
 }
 
-/// Returns the errors in the environment of a program: each at `/<variable>`, or at the root for the whole environment.
-fn environment(env: &BTreeMap<String, String>) -> Vec<FieldError> {
-    let mut faults = Vec::new();
+/// Adds the errors in the environment of a program: each at `/<variable>`, or at the root for the whole environment.
+fn environment(env: &BTreeMap<String, String>, faults: &mut Faults) {
     let hint = "store the values in a file of the grain";
     if env.len() > ENV_ENTRIES_MAX {
         let detail = format!("{} variables exceed the limit of {ENV_ENTRIES_MAX}", env.len());
-        faults.push(FieldError::new("", detail).with_hint(hint));
+        faults.add_with_hint("", detail, hint);
     }
     if env.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > TEXT_BYTES_MAX {
         let detail = format!("the environment is larger than {}", Bytes(TEXT_BYTES_MAX as u64));
-        faults.push(FieldError::new("", detail).with_hint(hint));
+        faults.add_with_hint("", detail, hint);
     }
     for (name, value) in env {
-        let path = [PathSegment::Key(name.clone())];
+        let at = pointer(&[PathSegment::Key(name.clone())]);
         if let Some(reason) = bad_variable(name) {
             let detail = format!("`{}` is not a name for a variable: {reason}", truncate(name));
-            let fault = FieldError::new(pointer(&path), detail);
             let hint = "choose another name: letters, digits and `_`, such as `PORT`";
-            faults.push(fault.with_hint(hint));
+            faults.add_with_hint(&at, detail, hint);
         }
-        faults.extend(no_nul(value, &path));
+        no_nul(&at, value, faults);
     }
-    faults
 }
 
 fn bad_variable(name: &str) -> Option<&'static str> {
@@ -190,89 +175,74 @@ fn bad_variable(name: &str) -> Option<&'static str> {
     name.starts_with("SCRAP_").then_some("names that begin with `SCRAP_` are set by scrapd")
 }
 
-fn no_nul(text: &str, path: &[PathSegment]) -> Option<FieldError> {
-    let fault = FieldError::new(pointer(path), "the text contains a NUL character");
-    text.contains('\0')
-        .then(|| fault.with_hint("remove it: arguments and variables cannot contain NUL"))
+fn no_nul(at: &str, text: &str, faults: &mut Faults) {
+    let hint = "remove it: arguments and variables cannot contain NUL";
+    faults.require(!text.contains('\0'), at, "the text contains a NUL character", hint);
 }
 
 impl Resources {
-    /// Returns the errors. Zero stands for `auto`, which needs an application.
-    fn faults(&self, is_app: bool) -> Vec<FieldError> {
-        let mut faults = Vec::new();
-        let mut add = |pointer: &str, value: u64, detail: String| {
-            let fault = FieldError::new(pointer, detail);
-            match (value, is_app) {
-                (0, true) => (),
-                (0, false) => faults.push(fault.with_hint("only an application can have `auto`")),
-                _ => faults.push(fault),
-            }
+    /// Adds the errors. Zero stands for `auto`, which needs an application.
+    fn check(&self, is_app: bool, faults: &mut Faults) {
+        let mut add = |at: &str, value: u64, detail: String| match (value, is_app) {
+            (0, true) => (),
+            (0, false) => faults.add_with_hint(at, detail, "only an application can have `auto`"),
+            _ => faults.add(at, detail),
         };
         if self.cpu < CPU_MIN || self.cpu > CPU_MAX {
             let detail = format!("{} cores are not between {CPU_MIN} and {CPU_MAX}", self.cpu);
             add("/cpu", self.cpu.0, detail);
         }
-        for (pointer, what, size, least) in
+        for (at, what, size, least) in
             [("/memory", "memory", self.memory, MEMORY_MIN), ("/disk", "disk", self.disk, DISK_MIN)]
         {
             if size < least {
-                add(
-                    pointer,
-                    size.0,
-                    format!("{size} of {what} is less than the minimum of {least}"),
-                );
+                add(at, size.0, format!("{size} of {what} is less than the minimum of {least}"));
             }
         }
         if let Some(pids) = self.pids.filter(|pids| *pids < PIDS_MIN || *pids > PIDS_MAX) {
             let detail = format!("{pids} processes are not between {PIDS_MIN} and {PIDS_MAX}");
-            faults.push(FieldError::new("/pids", detail));
+            faults.add("/pids", detail);
         }
         if let Some(ids) = self.ids.filter(|ids| !(IDS_DEFAULT..=IDS_MAX).contains(ids)) {
             let detail = format!("{ids} user ids are not between {IDS_DEFAULT} and {IDS_MAX}");
-            faults.push(FieldError::new("/ids", detail));
+            faults.add("/ids", detail);
         }
         if let Some(reserve) =
             self.reserve.filter(|reserve| self.disk.0 > 0 && *reserve > self.disk)
         {
             let detail = format!("{reserve} is more than `disk`, which is {}", self.disk);
             let hint = "increase `disk`, or reduce `reserve`";
-            faults.push(FieldError::new("/reserve", detail).with_hint(hint));
+            faults.add_with_hint("/reserve", detail, hint);
         }
         if let Some(size) = self.record_size {
             let sound = size.0.is_power_of_two() && (RECORD_MIN..=RECORD_MAX).contains(&size);
             if !sound {
                 let detail = format!("a block size of {size} is not supported");
                 let hint = "use 4KiB, 8KiB, 16KiB, 32KiB, 64KiB or 128KiB";
-                faults.push(FieldError::new("/recordSize", detail).with_hint(hint));
+                faults.add_with_hint("/recordSize", detail, hint);
             }
         }
-        faults
     }
 }
 
 impl Validate for Placement {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = prefix_pointers("/require", validate_labels(&self.require));
-        if self.apart_from.len() > APART_MAX {
-            let detail =
-                format!("{} sets of labels exceed the limit of {APART_MAX}", self.apart_from.len());
-            faults.push(FieldError::new("/apartFrom", detail));
-        }
+    fn find_faults(&self, faults: &mut Faults) {
+        faults.add_below("/require", validate_labels(&self.require));
+        faults.limit_count("/apartFrom", self.apart_from.len(), "sets of labels", APART_MAX);
         for (index, labels) in self.apart_from.iter().enumerate() {
             let at = format!("/apartFrom/{index}");
             if labels.is_empty() {
-                let fault = FieldError::new(at.clone(), "a set without labels matches every grain");
-                faults.push(fault.with_hint("add at least one label, such as {app: mail}"));
+                let hint = "add at least one label, such as {app: mail}";
+                faults.add_with_hint(&at, "a set without labels matches every grain", hint);
             }
-            faults.extend(prefix_pointers(&at, validate_labels(labels)));
+            faults.add_below(&at, validate_labels(labels));
         }
-        faults
     }
 }
 
 impl Validate for Policy {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = prefix_pointers("/replicate", self.replicate.validate());
+    fn find_faults(&self, faults: &mut Faults) {
+        faults.part("/replicate", &self.replicate);
         let (every, loss) = (self.replicate.every, self.failover.max_data_loss);
         let promotes = match self.failover.mode {
             FailoverMode::Auto => self.replicate.copies > 0,
@@ -284,36 +254,23 @@ impl Validate for Policy {
                 "copies are made every {every}, so after a failure of the owner the newest copy is usually older than {loss}, and the grain does not fail over"
             );
             let hint = format!("use at least {every} (`replicate.every`), better twice as much");
-            faults.push(FieldError::new("/failover/maxDataLoss", detail).with_hint(hint));
+            faults.add_with_hint("/failover/maxDataLoss", detail, hint);
         }
-        faults.extend(prefix_pointers("/snapshots", self.snapshots.validate()));
-        faults.extend(self.backup.iter().flat_map(|it| prefix_pointers("/backup", it.validate())));
-        faults
-            .extend(self.updates.iter().flat_map(|it| prefix_pointers("/updates", it.validate())));
-        let budget = self.availability.iter();
-        faults.extend(budget.flat_map(|it| prefix_pointers("/availability", it.validate())));
-        faults
+        faults.part("/snapshots", &self.snapshots);
+        faults.part("/backup", &self.backup);
+        faults.part("/updates", &self.updates);
+        faults.part("/availability", &self.availability);
     }
 }
 
 impl Validate for Replicate {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
-        if self.every < REPLICATE_EVERY_MIN {
-            let detail = format!(
-                "an interval of {} is shorter than the minimum of {REPLICATE_EVERY_MIN}",
-                self.every
-            );
-            faults.push(FieldError::new("/every", detail));
-        }
-        if self.copies > COPIES_MAX {
-            let detail = format!("{} copies exceed the limit of {COPIES_MAX}", self.copies);
-            faults.push(FieldError::new("/copies", detail));
-        }
-        faults.extend(sync::faults(self));
+    fn find_faults(&self, faults: &mut Faults) {
+        interval(self.every, REPLICATE_EVERY_MIN, faults);
+        faults.limit_count("/copies", self.copies as usize, "copies", COPIES_MAX);
+        sync::check(self, faults);
         if let Some(reason) = self.spread.as_deref().and_then(bad_key) {
             let detail = format!("this is not the key of a node's label: {reason}");
-            faults.push(FieldError::new("/spread", detail).with_hint("for example `zone`"));
+            faults.add_with_hint("/spread", detail, "for example `zone`");
         }
         if self.alert_after < self.every {
             let detail = format!(
@@ -321,40 +278,42 @@ impl Validate for Replicate {
                 self.every, self.alert_after
             );
             let hint = "use several times `every`";
-            faults.push(FieldError::new("/alertAfter", detail).with_hint(hint));
+            faults.add_with_hint("/alertAfter", detail, hint);
         }
-        faults
+    }
+}
+
+fn interval(every: Span, least: Span, faults: &mut Faults) {
+    if every < least {
+        let detail = format!("an interval of {every} is shorter than the minimum of {least}");
+        faults.add("/every", detail);
     }
 }
 
 impl Validate for SnapshotRetention {
-    fn validate(&self) -> Vec<FieldError> {
+    fn find_faults(&self, faults: &mut Faults) {
         let counts = [
             ("/keep-last", self.keep_last),
             ("/keep-hourly", self.keep_hourly),
             ("/keep-daily", self.keep_daily),
         ];
-        let many = counts.into_iter().filter(|(_, count)| *count > KEEP_MAX);
-        many.map(|(at, count)| {
-            FieldError::new(at, format!("{count} snapshots exceed the limit of {KEEP_MAX}"))
-        })
-        .collect()
+        for (at, count) in counts {
+            faults.limit_count(at, count as usize, "snapshots", KEEP_MAX as usize);
+        }
     }
 }
 
 impl Validate for NodeSpec {
-    fn validate(&self) -> Vec<FieldError> {
+    fn find_faults(&self, faults: &mut Faults) {
         // Destructured, so that a new field does not compile until it is handled here.
         let Self { cordoned: _, fence, streams } = self;
-        let fence = fence.iter().flat_map(|it| prefix_pointers("/fence", it.validate()));
-        let streams = streams.iter().flat_map(|it| prefix_pointers("/streams", it.validate()));
-        fence.chain(streams).collect()
+        faults.part("/fence", fence);
+        faults.part("/streams", streams);
     }
 }
 
 impl Validate for FenceSpec {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         let is_agent = self.program.as_str().starts_with("fence_");
         match self.protocol {
             // The folder of the fence agents contains other programs, too, and one of them could be a shell.
@@ -364,40 +323,36 @@ impl Validate for FenceSpec {
                     self.program
                 );
                 let hint = "for a program of your own, set `protocol: hook`";
-                faults.push(FieldError::new("/program", detail).with_hint(hint));
+                faults.add_with_hint("/program", detail, hint);
             }
             FenceProtocol::Agent | FenceProtocol::Hook => {}
         }
         if self.timeout < FENCE_TIMEOUT_MIN || self.timeout > FENCE_TIMEOUT_MAX {
             let detail = format!("{} is not a valid time limit for a power cut", self.timeout);
             let hint = format!("use {FENCE_TIMEOUT_MIN} to {FENCE_TIMEOUT_MAX}");
-            faults.push(FieldError::new("/timeout", detail).with_hint(hint));
+            faults.add_with_hint("/timeout", detail, hint);
         }
-        faults
     }
 }
 
 /// Returns the errors in labels, each at `/<key>`.
 #[must_use]
 pub fn validate_labels(labels: &Labels) -> Vec<FieldError> {
-    let mut faults = Vec::new();
-    if labels.len() > LABELS_MAX {
-        let detail = format!("{} labels exceed the limit of {LABELS_MAX}", labels.len());
-        faults.push(FieldError::new("", detail));
-    }
-    for (key, value) in labels {
-        let at = pointer(&[PathSegment::Key(key.clone())]);
-        if let Some(reason) = bad_key(key) {
-            let detail = format!("`{}` is not a key for a label: {reason}", truncate(key));
-            faults.push(FieldError::new(at.clone(), detail));
+    Faults::collect(|faults| {
+        faults.limit_count("", labels.len(), "labels", LABELS_MAX);
+        for (key, value) in labels {
+            let at = pointer(&[PathSegment::Key(key.clone())]);
+            if let Some(reason) = bad_key(key) {
+                let detail = format!("`{}` is not a key for a label: {reason}", truncate(key));
+                faults.add(&at, detail);
+            }
+            if let Some(reason) = bad_label(value) {
+                let detail = format!("`{}` is not a value for a label: {reason}", truncate(value));
+                let hint = "longer texts belong in `annotations`";
+                faults.add_with_hint(at, detail, hint);
+            }
         }
-        if let Some(reason) = bad_label(value) {
-            let detail = format!("`{}` is not a value for a label: {reason}", truncate(value));
-            let hint = "longer texts belong in `annotations`";
-            faults.push(FieldError::new(at, detail).with_hint(hint));
-        }
-    }
-    faults
+    })
 }
 
 /// Returns why a text cannot be the key of a label or annotation, or `None` if it can.

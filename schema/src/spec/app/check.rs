@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{App, Dependency, MountKind, RestartPolicy, Service, ServiceMount};
 use crate::image::{Digest, ImageReference};
-use crate::problem::FieldError;
 use crate::spec::{Cidr, Protocol};
-use crate::strict::{Validate, prefix_pointers, truncate};
+use crate::strict::{Faults, Validate, truncate};
 
 const SERVICES_MAX: usize = 64;
 const NETWORKS_MAX: usize = 32;
@@ -45,50 +44,47 @@ pub fn is_tmpfs_option(option: &str) -> bool {
     }
 }
 
-fn fault(at: &str, detail: String, hint: &str) -> FieldError {
-    FieldError::new(at, detail).with_hint(hint)
-}
-
 impl Validate for App {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         if !(1..=SERVICES_MAX).contains(&self.services.len()) {
             let detail = format!("an application has 1 to {SERVICES_MAX} services");
-            return vec![FieldError::new("/services", detail)];
+            return faults.add("/services", detail);
         }
         let json = serde_json::to_string(self).unwrap_or_default();
         if json.len() > BYTES_MAX || json.contains("\\u0000") {
             let detail = "the application is larger than 256 KiB, or contains a NUL character";
-            faults.push(FieldError::new("", detail));
+            faults.add("", detail);
         }
         let mut published = BTreeSet::new();
         for (name, service) in &self.services {
             if !is_service_name(name) || name == super::ALL_SERVICES {
                 let detail = format!("`{}` is not a name for a service", truncate(name));
-                faults.push(fault("/services", detail, NAME_RULE));
+                faults.add_with_hint("/services", detail, NAME_RULE);
                 continue;
             }
-            let mut own = service.validate();
-            own.extend(self.relations(name, service));
-            for it in service.ports.iter().filter(|it| !published.insert((it.port, it.protocol))) {
-                let detail = format!("port {} is published twice", it.port);
-                own.push(fault("/ports", detail, "give each service another port of the grain"));
-            }
-            faults.extend(prefix_pointers(&format!("/services/{name}"), own));
+            faults.part_with(&format!("/services/{name}"), |own| {
+                service.find_faults(own);
+                self.relations(name, service, own);
+                for it in &service.ports {
+                    let detail = format!("port {} is published twice", it.port);
+                    let hint = "give each service another port of the grain";
+                    let is_first = published.insert((it.port, it.protocol));
+                    own.require(is_first, "/ports", &detail, hint);
+                }
+            });
         }
-        faults.extend(self.network_faults());
+        self.network_faults(faults);
         if !self.incoming.iter().flat_map(|it| &it.paths).all(|it| is_volume_path(it)) {
-            let detail = "a path is not below `/volumes`".to_owned();
-            faults.push(fault("/incoming/paths", detail, "only `scrapctl` writes this block"));
+            let detail = "a path is not below `/volumes`";
+            faults.add_with_hint("/incoming/paths", detail, "only `scrapctl` writes this block");
         }
         if let Some(after) = &self.other_architectures.after
             && (after.command.is_empty() || !self.services.contains_key(&after.service))
         {
-            let detail = "the command is empty, or its service does not exist".to_owned();
+            let detail = "the command is empty, or its service does not exist";
             let hint = "write it as {service: db, command: [reindexdb, --all, -U, postgres]}";
-            faults.push(fault("/otherArchitectures/after", detail, hint));
+            faults.add_with_hint("/otherArchitectures/after", detail, hint);
         }
-        faults
     }
 }
 
@@ -107,27 +103,26 @@ impl App {
         order
     }
 
-    fn relations(&self, name: &str, service: &Service) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn relations(&self, name: &str, service: &Service, faults: &mut Faults) {
+        let mut can_all_be_met = true;
         for (other, state) in &service.depends_on {
-            match self.services.get(other) {
-                None => {
-                    let detail = format!("there is no service `{}`", truncate(other));
-                    faults.push(fault("/dependsOn", detail, "add it, or remove the dependency"));
-                }
-                Some(it)
-                    if *state == Dependency::Completed && it.restart == RestartPolicy::Always =>
-                {
-                    let detail =
-                        format!("service `{other}` never completes, because it always restarts");
-                    faults.push(fault("/dependsOn", detail, "give it `restart: on-failure`"));
-                }
-                Some(_) => (),
-            }
+            let (detail, hint) = match (self.services.get(other).map(|it| it.restart), state) {
+                (None, _) => (
+                    format!("there is no service `{}`", truncate(other)),
+                    "add it, or remove the dependency",
+                ),
+                (Some(RestartPolicy::Always), Dependency::Completed) => (
+                    format!("service `{other}` never completes, because it always restarts"),
+                    "give it `restart: on-failure`",
+                ),
+                (Some(_), _) => continue,
+            };
+            faults.add_with_hint("/dependsOn", detail, hint);
+            can_all_be_met = false;
         }
-        if faults.is_empty() && !self.start_order().contains(&name) {
+        if can_all_be_met && !self.start_order().contains(&name) {
             let detail = format!("service `{name}` waits for services that never start");
-            faults.push(fault("/dependsOn", detail, "remove a dependency of the circle"));
+            faults.add_with_hint("/dependsOn", detail, "remove a dependency of the circle");
         }
         let has_own_network =
             |other: &str| self.services.get(other).is_some_and(|it| it.network.mode.is_none());
@@ -137,18 +132,18 @@ impl App {
         {
             let detail = format!("`{}` is not a mode of the network", truncate(mode));
             let hint = "write `grain`, `none`, or `service:` and a service that has no mode";
-            faults.push(fault("/network/mode", detail, hint));
+            faults.add_with_hint("/network/mode", detail, hint);
         }
         if let Some(address) = service.network.address
             && !self.subnet.is_some_and(|subnet| subnet.contains(address.into()))
         {
             let detail = format!("{address} is not in the `subnet` of the application");
-            faults.push(fault("/network/address", detail, "set `subnet`, or remove the address"));
+            faults.add_with_hint("/network/address", detail, "set `subnet`, or remove the address");
         }
         for (name, attachment) in &service.network.networks {
             let Some(network) = self.networks.get(name) else {
                 let detail = format!("there is no network `{}`", truncate(name));
-                faults.push(fault("/network/networks", detail, "add it to `networks` of `app`"));
+                faults.add_with_hint("/network/networks", detail, "add it to `networks` of `app`");
                 continue;
             };
             if let Some(address) = attachment.address
@@ -156,115 +151,91 @@ impl App {
             {
                 let detail = format!("{address} is not in the `subnet` of network `{name}`");
                 let hint = "set its `subnet`, or remove the address";
-                faults.push(fault("/network/networks", detail, hint));
+                faults.add_with_hint("/network/networks", detail, hint);
             }
         }
-        faults
     }
 
-    fn network_faults(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn network_faults(&self, faults: &mut Faults) {
         if self.networks.len() > NETWORKS_MAX {
             let detail = format!("an application has at most {NETWORKS_MAX} networks");
-            faults.push(fault("/networks", detail, "let services share a network"));
+            faults.add_with_hint("/networks", detail, "let services share a network");
         }
         let mut subnets = Vec::from_iter(self.subnet);
         for (name, network) in &self.networks {
             if !is_service_name(name) {
                 let detail = format!("`{}` is not a name for a network", truncate(name));
-                faults.push(fault("/networks", detail, NAME_RULE));
+                faults.add_with_hint("/networks", detail, NAME_RULE);
             }
             let Some(subnet) = network.subnet else { continue };
             let overlaps =
                 |other: &Cidr| other.contains(subnet.address()) || subnet.contains(other.address());
             if !subnet.address().is_ipv4() || subnets.iter().any(overlaps) {
                 let detail = format!("{subnet} is not an IPv4 subnet, or overlaps another one");
-                faults.push(fault("/networks", detail, "choose another `subnet`, or remove it"));
+                faults.add_with_hint("/networks", detail, "choose another `subnet`, or remove it");
             }
             subnets.push(subnet);
         }
-        faults
     }
 }
 
 impl Validate for Service {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         if let Err(error) = self.image.parse::<ImageReference>() {
-            faults.push(fault(
-                "/image",
-                error.to_string(),
-                "write for example `docker.io/library/redis:7`",
-            ));
+            let hint = "write for example `docker.io/library/redis:7`";
+            faults.add_with_hint("/image", error.to_string(), hint);
         }
         if let Some(Err(error)) = self.digest.as_deref().map(str::parse::<Digest>) {
-            faults.push(fault("/digest", error.to_string(), "remove it, and scrapctl adds it"));
+            faults.add_with_hint("/digest", error.to_string(), "remove it, and scrapctl adds it");
         }
         for name in self.env.keys().filter(|name| name.is_empty() || name.contains('=')) {
             let detail = format!("`{}` is not a name for a variable", truncate(name));
-            faults.push(FieldError::new("/env", detail));
+            faults.add("/env", detail);
         }
-        for (index, mount) in self.mounts.iter().enumerate() {
-            faults.extend(prefix_pointers(&format!("/mounts/{index}"), mount.validate()));
-        }
+        faults.part("/mounts", &self.mounts);
         let is_transport = |protocol| matches!(protocol, Protocol::Tcp | Protocol::Udp);
         if self.ports.iter().any(|it| it.port == 0 || it.target == 0 || !is_transport(it.protocol))
         {
-            faults.push(FieldError::new("/ports", "a port is 1 to 65535, with `tcp` or `udp`"));
+            faults.add("/ports", "a port is 1 to 65535, with `tcp` or `udp`");
         }
         let network = &self.network;
         let names = network.hostname.iter().chain(&network.aliases).chain(network.hosts.keys());
         let names = names.chain(network.networks.values().flat_map(|it| &it.aliases));
         for name in names.filter(|name| !is_service_name(name)) {
-            faults.push(fault(
-                "/network",
-                format!("`{}` is not a host name", truncate(name)),
-                NAME_RULE,
-            ));
+            let detail = format!("`{}` is not a host name", truncate(name));
+            faults.add_with_hint("/network", detail, NAME_RULE);
         }
         let is_address =
             |text: &&String| *text == "host-gateway" || text.parse::<std::net::IpAddr>().is_ok();
         for text in network.hosts.values().filter(|text| !is_address(text)) {
-            faults.push(FieldError::new(
-                "/network/hosts",
-                format!("`{}` is not an address", truncate(text)),
-            ));
+            faults.add("/network/hosts", format!("`{}` is not an address", truncate(text)));
         }
         let is_of_network =
             |name: &&String| name.starts_with("net.") && is_volume_path(&name.replace('.', "/"));
         for name in network.sysctls.keys().filter(|name| !is_of_network(name)) {
             let detail = format!("a service cannot set `{}`", truncate(name));
-            faults.push(fault("/network/sysctls", detail, "set it on the nodes"));
+            faults.add_with_hint("/network/sysctls", detail, "set it on the nodes");
         }
-        faults
     }
 }
 
 impl Validate for ServiceMount {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         if !self.target.strip_prefix('/').is_some_and(is_volume_path) {
             let detail = format!("`{}` is not a place for a mount", truncate(&self.target));
-            faults.push(fault(
-                "/target",
-                detail,
-                "write an absolute path without `..`, such as `/data`",
-            ));
+            let hint = "write an absolute path without `..`, such as `/data`";
+            faults.add_with_hint("/target", detail, hint);
         }
         let has_source = !matches!(self.kind, MountKind::Tmpfs | MountKind::TimeZone);
         if has_source && !is_volume_path(&self.source) {
             let detail = format!("`{}` is not the source of a mount", truncate(&self.source));
-            faults.push(fault(
-                "/source",
-                detail,
-                "write a relative path without `..`, such as `data`",
-            ));
+            let hint = "write a relative path without `..`, such as `data`";
+            faults.add_with_hint("/source", detail, hint);
         }
         for option in self.options.iter().filter(|it| !is_tmpfs_option(it)) {
             let detail = format!("`{}` is not an option of a `tmpfs`", truncate(option));
             let hint = "write `noexec`, `mode=OCTAL`, `uid=NUMBER` or `gid=NUMBER`";
-            faults.push(fault("/options", detail, hint));
+            faults.add_with_hint("/options", detail, hint);
         }
-        faults
     }
 }

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{KEEP_MAX, validate_program};
-use crate::problem::FieldError;
 use crate::spec::backup::{DAY, zone};
 use crate::spec::{
     BackupPolicy, PreSnapshot, RemovableTarget, Repository, ResticTarget, SshLogin, TargetSpec,
     TimeOfDay, UpdateWindow, ZfsTarget,
 };
-use crate::strict::{Validate, prefix_pointers};
+use crate::strict::{Faults, Validate};
 use crate::unit::Span;
 
 const EVERY_MIN: Span = Span::from_secs(60);
@@ -19,18 +18,6 @@ const DISKS_MAX: usize = 32;
 const LOCATION_MAX: usize = 1_000;
 const CERTIFICATE_MAX: usize = 16 << 10;
 const HOST_KEYS_MAX: usize = 8 << 10;
-
-/// Collects the errors of one object.
-#[derive(Default)]
-struct Faults(Vec<FieldError>);
-
-impl Faults {
-    fn require(&mut self, holds: bool, at: &str, detail: &str, hint: &str) {
-        if !holds {
-            self.0.push(FieldError::new(at, detail).with_hint(hint));
-        }
-    }
-}
 
 fn require_time_zone(faults: &mut Faults, at: TimeOfDay, time_zone: Option<&str>) {
     faults.require(
@@ -48,18 +35,15 @@ fn require_time_zone(faults: &mut Faults, at: TimeOfDay, time_zone: Option<&str>
 }
 
 impl Validate for UpdateWindow {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
-        require_time_zone(&mut faults, self.at, self.time_zone.as_deref());
+    fn find_faults(&self, faults: &mut Faults) {
+        require_time_zone(faults, self.at, self.time_zone.as_deref());
         let fits = (EVERY_MIN..=DAY).contains(&self.within);
         faults.require(fits, "/within", "the window is too short or too long", "use 1m to 1d");
-        faults.0
     }
 }
 
 impl Validate for BackupPolicy {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         let distinct = self.targets.iter().collect::<BTreeSet<_>>().len();
         faults.require(
             (1..=TARGETS_MAX).contains(&distinct) && distinct == self.targets.len(),
@@ -81,7 +65,7 @@ impl Validate for BackupPolicy {
             "every backup would be reported as too old before the next one is due",
             &format!("use more than {} (`every`)", self.every),
         );
-        require_time_zone(&mut faults, self.at, self.time_zone.as_deref());
+        require_time_zone(faults, self.at, self.time_zone.as_deref());
         for (rule, count) in self.written_rules() {
             let (at, hint) = (format!("/keep-{rule}"), format!("use at most {KEEP_MAX}"));
             faults.require(count <= Some(KEEP_MAX), &at, "the number is too large", &hint);
@@ -92,26 +76,23 @@ impl Validate for BackupPolicy {
             "these settings keep no backup",
             "set at least one `keep` setting to 1 or more",
         );
-        faults.0
     }
 }
 
 impl Validate for PreSnapshot {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults(validate_program(&self.command, &BTreeMap::new()));
+    fn find_faults(&self, faults: &mut Faults) {
+        faults.add_below("", validate_program(&self.command, &BTreeMap::new()));
         faults.require(
             self.timeout > Span::ZERO && self.timeout <= PRE_SNAPSHOT_MAX,
             "/timeout",
             "the time limit is out of range",
             &format!("use more than 0s, and at most {PRE_SNAPSHOT_MAX}"),
         );
-        faults.0
     }
 }
 
 impl Validate for TargetSpec {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         let kinds = [self.restic.is_some(), self.removable.is_some(), self.zfs.is_some()];
         faults.require(
             kinds.into_iter().filter(|is_set| *is_set).count() == 1,
@@ -158,13 +139,10 @@ impl Validate for TargetSpec {
             "HTTP sends the login to the server without encryption",
             "use `https://`, or accept this with `allowPlaintext: true`",
         );
-        let Faults(mut faults) = faults;
-        faults.extend(self.restic.iter().flat_map(|it| prefix_pointers("/restic", it.validate())));
-        faults.extend(self.zfs.iter().flat_map(|it| prefix_pointers("/zfs", it.validate())));
-        faults.extend(self.ssh.iter().flat_map(|it| prefix_pointers("/ssh", it.validate())));
-        let removable = self.removable.iter();
-        faults.extend(removable.flat_map(|it| prefix_pointers("/removable", it.validate())));
-        faults
+        faults.part("/restic", &self.restic);
+        faults.part("/zfs", &self.zfs);
+        faults.part("/ssh", &self.ssh);
+        faults.part("/removable", &self.removable);
     }
 }
 
@@ -184,8 +162,7 @@ fn is_host(text: &str) -> bool {
 }
 
 impl Validate for ResticTarget {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         let kind = self.kind().filter(|kind| match kind {
             Repository::Sftp { user, host, .. } => {
                 is_host(host) && user.is_none_or(|user| is_word(user, "@.-_"))
@@ -205,32 +182,20 @@ impl Validate for ResticTarget {
             "the location contains a login, which every viewer of the cluster could read",
             "store the password with `scrapctl secret set NAME`, and add `credentials: {user: USER, secret: NAME}`",
         );
-        let only_servers = "only `s3:` and `rest:` repositories use this";
-        faults.require(
-            is_server || self.credentials.is_none(),
-            "/credentials",
-            only_servers,
-            "remove it",
-        );
-        faults.require(
-            is_server || self.certificate.is_none(),
-            "/certificate",
-            only_servers,
-            "remove it",
-        );
+        if !is_server {
+            let only_servers = "only `s3:` and `rest:` repositories use this";
+            faults.require(self.credentials.is_none(), "/credentials", only_servers, "remove it");
+            faults.require(self.certificate.is_none(), "/certificate", only_servers, "remove it");
+        }
         if let Some(region) = &self.region {
             let only_s3 = "only `s3:` repositories use this";
             faults.require(kind == Some(Repository::S3), "/region", only_s3, "remove it");
             let hint = "write its id, such as `eu-central-1`";
             faults.require(is_word(region, ".-_"), "/region", "this is not a region", hint);
         }
-        let is_directory = kind == Some(Repository::Directory);
-        faults.require(
-            is_directory || !self.shared,
-            "/shared",
-            "only directories use this",
-            "remove it",
-        );
+        if self.shared && kind != Some(Repository::Directory) {
+            faults.add_with_hint("/shared", "only directories use this", "remove it");
+        }
         faults.require(
             self.credentials.as_ref().is_none_or(|credentials| is_line(&credentials.user)),
             "/credentials/user",
@@ -248,13 +213,11 @@ impl Validate for ResticTarget {
             "this is not a certificate",
             "write the content of the PEM file, without a private key",
         );
-        faults.0
     }
 }
 
 impl Validate for RemovableTarget {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         faults.require(
             (1..=DISKS_MAX).contains(&self.disks.len()),
             "/disks",
@@ -279,13 +242,11 @@ impl Validate for RemovableTarget {
             "this is not an absolute path",
             "write a directory such as /dev/disk/by-id",
         );
-        faults.0
     }
 }
 
 impl Validate for ZfsTarget {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         // An IPv6 address has at least two colons.
         faults.require(
             is_host(&self.host) && self.host.matches(':').count() != 1,
@@ -309,13 +270,11 @@ impl Validate for ZfsTarget {
             "this is not the path of a program",
             "write a path without arguments, such as /usr/sbin/zfs",
         );
-        faults.0
     }
 }
 
 impl Validate for SshLogin {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Faults::default();
+    fn find_faults(&self, faults: &mut Faults) {
         let is_key = |(kind, key): &(&str, &str)| is_word(kind, "@.-") && is_line(key);
         let are_keys = self.host_keys().is_some_and(|it| !it.is_empty() && it.iter().all(is_key));
         faults.require(
@@ -325,7 +284,6 @@ impl Validate for SshLogin {
             "write the line in its file /etc/ssh/ssh_host_ed25519_key.pub: `ssh-ed25519 AAAA…`",
         );
         faults.require(self.port != Some(0), "/port", "0 is not a port", "use 1 to 65535");
-        faults.0
     }
 }
 

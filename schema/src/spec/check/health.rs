@@ -1,9 +1,8 @@
 //! Validates health checks.
 
-use super::{arguments, truncate};
-use crate::problem::FieldError;
+use super::{arguments, interval, truncate};
 use crate::spec::{Check, ExecCheck, GrainSpec, Health, HttpCheck, Probe};
-use crate::strict::{Validate, prefix_pointers};
+use crate::strict::{Faults, Validate};
 use crate::unit::Span;
 
 const NO_CHECK: &str = "a health check needs `tcp`, `http`, `exec`, `listen` or `service`";
@@ -16,110 +15,92 @@ const TIMEOUT_MAX: Span = Span::from_secs(300);
 const SERVICE_LENGTH_MAX: usize = 255;
 
 impl GrainSpec {
-    /// Returns an error if a check names a service, but the grain is no container.
-    pub(super) fn services(&self) -> Option<FieldError> {
+    /// Adds an error if a check names a service, but the grain is no container.
+    pub(super) fn services(&self, faults: &mut Faults) {
         let mut probes = self.health.iter().flat_map(Health::each);
-        if self.template.is_isolated() || !probes.any(|probe| probe.restarts().is_some()) {
-            return None;
+        if !self.template.is_isolated() && probes.any(|probe| probe.restarts().is_some()) {
+            let detail = "a grain of the template `process` has no services of its own";
+            let hint = "remove `service` and `restart`, and use for example `tcp` or `exec`";
+            faults.add_with_hint("/health", detail, hint);
         }
-        let detail = "a grain of the template `process` has no services of its own";
-        let hint = "remove `service` and `restart`, and use for example `tcp` or `exec`";
-        Some(FieldError::new("/health", detail).with_hint(hint))
     }
 }
 
 impl Validate for Health {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         if self.each().next().is_none() && self.checks.is_empty() {
-            let fault = FieldError::new("", NO_CHECK);
-            faults.push(fault.with_hint("write for example: {http: {port: 8080, path: /}}"));
+            faults.add_with_hint("", NO_CHECK, "write for example: {http: {port: 8080, path: /}}");
         }
-        faults.extend(self.direct().flat_map(probe));
-        if self.checks.len() > CHECKS_MAX {
-            let detail = format!("{} checks exceed the limit of {CHECKS_MAX}", self.checks.len());
-            faults.push(FieldError::new("/checks", detail));
-        }
-        for (index, check) in self.checks.iter().enumerate() {
-            faults.extend(prefix_pointers(&format!("/checks/{index}"), check.validate()));
-        }
-        if self.every < EVERY_MIN {
-            let detail =
-                format!("an interval of {} is shorter than the minimum of {EVERY_MIN}", self.every);
-            faults.push(FieldError::new("/every", detail));
-        }
+        self.direct().for_each(|it| probe(it, faults));
+        faults.limit_count("/checks", self.checks.len(), "checks", CHECKS_MAX);
+        faults.part("/checks", &self.checks);
+        interval(self.every, EVERY_MIN, faults);
         if self.timeout < TIMEOUT_MIN || self.timeout > TIMEOUT_MAX {
             let detail = format!("{} is not between {TIMEOUT_MIN} and {TIMEOUT_MAX}", self.timeout);
-            faults.push(FieldError::new("/timeout", detail));
+            faults.add("/timeout", detail);
         }
-        faults
     }
 }
 
 impl Validate for Check {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         match self.each().count() {
             1 => (),
             0 => {
                 let detail = "a check needs one of `tcp`, `http`, `exec`, `listen`, `service`";
-                let fault = FieldError::new("", detail);
-                faults.push(fault.with_hint("write for example: {tcp: {port: 993}}"));
+                faults.add_with_hint("", detail, "write for example: {tcp: {port: 993}}");
             }
             _ => {
-                let fault = FieldError::new("", "a list item can contain only one check");
-                faults.push(fault.with_hint("write each check as its own list item"));
+                let detail = "a list item can contain only one check";
+                faults.add_with_hint("", detail, "write each check as its own list item");
             }
         }
-        faults.extend(self.each().flat_map(probe));
-        faults
+        self.each().for_each(|it| probe(it, faults));
     }
 }
 
-/// Returns the errors in one check, below its key.
-fn probe(probe: Probe<'_>) -> Vec<FieldError> {
-    let (key, mut faults) = match probe {
-        Probe::Tcp(tcp) => ("/tcp", Vec::from_iter(port("/port", tcp.port))),
+/// Adds the errors in one check, below its key.
+fn probe(probe: Probe<'_>, faults: &mut Faults) {
+    let (key, own) = match probe {
+        Probe::Tcp(tcp) => ("/tcp", Faults::collect(|own| port(tcp.port, own))),
         Probe::Http(http) => ("/http", http.validate()),
         Probe::Exec(exec) => ("/exec", exec.validate()),
-        Probe::Listen(listen) => ("/listen", Vec::from_iter(port("/port", listen.port))),
-        Probe::Service(service) => return Vec::from_iter(name("/service/name", &service.name)),
+        Probe::Listen(listen) => ("/listen", Faults::collect(|own| port(listen.port, own))),
+        Probe::Service(service) => return name("/service/name", &service.name, faults),
     };
-    faults.extend(probe.restarts().and_then(|service| name("/restart", service)));
-    prefix_pointers(key, faults)
+    faults.add_below(key, own);
+    if let Some(service) = probe.restarts() {
+        name(&format!("{key}/restart"), service, faults);
+    }
 }
 
-/// Returns an error if the text cannot be the name of a service. Patterns such as `*` are no names.
-fn name(pointer: &str, name: &str) -> Option<FieldError> {
+/// Adds an error if the text cannot be the name of a service. Patterns such as `*` are no names.
+fn name(pointer: &str, name: &str, faults: &mut Faults) {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
     let sound = (1..=SERVICE_LENGTH_MAX).contains(&name.len())
         && !name.starts_with(['-', '.'])
         && name.bytes().all(allowed);
     let detail = format!("`{}` is not the name of a service", truncate(name));
     let hint = "write it as `scrapctl services GRAIN` shows it, such as `postfix.service`";
-    (!sound).then(|| FieldError::new(pointer, detail).with_hint(hint))
+    faults.require(sound, pointer, &detail, hint);
 }
 
 impl Validate for ExecCheck {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = arguments("/command", &self.command);
+    fn find_faults(&self, faults: &mut Faults) {
+        arguments(&self.command, faults);
         if self.command.is_empty() {
-            let fault = FieldError::new("/command", "a check needs a program");
-            faults.push(fault.with_hint("write it as a list: [/usr/bin/doveadm, service, status]"));
+            let hint = "write it as a list: [/usr/bin/doveadm, service, status]";
+            faults.add_with_hint("/command", "a check needs a program", hint);
         }
-        faults
     }
 }
 
 impl Validate for HttpCheck {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults: Vec<FieldError> = port("/port", self.port).into_iter().collect();
+    fn find_faults(&self, faults: &mut Faults) {
+        port(self.port, faults);
         if !self.path.starts_with('/') {
-            let fault = FieldError::new(
-                "/path",
-                format!("the path `{}` does not begin with `/`", truncate(&self.path)),
-            );
-            faults.push(fault.with_hint(format!("write `/{}`", truncate(&self.path))));
+            let detail = format!("the path `{}` does not begin with `/`", truncate(&self.path));
+            faults.add_with_hint("/path", detail, format!("write `/{}`", truncate(&self.path)));
         }
         if self.path.len() > PATH_LENGTH_MAX
             || !self.path.bytes().all(|byte| byte.is_ascii_graphic())
@@ -127,14 +108,11 @@ impl Validate for HttpCheck {
             let detail = format!(
                 "the path must be at most {PATH_LENGTH_MAX} printable ASCII characters without spaces"
             );
-            faults
-                .push(FieldError::new("/path", detail).with_hint("write other characters as %XX"));
+            faults.add_with_hint("/path", detail, "write other characters as %XX");
         }
-        faults
     }
 }
 
-pub(super) fn port(pointer: &str, port: u16) -> Option<FieldError> {
-    (port == 0)
-        .then(|| FieldError::new(pointer, "port 0 does not exist").with_hint("use 1 to 65535"))
+pub(super) fn port(port: u16, faults: &mut Faults) {
+    faults.require(port != 0, "/port", "port 0 does not exist", "use 1 to 65535");
 }

@@ -3,9 +3,8 @@
 use std::net::IpAddr;
 
 use super::health::port;
-use crate::problem::FieldError;
 use crate::spec::{Egress, GrainSpec, Ingress, NetworkSpec, Ports, Protocol, Range};
-use crate::strict::{Validate, prefix_pointers};
+use crate::strict::{Faults, Validate};
 
 const OPENINGS_MAX: usize = 256;
 const EXCLUDED_MAX: usize = 1024;
@@ -13,119 +12,105 @@ const EXCLUDED_MAX: usize = 1024;
 const V6_PREFIX_MIN: u8 = 64;
 
 impl GrainSpec {
-    /// Returns the errors in the network and the firewall rules.
-    pub(super) fn addresses(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
-        if self.network.is_some() && !self.template.is_isolated() {
-            let fault = FieldError::new(
-                "/network",
-                "a grain of the template `process` has no network of its own",
-            );
-            faults.push(fault.with_hint("remove it: the program uses the machine's addresses"));
+    /// Adds the errors in the network and the firewall rules.
+    pub(super) fn addresses(&self, faults: &mut Faults) {
+        if self.networks().next().is_some() && !self.template.is_isolated() {
+            let at = if self.network.is_some() { "/network" } else { "/secondNetwork" };
+            let detail = "a grain of the template `process` has no network of its own";
+            faults.add_with_hint(at, detail, "remove it: the program uses the machine's addresses");
         }
-        faults.extend(self.check_second_network());
+        self.check_second_network(faults);
         if self.networks().filter(|network| !network.discovery.is_empty()).count() > 1 {
             let detail = "a grain can discover devices in only one network";
-            let fault = FieldError::new("/secondNetwork/discovery", detail);
-            faults.push(fault.with_hint("remove it here or in `network`"));
+            let hint = "remove it here or in `network`";
+            faults.add_with_hint("/secondNetwork/discovery", detail, hint);
         }
         let rules = !self.ingress.is_empty() || self.egress != Egress::default_rules();
         // For a program with a name, `routes` has the better hint.
         let is_named_program = !self.template.is_isolated() && self.hosts().next().is_some();
         if self.network.is_none() && rules && !is_named_program {
             let at = if self.ingress.is_empty() { "/egress" } else { "/ingress" };
-            let fault = FieldError::new(at, "firewall rules need a `network`");
-            faults.push(fault.with_hint("add for example: network: {name: grains}"));
+            let hint = "add for example: network: {name: grains}";
+            faults.add_with_hint(at, "firewall rules need a `network`", hint);
         }
         for (at, count) in [("/ingress", self.ingress.len()), ("/egress", self.egress.len())] {
             if count > OPENINGS_MAX {
                 let detail = format!("{count} rules exceed the limit of {OPENINGS_MAX}");
-                faults.push(FieldError::new(at, detail).with_hint("combine ports into ranges"));
+                faults.add_with_hint(at, detail, "combine ports into ranges");
             }
         }
-        for (index, rule) in self.ingress.iter().enumerate() {
-            faults.extend(prefix_pointers(&format!("/ingress/{index}"), rule.validate()));
-        }
-        for (index, rule) in self.egress.iter().enumerate() {
-            faults.extend(prefix_pointers(&format!("/egress/{index}"), rule.validate()));
-        }
-        faults
+        faults.part("/ingress", &self.ingress);
+        faults.part("/egress", &self.egress);
     }
 
-    fn check_second_network(&self) -> Option<FieldError> {
-        let second = self.second_network.as_ref()?;
+    fn check_second_network(&self, faults: &mut Faults) {
+        let Some(second) = &self.second_network else { return };
         let (detail, hint) = match &self.network {
-            None if !self.template.is_isolated() => (
-                "a grain of the template `process` has no network of its own",
-                "remove it: the program uses the machine's addresses",
-            ),
-            None => ("a second network needs a first one", "write it as `network`"),
+            None if self.template.is_isolated() => {
+                ("a second network needs a first one", "write it as `network`")
+            }
             Some(first) if first.name == second.name => {
                 ("`network` names the same network", "name another network, or remove it")
             }
-            Some(_) => return None,
+            Some(_) | None => return,
         };
-        Some(FieldError::new("/secondNetwork", detail).with_hint(hint))
+        faults.add_with_hint("/secondNetwork", detail, hint);
     }
 }
 
 impl Validate for Ingress {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = ports(self.port, self.ports, self.protocol);
-        faults.extend(self.route_faults());
+    fn find_faults(&self, faults: &mut Faults) {
+        ports(self.port, self.ports, self.protocol, faults);
+        self.route_faults(faults);
         let needs_ports = matches!(self.protocol, Protocol::Tcp | Protocol::Udp);
         if needs_ports && self.range().is_none() {
-            let fault = FieldError::new("", "the rule has no port");
-            faults.push(fault.with_hint("add `port: 443`, or `ports: 1-65535` for all ports"));
+            let hint = "add `port: 443`, or `ports: 1-65535` for all ports";
+            faults.add_with_hint("", "the rule has no port", hint);
         }
-        faults
     }
 }
 
 impl Validate for Egress {
-    fn validate(&self) -> Vec<FieldError> {
-        ports(self.port, self.ports, self.protocol)
+    fn find_faults(&self, faults: &mut Faults) {
+        ports(self.port, self.ports, self.protocol, faults);
     }
 }
 
-fn ports(one: Option<u16>, several: Option<Ports>, protocol: Protocol) -> Vec<FieldError> {
-    let mut faults: Vec<FieldError> = one.and_then(|one| port("/port", one)).into_iter().collect();
+fn ports(one: Option<u16>, several: Option<Ports>, protocol: Protocol, faults: &mut Faults) {
+    one.into_iter().for_each(|one| port(one, faults));
     if one.is_some() && several.is_some() {
-        let fault = FieldError::new("", "`port` and `ports` exclude each other");
-        faults.push(fault.with_hint("keep one of them, or write two rules"));
+        let detail = "`port` and `ports` exclude each other";
+        faults.add_with_hint("", detail, "keep one of them, or write two rules");
     }
     if protocol == Protocol::Icmp && (one.is_some() || several.is_some()) {
-        let fault = FieldError::new("/protocol", "icmp has no ports");
-        faults.push(fault.with_hint("remove the port, or write tcp or udp"));
+        let hint = "remove the port, or write tcp or udp";
+        faults.add_with_hint("/protocol", "icmp has no ports", hint);
     }
-    faults
 }
 
 impl Validate for NetworkSpec {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn find_faults(&self, faults: &mut Faults) {
         if self.v4.is_none() && self.v6.is_none() {
-            let fault = FieldError::new("", "a network needs addresses: `v4`, `v6` or both");
-            faults.push(fault.with_hint("for example: {v4: 192.168.60.0/24}"));
+            let detail = "a network needs addresses: `v4`, `v6` or both";
+            faults.add_with_hint("", detail, "for example: {v4: 192.168.60.0/24}");
         }
         if let Some(pool) = self.v4 {
-            faults.extend(prefix_pointers("/v4", family(pool, true)));
+            faults.part_with("/v4", |faults| family(pool, true, faults));
         }
         if let Some(pool) = self.v6 {
-            faults.extend(prefix_pointers("/v6", family(pool, false)));
+            faults.part_with("/v6", |faults| family(pool, false, faults));
             let wide = pool.as_block().is_none_or(|block| block.prefix() < V6_PREFIX_MIN);
             if !pool.first().is_ipv4() && wide && too_wide(pool) {
                 let detail = format!("{pool} is larger than a network of /{V6_PREFIX_MIN}");
                 let hint = format!("choose one /{V6_PREFIX_MIN} of it");
-                faults.push(FieldError::new("/v6", detail).with_hint(hint));
+                faults.add_with_hint("/v6", detail, hint);
             }
         }
         if self.exclude.len() > EXCLUDED_MAX {
             let detail =
                 format!("{} exclusions exceed the limit of {EXCLUDED_MAX}", self.exclude.len());
-            faults.push(FieldError::new("/exclude", detail).with_hint("combine them into ranges"));
+            faults.add_with_hint("/exclude", detail, "combine them into ranges");
         }
-        faults
     }
 }
 
@@ -134,12 +119,12 @@ fn too_wide(pool: Range) -> bool {
     size >= 1 << (128 - u32::from(V6_PREFIX_MIN))
 }
 
-/// Returns an error if the addresses of a pool belong to the other family, or if machines cannot have them.
-fn family(pool: Range, v4: bool) -> Vec<FieldError> {
+/// Adds an error if the addresses of a pool belong to the other family, or if machines cannot have them.
+fn family(pool: Range, v4: bool, faults: &mut Faults) {
     if pool.first().is_ipv4() != v4 {
         let key = if v4 { "v6" } else { "v4" };
         let detail = format!("{pool} belongs to the other address family");
-        return vec![FieldError::new("", detail).with_hint(format!("move it to `{key}`"))];
+        return faults.add_with_hint("", detail, format!("move it to `{key}`"));
     }
     let special = |address: IpAddr| {
         let of_all = match address {
@@ -152,7 +137,6 @@ fn family(pool: Range, v4: bool) -> Vec<FieldError> {
     if loopback || special(pool.first()) || special(pool.last()) {
         let detail = format!("{pool} contains addresses that cannot be assigned to a machine");
         let hint = "use a part of the network of the nodes, such as 192.168.60.0/24";
-        return vec![FieldError::new("", detail).with_hint(hint)];
+        faults.add_with_hint("", detail, hint);
     }
-    Vec::new()
 }

@@ -8,7 +8,7 @@ use crate::spec::app::MountKind;
 use crate::spec::{
     GrainDevice, GrainSpec, IDS_DEFAULT, Template, VolumeMount, VolumeSpec, is_plain_path,
 };
-use crate::strict::{Validate, prefix_pointers, truncate};
+use crate::strict::{Faults, Validate, truncate};
 
 /// Maximum number of the volumes of a grain, and of its devices.
 const ENTRIES_MAX: usize = 32;
@@ -19,11 +19,11 @@ const SYSTEM_DEVICES: &str = ".node bus console core fd full log lxc mqueue null
     tty tty1 tty2 tty3 tty4 urandom zero";
 
 impl Validate for VolumeSpec {
-    fn validate(&self) -> Vec<FieldError> {
-        let mut faults = prefix_pointers("/placement", self.placement.validate());
+    fn find_faults(&self, faults: &mut Faults) {
+        faults.part("/placement", &self.placement);
         if let Some(size) = self.size.filter(|size| *size < DISK_MIN) {
-            let fault = FieldError::new("/size", format!("{size} are less than {DISK_MIN}"));
-            faults.push(fault.with_hint("raise it, or remove it for a volume without a limit"));
+            let hint = "raise it, or remove it for a volume without a limit";
+            faults.add_with_hint("/size", format!("{size} are less than {DISK_MIN}"), hint);
         }
         let is_dataset = |name: &str| {
             let is_letter = |it: char| it.is_ascii_alphanumeric() || "-_.: ".contains(it);
@@ -34,38 +34,35 @@ impl Validate for VolumeSpec {
         if let Some(adopt) = self.adopt.as_ref().filter(|it| !is_dataset(&it.dataset)) {
             let detail = format!("`{}` is not a dataset below a pool", truncate(&adopt.dataset));
             let hint = "write its name as `zfs list` prints it, such as `tank/photos`; for a path or the top of a pool, see docs/volumes.md#directories-of-a-node";
-            faults.push(FieldError::new("/adopt/dataset", detail).with_hint(hint));
+            faults.add_with_hint("/adopt/dataset", detail, hint);
         }
-        faults
     }
 }
 
 impl GrainSpec {
-    /// Returns the errors in the stored form of a volume.
-    pub(super) fn stored_volume(&self) -> Vec<FieldError> {
+    /// Adds the errors in the stored form of a volume.
+    pub(super) fn stored_volume(&self, faults: &mut Faults) {
         let volume = VolumeSpec::from(self);
         if Self::from(volume.clone()) == *self {
-            return volume.validate();
+            return volume.find_faults(faults);
         }
-        let fault = FieldError::new("", "a volume has no program, and a grain adopts no dataset");
-        vec![fault.with_hint("write a manifest with `kind: Volume`")]
+        let detail = "a volume has no program, and a grain adopts no dataset";
+        faults.add_with_hint("", detail, "write a manifest with `kind: Volume`");
     }
 
-    /// Returns the errors in `volumes` and `devices`.
-    pub(super) fn shared(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    /// Adds the errors in `volumes` and `devices`.
+    pub(super) fn shared(&self, faults: &mut Faults) {
         for (key, count) in [("volumes", self.volumes.len()), ("devices", self.devices.len())] {
             if count > ENTRIES_MAX {
                 let detail = format!("a grain can have at most {ENTRIES_MAX} {key}");
-                return vec![FieldError::new(format!("/{key}"), detail)];
+                return faults.add(format!("/{key}"), detail);
             }
         }
         for (at, mount) in self.volumes.iter().enumerate() {
             let earlier = self.volumes.get(..at).unwrap_or_default();
-            let fault = self.mount_fault(mount, earlier).into_iter().collect();
-            faults.extend(prefix_pointers(&format!("/volumes/{at}"), fault));
+            faults.add_below(&format!("/volumes/{at}"), self.mount_fault(mount, earlier));
         }
-        faults.extend(self.device_faults());
+        self.device_faults(faults);
         for (name, service) in self.app.iter().flat_map(|app| &app.services) {
             let shared = service.mounts.iter().enumerate();
             for (at, mount) in shared.filter(|(_, it)| it.kind == MountKind::Shared) {
@@ -73,11 +70,10 @@ impl GrainSpec {
                 if !self.volumes.iter().any(|it| it.source() == source) {
                     let pointer = format!("/app/services/{name}/mounts/{at}/source");
                     let detail = format!("`{}` is not among the volumes", truncate(source));
-                    faults.push(FieldError::new(pointer, detail).with_hint("add it to `volumes`"));
+                    faults.add_with_hint(pointer, detail, "add it to `volumes`");
                 }
             }
         }
-        faults
     }
 
     fn mount_fault(&self, mount: &VolumeMount, earlier: &[VolumeMount]) -> Option<FieldError> {
@@ -115,8 +111,7 @@ impl GrainSpec {
         fault("/path", &format!("`{path}` overlaps `{other}`"), "choose another path")
     }
 
-    fn device_faults(&self) -> Vec<FieldError> {
-        let mut faults = Vec::new();
+    fn device_faults(&self, faults: &mut Faults) {
         for (at, device) in self.devices.iter().enumerate() {
             let fault = if device.path.is_some() && !self.template.is_isolated() {
                 let detail = "a program of the template `process` opens the devices of its node";
@@ -124,9 +119,8 @@ impl GrainSpec {
             } else {
                 device.path_fault(self.devices.get(..at).unwrap_or_default())
             };
-            faults.extend(prefix_pointers(&format!("/devices/{at}"), fault.into_iter().collect()));
+            faults.add_below(&format!("/devices/{at}"), fault);
         }
-        faults
     }
 }
 

@@ -1,30 +1,24 @@
 //! Validates the keys of a policy for synchronous replication.
 
-use super::FieldError;
 use crate::spec::Replicate;
+use crate::strict::Faults;
 use crate::unit::Span;
 
 /// Shortest `timeout`. An ordinary transfer can take a good part of it.
 const TIMEOUT_MIN: Span = Span::from_secs(1);
 
-pub(super) fn faults(replicate: &Replicate) -> Vec<FieldError> {
-    let (is_sync, timeout) = (replicate.is_sync(), replicate.timeout);
-    let unused =
-        ("it has an effect only with `mode: sync`", "add `mode: sync`, or remove this key");
-    let rules = [
-        (
-            "/copies",
-            is_sync && replicate.copies == 0,
-            ("with `mode: sync`, answers wait for a copy", "use at least 1, or remove `mode`"),
-        ),
-        ("/withoutCopy", !is_sync && replicate.without_copy.is_some(), unused),
-        ("/timeout", !is_sync && timeout.is_some(), unused),
-        (
-            "/timeout",
-            is_sync && timeout.is_some_and(|timeout| timeout < TIMEOUT_MIN),
-            ("it is so short that ordinary transfers would exceed it", "use at least 1s"),
-        ),
-    ];
-    let broken = rules.into_iter().filter(|(_, is_broken, _)| *is_broken);
-    broken.map(|(key, _, (why, hint))| FieldError::new(key, why).with_hint(hint)).collect()
+pub(super) fn check(replicate: &Replicate, faults: &mut Faults) {
+    let Replicate { copies, without_copy, timeout, .. } = *replicate;
+    if replicate.is_sync() {
+        let detail = "with `mode: sync`, answers wait for a copy";
+        faults.require(copies > 0, "/copies", detail, "use at least 1, or remove `mode`");
+        let is_enough = timeout.is_none_or(|timeout| timeout >= TIMEOUT_MIN);
+        let detail = "it is so short that ordinary transfers would exceed it";
+        faults.require(is_enough, "/timeout", detail, "use at least 1s");
+    } else {
+        let detail = "it has an effect only with `mode: sync`";
+        let hint = "add `mode: sync`, or remove this key";
+        faults.require(without_copy.is_none(), "/withoutCopy", detail, hint);
+        faults.require(timeout.is_none(), "/timeout", detail, hint);
+    }
 }
