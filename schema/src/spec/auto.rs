@@ -2,14 +2,10 @@
 //!
 //! Only manifests contain the word. The log and the API contain zero, so the fields keep their types for older clients.
 
-use std::fmt;
-use std::marker::PhantomData;
-use std::str::FromStr;
-
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::GrainSpec;
-use crate::unit::{Bytes, MilliCpu, Quantity};
+use crate::unit::{Bytes, MilliCpu, Quantity, QuantityVisitor};
 
 /// The word in manifests.
 pub const AUTO: &str = "auto";
@@ -93,36 +89,11 @@ where
 
 pub(super) fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
-    T: Quantity + Default + FromStr<Err: fmt::Display>,
+    T: Quantity + Default,
     D: Deserializer<'de>,
 {
-    deserializer.deserialize_any(AutoOr(PhantomData))
-}
-
-struct AutoOr<T>(PhantomData<T>);
-
-impl<T: Quantity + Default + FromStr<Err: fmt::Display>> de::Visitor<'_> for AutoOr<T> {
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(T::EXPECTED)
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<T, E> {
-        if text == AUTO { Ok(T::default()) } else { text.parse().map_err(E::custom) }
-    }
-
-    fn visit_u64<E: de::Error>(self, number: u64) -> Result<T, E> {
-        self.visit_str(&number.to_string())
-    }
-
-    fn visit_i64<E: de::Error>(self, number: i64) -> Result<T, E> {
-        self.visit_str(&number.to_string())
-    }
-
-    fn visit_f64<E: de::Error>(self, number: f64) -> Result<T, E> {
-        self.visit_str(&number.to_string())
-    }
+    let parse = |text: &str| if text == AUTO { Ok(T::default()) } else { text.parse() };
+    deserializer.deserialize_any(QuantityVisitor::<T>(parse))
 }
 
 #[cfg(test)]
