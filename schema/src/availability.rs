@@ -6,11 +6,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::id::{Epoch, GrainId, Name};
 use crate::strict::{Faults, Validate};
-use crate::text::{as_text, display_as_serialized};
+use crate::text::{InvalidText, as_text, display_as_serialized};
 use crate::time::Timestamp;
 use crate::unit::Span;
 
@@ -141,18 +140,14 @@ impl fmt::Display for Month {
     }
 }
 
-/// Error for a text that is not a month.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("`{0}` is not a month: write the year and the month, such as `2026-11`")]
-pub struct InvalidMonth(String);
-
 impl FromStr for Month {
-    type Err = InvalidMonth;
+    type Err = InvalidText;
 
-    fn from_str(text: &str) -> Result<Self, InvalidMonth> {
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let month = format!("{text}-01T00:00:00Z").parse().ok().map(Self::of);
         let month = month.filter(|month| month.to_string() == text);
-        month.ok_or_else(|| InvalidMonth(text.chars().take(40).collect()))
+        let reason = "write the year and the month, such as `2026-11`";
+        month.ok_or_else(|| InvalidText::new(text.chars().take(40).collect(), "a month", reason))
     }
 }
 

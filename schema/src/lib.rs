@@ -29,7 +29,7 @@ pub mod route;
 pub mod snapshot;
 pub mod spec;
 pub mod strict;
-mod text;
+pub mod text;
 pub mod time;
 pub mod timing;
 pub mod unit;

@@ -29,7 +29,7 @@ pub use child_datasets::ChildDatasets;
 pub use migration_facts::MigrationFacts;
 pub use offer::{DeviceKind, NodeDevice, NodeOffer};
 pub use pool::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState};
-pub use power::{Battery, InvalidMacAddress, MacAddress, PowerSupply};
+pub use power::{Battery, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
 pub use streams::StreamRates;
 pub use sync::SyncReport;

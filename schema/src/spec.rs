@@ -38,10 +38,10 @@ pub use auto::{AUTO, Amounts};
 pub use backup::{BackupPolicy, GrainBackup, KeepRule, PreSnapshot, TimeOfDay};
 pub(crate) use check::bad_key;
 pub use check::{validate_labels, validate_program};
-pub use device::{DeviceSource, GPUS, GrainDevice, InvalidDevice, UsbId, is_plain_path};
+pub use device::{DeviceSource, GPUS, GrainDevice, UsbId, is_plain_path};
 pub use firewall::{Egress, Ingress, Peers, Ports, Protocol};
 pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, ServiceCheck, TcpCheck};
-pub use network::{Cidr, Discovery, GrainNetwork, InvalidAddress, NetworkSpec, Range, number};
+pub use network::{Cidr, Discovery, GrainNetwork, NetworkSpec, Range, number};
 pub use policy::{Failover, FailoverMode, Policy, Replicate, SnapshotRetention};
 pub use route::{
     Acme, DnsChallenge, GRAIN_DOMAIN, HostName, PROXY_SERVICE, ProxySpec, RETRY_AFTER, Scheme,

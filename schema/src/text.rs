@@ -1,6 +1,24 @@
-//! Macros that implement serde and the schema for types that are written as one text.
+//! Types that are written as one text: their error, and macros that implement serde and the schema.
 //!
 //! **Invariant:** texts are checked when they are parsed, so every deserialized value is valid.
+
+/// Error for a text that cannot be parsed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not {what}: {reason}")]
+pub struct InvalidText {
+    /// The rejected text, possibly shortened.
+    pub text: String,
+    /// The expected kind of value with its article: "a size".
+    pub what: &'static str,
+    /// Why the text was rejected, and what to write instead.
+    pub reason: String,
+}
+
+impl InvalidText {
+    pub(crate) fn new(text: String, what: &'static str, reason: impl Into<String>) -> Self {
+        Self { text, what, reason: reason.into() }
+    }
+}
 
 /// Implements serde with `Display` and `FromStr`.
 macro_rules! serde_as_text {

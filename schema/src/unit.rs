@@ -8,26 +8,15 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use thiserror::Error;
 
-/// Error for a text that cannot be parsed as a quantity.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("`{text}` is not {what}: {reason}")]
-pub struct InvalidQuantity {
-    /// The rejected text, shortened.
-    pub text: String,
-    /// The expected kind of value with its article: "a size".
-    pub what: &'static str,
-    /// Why the text was rejected, and what to write instead.
-    pub reason: String,
-}
+use crate::text::InvalidText;
 
-fn bad_quantity(text: &str, what: &'static str, reason: impl Into<String>) -> InvalidQuantity {
-    InvalidQuantity { text: text.chars().take(40).collect(), what, reason: reason.into() }
+fn bad_quantity(text: &str, what: &'static str, reason: impl Into<String>) -> InvalidText {
+    InvalidText::new(text.chars().take(40).collect(), what, reason)
 }
 
 /// Splits `12.5MiB` into its number in thousandths and its unit. All calculations use integers: 12.5 becomes 12500.
-fn split<'a>(text: &'a str, what: &'static str) -> Result<(u128, &'a str), InvalidQuantity> {
+fn split<'a>(text: &'a str, what: &'static str) -> Result<(u128, &'a str), InvalidText> {
     if text.contains(char::is_whitespace) {
         return Err(bad_quantity(text, what, "write number and unit without a space"));
     }
@@ -56,7 +45,7 @@ fn parse_quantity(
     what: &'static str,
     units: &[(&str, u64)],
     examples: [&str; 2],
-) -> Result<u64, InvalidQuantity> {
+) -> Result<u64, InvalidText> {
     let (thousandths, unit) = split(text, what)?;
     let Some((_, size)) = units.iter().find(|(name, _)| *name == unit) else {
         return Err(bad_quantity(text, what, unit_error(text, unit, units, examples)));
@@ -142,8 +131,8 @@ impl fmt::Display for Bytes {
 }
 
 impl FromStr for Bytes {
-    type Err = InvalidQuantity;
-    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         parse_quantity(text, "a size", &SIZES, ["MiB", "GiB"]).map(Self)
     }
 }
@@ -222,8 +211,8 @@ impl fmt::Display for Span {
 }
 
 impl FromStr for Span {
-    type Err = InvalidQuantity;
-    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         parse_quantity(text, "a time span", &SPANS, ["s", "m"]).map(Self)
     }
 }
@@ -244,8 +233,8 @@ impl fmt::Display for MilliCpu {
 }
 
 impl FromStr for MilliCpu {
-    type Err = InvalidQuantity;
-    fn from_str(text: &str) -> Result<Self, InvalidQuantity> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let what = "a number of cores";
         let (thousandths, unit) = split(text, what)?;
         let too_large = || bad_quantity(text, what, "it is too large");
@@ -287,13 +276,13 @@ impl Serialize for Span {
 }
 
 /// A quantity that is parsed from a text.
-pub(crate) trait Quantity: FromStr<Err = InvalidQuantity> {
+pub(crate) trait Quantity: FromStr<Err = InvalidText> {
     /// The description of its form for errors.
     const EXPECTED: &str;
 }
 
 /// Reads a quantity from a text or a number with this parser.
-pub(crate) struct QuantityVisitor<T>(pub(crate) fn(&str) -> Result<T, InvalidQuantity>);
+pub(crate) struct QuantityVisitor<T>(pub(crate) fn(&str) -> Result<T, InvalidText>);
 
 impl<T: Quantity> de::Visitor<'_> for QuantityVisitor<T> {
     type Value = T;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
+use crate::text::{InvalidText, serde_as_text};
 use crate::time::Timestamp;
 
 /// The power supply of a node, as its UPS reports it.
@@ -43,20 +43,12 @@ pub struct Battery {
 }
 
 /// The hardware address of an Ethernet interface.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, utoipa::ToSchema)]
 #[schema(value_type = String, example = "52:54:00:12:34:56")]
 pub struct MacAddress(pub [u8; 6]);
 
-/// A text that is no MAC address.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "`{0}` is not a MAC address: write six pairs of hexadecimal digits, such as 52:54:00:12:34:56"
-)]
-pub struct InvalidMacAddress(String);
-
 impl FromStr for MacAddress {
-    type Err = InvalidMacAddress;
+    type Err = InvalidText;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let byte = |pair: &str| {
@@ -65,7 +57,8 @@ impl FromStr for MacAddress {
         };
         let bytes: Option<Vec<u8>> = text.split([':', '-']).map(byte).collect();
         let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
-        bytes.map(Self).ok_or_else(|| InvalidMacAddress(text.to_owned()))
+        let reason = "write six pairs of hexadecimal digits, such as 52:54:00:12:34:56";
+        bytes.map(Self).ok_or_else(|| InvalidText::new(text.to_owned(), "a MAC address", reason))
     }
 }
 
@@ -75,19 +68,7 @@ impl fmt::Display for MacAddress {
     }
 }
 
-impl TryFrom<String> for MacAddress {
-    type Error = InvalidMacAddress;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.parse()
-    }
-}
-
-impl From<MacAddress> for String {
-    fn from(address: MacAddress) -> Self {
-        address.to_string()
-    }
-}
+serde_as_text!(MacAddress);
 
 #[cfg(test)]
 mod tests {
@@ -104,7 +85,7 @@ mod tests {
             ("52:54:0:0a:34:56", None),
             ("", None),
         ] {
-            let parsed = text.parse::<MacAddress>().ok().map(String::from);
+            let parsed = text.parse::<MacAddress>().ok().map(|it| it.to_string());
             assert_eq!(parsed.as_deref(), expected, "{text}");
         }
     }

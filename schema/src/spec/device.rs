@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
 use crate::strict::truncate;
-use crate::text::as_text;
+use crate::text::{InvalidText, as_text};
 
 /// The folder with the devices of all GPUs.
 pub const GPUS: &str = "/dev/dri";
@@ -79,18 +79,14 @@ pub fn is_plain_path(path: &str) -> bool {
     path.len() <= 200 && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_name))
 }
 
-/// A text that selects no device.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{}` is not a device for grains: {why}", truncate(text))]
-pub struct InvalidDevice {
-    text: String,
-    why: &'static str,
+fn bad_device(text: &str, why: &str) -> InvalidText {
+    InvalidText::new(truncate(text), "a device for grains", why)
 }
 
 impl FromStr for UsbId {
-    type Err = InvalidDevice;
+    type Err = InvalidText;
 
-    fn from_str(text: &str) -> Result<Self, InvalidDevice> {
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let parse = || {
             let mut parts = text.strip_prefix("usb:")?.splitn(3, ':');
             let mut number = || {
@@ -103,15 +99,15 @@ impl FromStr for UsbId {
             serial.as_ref().is_none_or(is_serial).then_some(Self { vendor, product, serial })
         };
         let why = "write `usb:VENDOR:PRODUCT` or `usb:VENDOR:PRODUCT:SERIAL`, as `scrapctl node devices` lists it";
-        parse().ok_or_else(|| InvalidDevice { text: text.to_owned(), why })
+        parse().ok_or_else(|| bad_device(text, why))
     }
 }
 
 impl FromStr for DeviceSource {
-    type Err = InvalidDevice;
+    type Err = InvalidText;
 
-    fn from_str(text: &str) -> Result<Self, InvalidDevice> {
-        let invalid = |why| InvalidDevice { text: text.to_owned(), why };
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
+        let invalid = |why| bad_device(text, why);
         if text.starts_with("usb:") {
             return text.parse().map(Self::Usb);
         }

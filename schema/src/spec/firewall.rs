@@ -6,8 +6,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::network::bad_address;
-use super::{Cidr, HostName, InvalidAddress, Scheme, is_default};
-use crate::text::as_text;
+use super::{Cidr, HostName, Scheme, is_default};
+use crate::text::{InvalidText, as_text};
 
 /// Protocol of a firewall rule.
 #[derive(
@@ -55,8 +55,8 @@ impl fmt::Display for Ports {
 }
 
 impl FromStr for Ports {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let what = "a range of ports";
         let port = |part: &str| {
             let digits = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
@@ -97,14 +97,14 @@ impl fmt::Display for Peers {
 }
 
 impl FromStr for Peers {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         match text {
             "any" => Ok(Self::Any),
             "internet" => Ok(Self::Internet),
-            block => block.parse().map(Self::Block).map_err(|refused: InvalidAddress| {
+            block => block.parse().map(Self::Block).map_err(|refused: InvalidText| {
                 let what = "`any`, `internet` or a block of addresses";
-                InvalidAddress { what, ..refused }
+                InvalidText { what, ..refused }
             }),
         }
     }

@@ -7,30 +7,16 @@ use std::str::FromStr;
 
 use ipnet::{IpNet, IpSubnets, Ipv4Subnets, Ipv6Subnets};
 use serde::{Deserialize, Deserializer, Serialize, de};
-use thiserror::Error;
 
 use super::is_default;
-use crate::text::as_text;
-
-/// Error for a text that cannot be parsed as addresses or ports.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("`{text}` is not {what}: {reason}")]
-pub struct InvalidAddress {
-    /// The rejected text, shortened.
-    pub text: String,
-    /// The expected kind of value with its article: "a block of addresses".
-    pub what: &'static str,
-    /// Why the text was rejected, and what to write instead.
-    pub reason: String,
-}
+use crate::text::{InvalidText, as_text};
 
 pub(super) fn bad_address(
     text: &str,
     what: &'static str,
     reason: impl Into<String>,
-) -> InvalidAddress {
-    let text = text.chars().take(60).flat_map(char::escape_debug).collect();
-    InvalidAddress { text, what, reason: reason.into() }
+) -> InvalidText {
+    InvalidText::new(text.chars().take(60).flat_map(char::escape_debug).collect(), what, reason)
 }
 
 /// A block of addresses in CIDR notation: `192.168.60.0/24`, `fd00:60::/64`. One address is a block of one.
@@ -116,8 +102,8 @@ impl fmt::Display for Cidr {
 }
 
 impl FromStr for Cidr {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let what = "a block of addresses";
         let (address, prefix) = text.split_once('/').map_or((text, None), |(a, p)| (a, Some(p)));
         let address: IpAddr = address.parse().map_err(|_| {
@@ -227,8 +213,8 @@ impl fmt::Display for Range {
 }
 
 impl FromStr for Range {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let Some((first, last)) = text.split_once('-') else {
             return Ok(text.parse::<Cidr>()?.into());
         };

@@ -8,9 +8,9 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::network::bad_address;
-use super::{Cidr, GrainSpec, Ingress, InvalidAddress, Protocol};
+use super::{Cidr, GrainSpec, Ingress, Protocol};
 use crate::id::Name;
-use crate::text::{as_text, display_as_serialized};
+use crate::text::{InvalidText, as_text, display_as_serialized};
 use crate::unit::Span;
 
 /// The service of the proxy's application that gets the routes.
@@ -45,8 +45,8 @@ impl fmt::Display for HostName {
 }
 
 impl FromStr for HostName {
-    type Err = InvalidAddress;
-    fn from_str(text: &str) -> Result<Self, InvalidAddress> {
+    type Err = InvalidText;
+    fn from_str(text: &str) -> Result<Self, InvalidText> {
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
                 && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

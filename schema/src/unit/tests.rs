@@ -10,7 +10,7 @@ fn good<T: FromStr<Err: Debug> + PartialEq + Debug>(text: &str, expected: T) {
     assert_eq!(text.parse::<T>().unwrap(), expected, "{text}");
 }
 
-fn assert_rejected<T: FromStr<Err = InvalidQuantity> + Debug>(text: &str, expected: &str) {
+fn assert_rejected<T: FromStr<Err = InvalidText> + Debug>(text: &str, expected: &str) {
     assert_eq!(text.parse::<T>().unwrap_err().to_string(), expected);
 }
 
