@@ -251,11 +251,8 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
     for fault in faults.iter_mut().filter(|fault| fault.line.is_none()) {
         tree.locate(fault);
     }
-    let manifest = match (metadata, kind) {
-        (Some(metadata), Some(kind)) => Some(Manifest { metadata, kind, line: tree.position.line }),
-        (_, _) => None,
-    };
-    (manifest, faults)
+    let line = tree.position.line;
+    (metadata.zip(kind).map(|(metadata, kind)| Manifest { metadata, kind, line }), faults)
 }
 
 /// Parses the spec of a document if it has this kind.
@@ -303,8 +300,7 @@ fn header(tree: &SourceTree) -> Vec<FieldError> {
                 None => fault.with_hint(format!("allowed keys: {}", list(KEYS))),
             }
         };
-        let (line, column) = (Some(entry.position.line), Some(entry.position.column));
-        faults.push(FieldError { line, column, ..fault });
+        faults.push(entry.position.attach(fault));
     }
     faults.extend(check_word(tree, "apiVersion", &[API_VERSION]));
     faults.extend(check_word(tree, "kind", &for_each_kind!(|K| K::NAME)));

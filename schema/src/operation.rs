@@ -155,10 +155,7 @@ impl Work {
     /// Returns whether the operation only changes whether a grain runs. A newer request of this kind replaces it.
     #[must_use]
     pub fn only_starts_or_stops(&self) -> bool {
-        matches!(
-            self,
-            Self::Create { .. } | Self::Start { .. } | Self::Stop { .. } | Self::Restart { .. }
-        )
+        self.only_starts() || matches!(self, Self::Stop { .. })
     }
 
     /// Returns the phase in which an operation on an existing grain begins.

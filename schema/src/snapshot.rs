@@ -78,9 +78,7 @@ impl Snapshot {
             | Purpose::Template => self.guid.to_string(),
         }
     }
-}
 
-impl Snapshot {
     /// Returns whether the snapshot exists only for synchronous replication.
     #[must_use]
     pub fn is_round(&self) -> bool {

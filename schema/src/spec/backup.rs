@@ -7,7 +7,7 @@ use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{InvalidId, Name};
-use crate::text::as_text;
+use crate::text::{as_text, display_as_serialized};
 use crate::time::Timestamp;
 use crate::unit::Span;
 
@@ -152,18 +152,7 @@ pub enum KeepRule {
     Yearly,
 }
 
-impl fmt::Display for KeepRule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Last => "last",
-            Self::Hourly => "hourly",
-            Self::Daily => "daily",
-            Self::Weekly => "weekly",
-            Self::Monthly => "monthly",
-            Self::Yearly => "yearly",
-        })
-    }
-}
+display_as_serialized!(KeepRule);
 
 /// A time of day, with a fixed offset from UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -223,11 +212,9 @@ impl FromStr for TimeOfDay {
             (None, Some((time, behind))) => clock(time).zip(clock(behind).map(|it| -it)),
             (None, None) => clock(text).zip(Some(0)),
         };
-        parsed.map(|(minutes, offset)| Self { minutes, offset }).ok_or_else(|| InvalidId {
-            text: text.chars().take(80).collect(),
-            what: "a time of day",
-            reason: "write `03:00` for UTC, or add an offset as in `03:00+01:00`",
-        })
+        let reason = "write `03:00` for UTC, or add an offset as in `03:00+01:00`";
+        let time = parsed.map(|(minutes, offset)| Self { minutes, offset });
+        time.ok_or_else(|| InvalidId::new(text, "a time of day", reason))
     }
 }
 

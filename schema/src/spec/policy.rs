@@ -164,21 +164,16 @@ impl Policy {
                 max_data_loss: Span::from_secs(3600),
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
-            backup: None,
-            updates: None,
-            availability: None,
+            ..Self::standard()
         };
         let prompt = Self {
-            replicate: Self::standard().replicate,
             failover: Failover {
                 mode: FailoverMode::Auto,
                 after: Span::from_secs(0),
                 max_data_loss: Span::from_secs(300),
             },
             snapshots: SnapshotRetention { keep_last: 4, keep_hourly: 24, keep_daily: 7 },
-            backup: None,
-            updates: None,
-            availability: None,
+            ..Self::standard()
         };
         let named = [("relaxed", relaxed), ("standard", Self::standard()), ("prompt", prompt)];
         named.into_iter().filter_map(|(name, policy)| Some((name.parse().ok()?, policy))).collect()

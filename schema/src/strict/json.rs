@@ -38,11 +38,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ParsedBody, FieldError> {
         let what = if error.is_eof() { "it ends too early" } else { what };
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX).max(1);
         let fault = FieldError::new("", format!("this is not JSON: {what}"));
-        FieldError {
-            line: Some(number(error.line())),
-            column: Some(number(error.column())),
-            ..fault
-        }
+        TextPosition { line: number(error.line()), column: number(error.column()) }.attach(fault)
     })?;
     let mut scanner = Scanner::new(text);
     let tree = scanner.value(DEPTH_MAX)?;
@@ -65,8 +61,7 @@ impl<'t> Scanner<'t> {
     }
 
     fn fault(&self, detail: impl Into<String>) -> FieldError {
-        let fault = FieldError::new(pointer(&self.path), detail);
-        FieldError { line: Some(self.position.line), column: Some(self.position.column), ..fault }
+        self.position.attach(FieldError::new(pointer(&self.path), detail))
     }
 
     /// Consumes this number of bytes, which must end between two characters.
@@ -173,10 +168,8 @@ impl<'t> Scanner<'t> {
                 Some(first) if self.duplicates.len() < FAULTS_MAX => {
                     let key = truncate(&key);
                     let detail = format!("the key `{key}` occurs twice, first in line {first}");
-                    let fault = FieldError::new(pointer(&self.path), detail)
-                        .with_hint("keep one of the two");
-                    let (line, column) = (Some(position.line), Some(position.column));
-                    self.duplicates.push(FieldError { line, column, ..fault });
+                    let fault = self.fault(detail).with_hint("keep one of the two");
+                    self.duplicates.push(position.attach(fault));
                 }
                 Some(_) => (),
             }

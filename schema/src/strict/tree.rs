@@ -11,6 +11,13 @@ pub(crate) struct TextPosition {
     pub(crate) column: u32,
 }
 
+impl TextPosition {
+    /// Returns an error with this position.
+    pub(crate) fn attach(self, fault: FieldError) -> FieldError {
+        FieldError { line: Some(self.line), column: Some(self.column), ..fault }
+    }
+}
+
 /// A value, and the position where it begins.
 #[derive(Debug, Clone)]
 pub(crate) struct SourceTree {

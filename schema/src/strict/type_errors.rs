@@ -96,14 +96,8 @@ impl TypeMismatch {
         root: TextPosition,
     ) -> FieldError {
         let (detail, hint) = self.what.detail_and_hint();
-        let position = self.position.unwrap_or(root);
-        FieldError {
-            pointer: pointer(prefix.iter().chain(path)),
-            line: Some(position.line),
-            column: Some(position.column),
-            detail,
-            hint,
-        }
+        let fault = FieldError::new(pointer(prefix.iter().chain(path)), detail);
+        self.position.unwrap_or(root).attach(FieldError { hint, ..fault })
     }
 }
 
