@@ -187,13 +187,6 @@ impl FromStr for Name {
     }
 }
 
-impl TryFrom<&str> for Name {
-    type Error = InvalidId;
-    fn try_from(text: &str) -> Result<Self, InvalidId> {
-        text.parse()
-    }
-}
-
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.0)

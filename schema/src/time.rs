@@ -105,18 +105,7 @@ serde_as_text!(Timestamp);
 /// A reading of `CLOCK_BOOTTIME` in milliseconds. This clock continues while the machine is suspended, differs between
 /// machines, and restarts at every boot. All calculations for leases use it.
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    Default,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    utoipa::ToSchema,
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct BootTime(pub u64);
