@@ -159,9 +159,8 @@ impl Container {
         format!("localhost/{}:latest", self.name().to_lowercase().replace(['_', '.'], "-"))
     }
 
-    fn remark(&self, message: String, hint: &str) -> Remark {
-        let hint = Some(hint.to_owned()).filter(|it| !it.is_empty());
-        Remark { file: format!("container {}", self.name()), line: None, message, hint }
+    fn remark(&self, message: impl Into<String>, hint: &str) -> Remark {
+        Remark::about(format!("container {}", self.name()), message, hint)
     }
 }
 
@@ -187,10 +186,8 @@ impl Project {
                 let list =
                     if container.is_running() { &mut self.missing } else { &mut self.notices };
                 let hint = "to import it, select its profile with `COMPOSE_PROFILES` in `.env`; otherwise stop it";
-                list.push(
-                    container
-                        .remark("it is not an active service of the compose file".into(), hint),
-                );
+                let message = "it is not an active service of the compose file";
+                list.push(container.remark(message, hint));
                 continue;
             };
             if containers.iter().any(|it| it.service() == name && it.id < container.id) {
@@ -219,12 +216,9 @@ impl Project {
         }
         for name in self.app.services.keys() {
             if !containers.iter().any(|it| it.service() == name) {
-                let (file, message) = (
-                    format!("service {name}"),
-                    "it has no container, so its data are unknown".into(),
-                );
-                let hint = Some("run `docker compose create`, or remove the service".into());
-                self.missing.push(Remark { file, line: None, message, hint });
+                let message = "it has no container, so its data are unknown";
+                let hint = "run `docker compose create`, or remove the service";
+                self.missing.push(Remark::about(format!("service {name}"), message, hint));
             }
         }
         paths
@@ -234,11 +228,10 @@ impl Project {
         if container.host_config["AutoRemove"] == true {
             let message = "it was started with `--rm`, so Docker would delete it when it stops";
             let hint = "start it without `--rm`, with its data in named volumes";
-            self.missing.push(container.remark(message.into(), hint));
+            self.missing.push(container.remark(message, hint));
         }
         if !container.is_running() && container.restart() != "no" {
-            self.notices
-                .push(container.remark("it is stopped, and its service will run".into(), ""));
+            self.notices.push(container.remark("it is stopped, and its service will run", ""));
         }
         let defaults: Vec<&str> = strings(&container.defaults["Env"]).collect();
         let own = strings(&container.config["Env"]).filter(|it| !defaults.contains(it));
@@ -268,10 +261,8 @@ impl Project {
                 return Some(image_volume(container.service(), &target)?.source);
             }
             let list = if mount.is_writable { &mut self.missing } else { &mut self.notices };
-            list.push(
-                container
-                    .remark(format!("the compose file mounts nothing at `{target}`"), UP_TO_DATE),
-            );
+            let message = format!("the compose file mounts nothing at `{target}`");
+            list.push(container.remark(message, UP_TO_DATE));
             return None;
         };
         let ServiceMount { kind, source, read_only, .. } = own;

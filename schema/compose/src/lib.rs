@@ -137,46 +137,29 @@ pub fn translate(
     files: &dyn Files,
     present: Option<&App>,
 ) -> Result<Project, Vec<Remark>> {
-    let unset = RefCell::default();
-    let mut reader =
-        Reader { files, present, unset, budget: BUDGET_BYTES, state: State::default() };
+    let (unset, state) = Default::default();
+    let mut reader = Reader { files, present, unset, budget: BUDGET_BYTES, state };
     let loaded = reader.load(names, folder_name);
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let State {
-        app,
-        local_ports,
-        routes,
-        private,
-        bound,
-        volumes,
-        devices,
-        errors,
-        notices,
-        missing,
-        ..
-    } = reader.state;
+    let state = reader.state;
     match translated {
-        Some((name, extension)) if errors.is_empty() => {
-            let (notices, missing) = (notices.finish(), missing.finish());
-            let volumes = volumes.into_iter().map(|it| it.mount).collect();
-            Ok(Project {
-                name,
-                app,
-                local_ports,
-                routes,
-                private,
-                bound,
-                volumes,
-                devices,
-                extension,
-                notices,
-                missing,
-                has_older_nodes: false,
-            })
-        }
-        _ => Err(errors.finish()),
+        Some((name, extension)) if state.errors.is_empty() => Ok(Project {
+            name,
+            app: state.app,
+            local_ports: state.local_ports,
+            routes: state.routes,
+            private: state.private,
+            bound: state.bound,
+            volumes: state.volumes.into_iter().map(|it| it.mount).collect(),
+            devices: state.devices,
+            extension,
+            notices: state.notices.finish(),
+            missing: state.missing.finish(),
+            has_older_nodes: false,
+        }),
+        _ => Err(state.errors.finish()),
     }
 }
 

@@ -31,12 +31,9 @@ impl Project {
         if self.app != before {
             let message = "a node is older than version 0.1.7, so all services share one network and all devices, and \
                 `start_interval`, `tty`, `stdin_open` and the options of `tmpfs` have no effect";
-            self.notices.push(Remark {
-                file: self.notices.first().map(|it| it.file.clone()).unwrap_or_default(),
-                line: None,
-                message: message.to_owned(),
-                hint: Some("apply the project again after the upgrade of all nodes".to_owned()),
-            });
+            let file = self.notices.first().map(|it| it.file.clone()).unwrap_or_default();
+            let hint = "apply the project again after the upgrade of all nodes";
+            self.notices.push(Remark::about(file, message, hint));
         }
     }
 }

@@ -26,6 +26,14 @@ pub struct Remark {
     pub hint: Option<String>,
 }
 
+impl Remark {
+    /// Returns a remark without a line. An empty hint is none.
+    pub(crate) fn about(file: String, message: impl Into<String>, hint: &str) -> Self {
+        let hint = (!hint.is_empty()).then(|| hint.to_owned());
+        Self { file, line: None, message: message.into(), hint }
+    }
+}
+
 impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.file)?;

@@ -28,10 +28,8 @@ impl Project {
     pub fn note_sizes(&mut self, present: Option<&Manifest>, manifest: &Manifest) {
         let Some(spec) = spec_of(manifest) else { return };
         if self.has_older_nodes && present.is_none() && !KEYS.iter().all(|key| self.sets(key)) {
-            self.add_notice(
-                fixed_sizes_note(spec.amounts_or(Amounts::default())),
-                FIXED_SIZES_HINT.to_owned(),
-            );
+            let message = fixed_sizes_note(spec.amounts_or(Amounts::default()));
+            self.add_notice(message, FIXED_SIZES_HINT);
         }
         let (cpu, memory, pids) = (spec.resources.cpu, spec.resources.memory, spec.pids());
         let mut low = Vec::new();
@@ -68,7 +66,7 @@ impl Project {
                     format!("set `x-scrap: {{resources: {{{key}: auto}}}}`, or a higher limit")
                 }
             };
-            self.add_notice(message, hint);
+            self.add_notice(message, &hint);
         }
     }
 
@@ -91,8 +89,7 @@ impl Project {
         self.extension.get("resources").and_then(|it| it.get(key)).is_some_and(|it| !it.is_null())
     }
 
-    fn add_notice(&mut self, message: String, hint: String) {
-        let file = format!("grain {}", self.name);
-        self.notices.push(Remark { file, line: None, message, hint: Some(hint) });
+    fn add_notice(&mut self, message: String, hint: &str) {
+        self.notices.push(Remark::about(format!("grain {}", self.name), message, hint));
     }
 }
