@@ -87,13 +87,7 @@ impl Reader<'_> {
             ..Service::default()
         };
         let (devices, secrets) = std::mem::take(&mut self.state.named);
-        let has_tunnel = devices.iter().any(|it| it == TUNNEL)
-            || self
-                .state
-                .devices
-                .iter()
-                .take(self.state.own_devices)
-                .any(|it| it.target() == TUNNEL);
+        let has_tunnel = devices.iter().chain(&self.own_device_paths()).any(|it| it == TUNNEL);
         if let Some(at) = node
             .get("cap_add")
             .filter(|_| !has_tunnel && service.process.cap_add.iter().any(|it| it == "NET_ADMIN"))

@@ -47,6 +47,11 @@ impl Reader<'_> {
         self.state.own_devices = self.state.devices.len();
     }
 
+    /// Returns the paths that the devices of `x-scrap` have in the grain.
+    pub(crate) fn own_device_paths(&self) -> Vec<String> {
+        self.state.devices.iter().take(self.state.own_devices).map(GrainDevice::target).collect()
+    }
+
     /// Parses an entry in the form of a manifest, apart from one key.
     fn entry<T: DeserializeOwned>(&mut self, item: &Node, without: &str) -> Option<T> {
         let mut value = json(item);
@@ -97,14 +102,9 @@ impl Reader<'_> {
     /// Records the devices and the secrets in `x-scrap` that all services get, because none names them.
     fn note_unnamed(&mut self, block: &Node) {
         let services = self.state.app.services.clone();
-        let devices =
-            self.state.devices.iter().take(self.state.own_devices).map(GrainDevice::target);
-        for path in devices.collect::<Vec<_>>() {
-            if !services
-                .values()
-                .flat_map(|it| &it.devices)
-                .any(|it| Path::new(it).starts_with(&path))
-            {
+        for path in self.own_device_paths() {
+            let mut named = services.values().flat_map(|it| &it.devices);
+            if !named.any(|it| Path::new(it).starts_with(&path)) {
                 let hint = "write the path in `devices` of the service that needs it";
                 self.note_item(
                     block.get("devices").unwrap_or(block),
