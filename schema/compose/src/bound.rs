@@ -107,12 +107,8 @@ impl Reader<'_> {
         let name = source.rsplit('/').next().unwrap_or_default();
         let hashed = format!("{HASHED_COPIES}/{hash}-{name:.40}");
         move_mounts(&mut self.state.app, source, &hashed);
-        self.note_item(
-            at,
-            "these paths are copied to the grain by each `apply` after an edit",
-            path,
-            "",
-        );
+        let message = "these paths are copied to the grain by each `apply` after an edit";
+        self.note_item(at, message, path, "");
         self.copy_later(at, path, &hashed, InSecret::Impossible(reason));
         let replaces = self.has_volume(source).then(|| source.to_owned());
         if let Some(bound) = self.state.bound.last_mut().filter(|it| it.source == hashed) {

@@ -252,33 +252,22 @@ impl Reader<'_> {
             ["type", "device", "o"].map(|key| self.string(options, key).unwrap_or_default());
         let is_local = self.string(definition, "driver").is_none_or(|driver| driver == "local");
         if is_local && kind == "tmpfs" {
-            self.note_item(
-                definition,
-                "each service has its own copy of these volumes in memory",
-                name,
-                "",
-            );
+            let message = "each service has its own copy of these volumes in memory";
+            self.note_item(definition, message, name, "");
             let tmpfs = self.tmpfs(&mount.target, &flags, options);
             return Some(ServiceMount { read_only: mount.read_only, ..tmpfs });
         } else if !is_local || !(device.is_empty() || flags.contains("bind")) {
             let message =
                 format!("the volume `{name}` is on other storage, which a grain cannot mount");
-            self.refuse(
-                definition,
-                &message,
-                &format!(
-                    "mount it on this machine and bind this path, so that it is copied; {SHARE}"
-                ),
+            let hint = format!(
+                "mount it on this machine and bind this path, so that it is copied; {SHARE}"
             );
+            self.refuse(definition, &message, &hint);
         } else if device.is_empty() {
             self.unused(definition, "volumes.", "driver_opts");
         } else {
-            self.note_item(
-                options,
-                "these volumes are in the grain, and not at their `device`",
-                name,
-                hint,
-            );
+            let message = "these volumes are in the grain, and not at their `device`";
+            self.note_item(options, message, name, hint);
         }
         Some(ServiceMount { source: mount.source.replacen(name, &folder, 1), name: given, ..mount })
     }
@@ -300,11 +289,8 @@ impl Reader<'_> {
             return None;
         }
         if !is_volume_path(&mount.source) {
-            self.invalid(
-                at,
-                &format!("`{path}` cannot be bound"),
-                "use a shorter and plainer path",
-            );
+            let message = format!("`{path}` cannot be bound");
+            self.invalid(at, &message, "use a shorter and plainer path");
             return None;
         }
         self.bind_content(mount, &path, at)

@@ -74,23 +74,15 @@ impl Reader<'_> {
                 is_internal || address.is_some_and(|address| address.to_canonical().is_loopback());
             if is_internal {
                 let message = "other machines cannot connect to these ports of internal networks, as in Docker";
-                self.note_item(
-                    item,
-                    message,
-                    &text,
-                    "let the service also join a network that is not internal",
-                );
+                let hint = "let the service also join a network that is not internal";
+                self.note_item(item, message, &text, hint);
             } else if is_local {
                 let message = "other machines cannot connect to these ports";
                 let hint = "use `scrapctl forward GRAIN PORT`, or remove the address";
                 self.note_item(item, message, &text, hint);
             } else if address.is_some_and(|address| !address.is_unspecified()) {
-                self.note_item(
-                    item,
-                    "these ports are published on all addresses of the grain",
-                    &text,
-                    "",
-                );
+                let message = "these ports are published on all addresses of the grain";
+                self.note_item(item, message, &text, "");
             }
             if self.state.ports.len() + targets.len() > PORTS_MAX {
                 let message = format!("a project can publish at most {PORTS_MAX} ports");
@@ -166,11 +158,8 @@ impl Reader<'_> {
                 (None, None) => {
                     let message =
                         format!("port {target} is not published, because its number is taken");
-                    self.note(
-                        &at,
-                        &message,
-                        &format!("write a free port before it: `PORT:{target}`"),
-                    );
+                    let hint = format!("write a free port before it: `PORT:{target}`");
+                    self.note(&at, &message, &hint);
                 }
                 (None, Some(_)) => {
                     let message = format!("port {first} is published twice");

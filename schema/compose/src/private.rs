@@ -151,12 +151,8 @@ impl Reader<'_> {
             Some(secret) => {
                 self.state.named.1.push(secret);
                 let hint = "store each one with `scrapctl secret set NAME`";
-                self.note_item(
-                    definition,
-                    "these external secrets are secrets of the cluster",
-                    &name,
-                    hint,
-                );
+                let message = "these external secrets are secrets of the cluster";
+                self.note_item(definition, message, &name, hint);
             }
             None => {
                 let message = format!(

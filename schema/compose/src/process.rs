@@ -93,12 +93,8 @@ impl Reader<'_> {
                 let hint = suggest(name, CAPABILITIES.split(' '), "remove it");
                 self.invalid(at, &format!("`{written}` is not a capability"), &hint);
             } else if key == "cap_add" {
-                self.note_item(
-                    at,
-                    "these capabilities belong to the node, and are dropped",
-                    name,
-                    "",
-                );
+                let message = "these capabilities belong to the node, and are dropped";
+                self.note_item(at, message, name, "");
             }
         }
         names
@@ -132,11 +128,8 @@ impl Reader<'_> {
                 self.refuse(entry, &format!("`{name}` is not a resource limit"), &hint);
             } else if let [Some(soft), Some(hard)] = both {
                 if soft < 0 || hard < 0 {
-                    self.note(
-                        entry,
-                        "an unlimited entry of `ulimits` ends at the limit of the grain",
-                        "",
-                    );
+                    let message = "an unlimited entry of `ulimits` ends at the limit of the grain";
+                    self.note(entry, message, "");
                 }
                 limits.insert(name.to_owned(), [soft.max(-1), hard.max(-1)]);
             }

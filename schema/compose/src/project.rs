@@ -87,11 +87,8 @@ impl Reader<'_> {
         }
         if root.get("x-scrap").and_then(|it| it.get("egress")).is_none() {
             let hint = "to allow it, add `x-scrap: {egress: [{to: any}]}`";
-            self.note(
-                &Node::at(&root.source, 0),
-                "by default, services reach the internet but not the local network",
-                hint,
-            );
+            let message = "by default, services reach the internet but not the local network";
+            self.note(&Node::at(&root.source, 0), message, hint);
         }
         self.check_discovery(root);
         let extension = self
@@ -108,11 +105,8 @@ impl Reader<'_> {
         if let Some(at) =
             found.filter(|_| !services.any(|it| it.network.mode.as_deref() == Some("grain")))
         {
-            self.note(
-                at,
-                "`discovery` reaches no service",
-                "add `network_mode: host` to the service that needs it",
-            );
+            let hint = "add `network_mode: host` to the service that needs it";
+            self.note(at, "`discovery` reaches no service", hint);
         }
     }
 
@@ -245,11 +239,8 @@ impl Reader<'_> {
         let has_check = own.health.iter().flat_map(|it| &it.command).any(|it| !it.is_empty());
         if has_check && own.restart != RestartPolicy::Never {
             let at = node.get("healthcheck").unwrap_or(node);
-            self.note(
-                at,
-                "restarts if it has been healthy and becomes unhealthy",
-                "raise `retries` to delay this",
-            );
+            let message = "restarts if it has been healthy and becomes unhealthy";
+            self.note(at, message, "raise `retries` to delay this");
         }
     }
 

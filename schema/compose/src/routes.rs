@@ -113,11 +113,8 @@ impl Reader<'_> {
                 let options = self.rule(block);
                 rules.iter_mut().for_each(|(rule, _)| rule.extend(options.clone()));
                 if rules.is_empty() {
-                    self.invalid(
-                        block,
-                        "`x-scrap` has no `host`",
-                        "add for example `host: photos.example.org`",
-                    );
+                    let hint = "add for example `host: photos.example.org`";
+                    self.invalid(block, "`x-scrap` has no `host`", hint);
                 }
             }
             rules.into_iter().for_each(|(rule, at)| self.add_route(node, rule, at));
@@ -182,11 +179,8 @@ impl Reader<'_> {
             }
         };
         let (Some(host), Some(target)) = (rule.host.clone(), rule.port) else {
-            return fail(
-                self,
-                "the port of the service is unknown",
-                "add `x-scrap: {port: PORT}` to the service",
-            );
+            let hint = "add `x-scrap: {port: PORT}` to the service";
+            return fail(self, "the port of the service is unknown", hint);
         };
         if let Some(fault) = rule.validate().first() {
             return self.invalid(
@@ -196,11 +190,8 @@ impl Reader<'_> {
             );
         }
         if self.state.routes.iter().any(|it| it.host == rule.host && it.scheme == rule.scheme) {
-            return fail(
-                self,
-                &format!("another service has the name {host}"),
-                "give each service its own name",
-            );
+            let message = format!("another service has the name {host}");
+            return fail(self, &message, "give each service its own name");
         }
         let Some(port) = self.grain_port(target) else {
             return fail(self, "the service has no network", "remove `network_mode`");

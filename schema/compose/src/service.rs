@@ -61,12 +61,8 @@ impl Reader<'_> {
         if let Some((_, at)) =
             self.entries(node, "labels").iter().find(|it| !it.0.starts_with("traefik."))
         {
-            self.note_item(
-                node.get("labels").unwrap_or(at),
-                "these keys have no effect",
-                "labels",
-                "",
-            );
+            let message = "these keys have no effect";
+            self.note_item(node.get("labels").unwrap_or(at), message, "labels", "");
         }
         self.devices(node);
         self.platform(node);
@@ -92,11 +88,8 @@ impl Reader<'_> {
             .get("cap_add")
             .filter(|_| !has_tunnel && service.process.cap_add.iter().any(|it| it == "NET_ADMIN"))
         {
-            self.note(
-                at,
-                "cannot create `/dev/net/tun` itself",
-                "if it runs a VPN, add `devices: [/dev/net/tun]`",
-            );
+            let hint = "if it runs a VPN, add `devices: [/dev/net/tun]`";
+            self.note(at, "cannot create `/dev/net/tun` itself", hint);
         }
         // The only service gets all devices anyway.
         Service {
@@ -135,11 +128,8 @@ impl Reader<'_> {
         }
         let text = self.text(image)?.plain();
         let parsed = text.parse::<ImageReference>().map_err(|error| {
-            self.invalid(
-                image,
-                &error.to_string(),
-                "write for example `docker.io/library/redis:7`",
-            );
+            let hint = "write for example `docker.io/library/redis:7`";
+            self.invalid(image, &error.to_string(), hint);
         });
         Some(parsed.ok()?.to_string())
     }

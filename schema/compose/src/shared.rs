@@ -106,12 +106,8 @@ impl Reader<'_> {
             let mut named = services.values().flat_map(|it| &it.devices);
             if !named.any(|it| Path::new(it).starts_with(&path)) {
                 let hint = "write the path in `devices` of the service that needs it";
-                self.note_item(
-                    block.get("devices").unwrap_or(block),
-                    "all services get these devices",
-                    &path,
-                    hint,
-                );
+                let message = "all services get these devices";
+                self.note_item(block.get("devices").unwrap_or(block), message, &path, hint);
             }
         }
         for (name, at) in self.strings(block, "secrets") {
@@ -169,21 +165,16 @@ impl Reader<'_> {
                     |it| it.to_string(),
                     |it| format!("`{it}` is not the path of a device"),
                 );
-                return self.refuse(
-                    at,
-                    &message,
-                    "remove it, or name the device in `x-scrap`: docs/devices.md#compose-files",
-                );
+                let hint =
+                    "remove it, or name the device in `x-scrap`: docs/devices.md#compose-files";
+                return self.refuse(at, &message, hint);
             }
         };
         if !source.is_portable() {
             let hint = "name the device itself in `x-scrap`: docs/devices.md#compose-files";
-            self.note_item(
-                at,
-                "these ports can mean another device after replugging, or on another node",
-                &source.to_string(),
-                hint,
-            );
+            let message =
+                "these ports can mean another device after replugging, or on another node";
+            self.note_item(at, message, &source.to_string(), hint);
         }
         let path = Some(target).filter(|it| *it != source.to_string());
         let device = GrainDevice { source, path, optional: false };
@@ -201,12 +192,8 @@ impl Reader<'_> {
         }
         let hint =
             "`optional: true` in `x-scrap` allows other nodes: docs/devices.md#compose-files";
-        self.note_item(
-            at,
-            "the grain runs only on a node that has these devices",
-            &device.target(),
-            hint,
-        );
+        let message = "the grain runs only on a node that has these devices";
+        self.note_item(at, message, &device.target(), hint);
         self.state.devices.push(device);
     }
 }
