@@ -254,9 +254,7 @@ impl ZfsBackend {
         let pairs: Vec<String> = pairs.collect();
         let at_once = if self.capabilities.batches { pairs.len() } else { 1 };
         for some in pairs.chunks(at_once.max(1)) {
-            let set = std::iter::once("set".to_owned()).chain(some.iter().cloned());
-            let set: Vec<String> = set.chain([name.to_owned()]).collect();
-            self.tools.zfs_list(&set).await?;
+            self.tools.zfs(&[&["set".to_owned()], some, &[name.to_owned()]].concat()).await?;
         }
         Ok(())
     }

@@ -112,10 +112,9 @@ impl ZfsBackend {
         if datasets.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let get = ["get", "-Hp", "-o", "name,value", "used"].into_iter();
-        let get: Vec<String> =
-            get.chain(datasets.iter().map(|(_, name)| *name)).map(str::to_owned).collect();
-        let out = self.tools.zfs_list(&get).await?;
+        let mut get = vec!["get", "-Hp", "-o", "name,value", "used"];
+        get.extend(datasets.iter().map(|(_, name)| *name));
+        let out = self.tools.zfs(&get).await?;
         let rows = out.lines().filter_map(|line| line.split_once('\t'));
         let rows = rows
             .filter_map(|(name, used)| Some((name.to_owned(), output::parse_number(used.trim())?)));

@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::flow::ZfsStream;
-use super::output;
+use super::{Result, output};
 use crate::datasets::Cause;
 
 /// Delay between two attempts while the pool or a dataset is busy.
@@ -62,6 +62,10 @@ fn command_text(program: &OsStr, arguments: &[String]) -> String {
     format!("{} {}", program.to_string_lossy(), arguments.join(" "))
 }
 
+fn owned(arguments: &[impl AsRef<str>]) -> Vec<String> {
+    arguments.iter().map(|text| text.as_ref().to_owned()).collect()
+}
+
 /// Quotes an argument for the shell that sshd starts. ssh has no other way to pass arguments.
 fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
@@ -70,7 +74,7 @@ fn quote(word: &str) -> String {
 /// Returns the reading and the writing end of a pipe for a stream. By default, a pipe is smaller than one block of a
 /// pool, so its two ends would take turns. It is enlarged before the program starts, because some versions of Linux
 /// do not wake a writer that already waits.
-fn stream_pipe() -> Result<(OwnedFd, OwnedFd), Cause> {
+fn stream_pipe() -> Result<(OwnedFd, OwnedFd)> {
     let (reader, writer) = std::io::pipe().map_err(pipe_error)?;
     #[cfg(target_os = "linux")]
     rustix::pipe::fcntl_setpipe_size(&writer, 1 << 20).ok();
@@ -96,7 +100,7 @@ impl ZfsCommand {
         command
     }
 
-    fn spawn(&self, program: &OsStr, command: &mut Command) -> Result<Child, Cause> {
+    fn spawn(&self, program: &OsStr, command: &mut Command) -> Result<Child> {
         command.spawn().map_err(|source| {
             let program = self.ssh.first().cloned().unwrap_or(program.to_string_lossy().into());
             if source.kind() == std::io::ErrorKind::NotFound {
@@ -133,7 +137,7 @@ impl ZfsCommand {
     }
 
     /// Runs one command to its end. Returns its output, or the cause that matches its error message.
-    async fn run(&self, program: &OsStr, arguments: &[String]) -> Result<String, Cause> {
+    async fn run(&self, program: &OsStr, arguments: &[String]) -> Result<String> {
         let _alone = self.lock_mounts(arguments).await;
         // The change also ends if this future is dropped.
         let _topology_change = changes_topology(arguments).then(|| self.begin_topology_change());
@@ -160,21 +164,16 @@ impl ZfsCommand {
         Err(output::parse_error(&command_text(program, arguments), &message, &self.root))
     }
 
-    /// Runs `zfs` with these arguments.
-    pub(super) async fn zfs(&self, arguments: &[&str]) -> Result<String, Cause> {
-        let arguments: Vec<String> = arguments.iter().map(|&text| text.to_owned()).collect();
-        self.zfs_list(&arguments).await
-    }
-
     /// Runs `zfs` with these arguments. Repeats the command for a while if the pool or a dataset is busy.
-    pub(super) async fn zfs_list(&self, arguments: &[String]) -> Result<String, Cause> {
-        self.retry_while_busy(|| self.run(&self.zfs, arguments)).await
+    pub(super) async fn zfs(&self, arguments: &[impl AsRef<str>]) -> Result<String> {
+        let arguments = owned(arguments);
+        self.retry_while_busy(|| self.run(&self.zfs, &arguments)).await
     }
 
     /// Repeats work for a limited time while it returns [`Cause::Busy`].
-    pub(super) async fn retry_while_busy<T, F>(&self, work: impl Fn() -> F) -> Result<T, Cause>
+    pub(super) async fn retry_while_busy<T, F>(&self, work: impl Fn() -> F) -> Result<T>
     where
-        F: Future<Output = Result<T, Cause>>,
+        F: Future<Output = Result<T>>,
     {
         let started = Instant::now();
         loop {
@@ -188,13 +187,13 @@ impl ZfsCommand {
     }
 
     /// Runs `zpool` with these arguments.
-    pub(super) async fn zpool(&self, arguments: &[&str]) -> Result<String, Cause> {
-        let arguments: Vec<String> = arguments.iter().map(|&text| text.to_owned()).collect();
-        self.run(&self.zpool, &arguments).await
+    pub(super) async fn zpool(&self, arguments: &[&str]) -> Result<String> {
+        self.run(&self.zpool, &owned(arguments)).await
     }
 
     /// Starts a command whose output is a stream, such as `zfs send`.
-    pub(super) fn start_output_stream(&self, arguments: &[String]) -> Result<ZfsStream, Cause> {
+    pub(super) fn start_output_stream(&self, arguments: &[impl AsRef<str>]) -> Result<ZfsStream> {
+        let arguments = &owned(arguments);
         let (reader, writer) = stream_pipe()?;
         let mut child = self.spawn(&self.zfs, self.command(&self.zfs, arguments).stdout(writer))?;
         child.stdout = Some(ChildStdout::from_std(reader.into()).map_err(pipe_error)?);
@@ -202,7 +201,8 @@ impl ZfsCommand {
     }
 
     /// Starts a command whose input is a stream, such as `zfs receive`.
-    pub(super) fn start_input_stream(&self, arguments: &[String]) -> Result<ZfsStream, Cause> {
+    pub(super) fn start_input_stream(&self, arguments: &[impl AsRef<str>]) -> Result<ZfsStream> {
+        let arguments = &owned(arguments);
         let (reader, writer) = stream_pipe()?;
         let mut child = self.spawn(&self.zfs, self.command(&self.zfs, arguments).stdin(reader))?;
         child.stdin = Some(ChildStdin::from_std(writer.into()).map_err(pipe_error)?);

@@ -23,8 +23,7 @@ impl ZfsLibrary {
     pub(super) async fn open(tools: &ZfsCommand) -> Self {
         let Ok(own) = std::env::current_exe() else { return Self(None) };
         let tools = ZfsCommand { zfs: own.with_file_name("scrap-zfs").into(), ..tools.clone() };
-        if let Err(reason) = tools.zfs_list(&arguments(&ZfsRequest::Find(tools.root.clone()))).await
-        {
+        if let Err(reason) = tools.zfs(&arguments(&ZfsRequest::Find(tools.root.clone()))).await {
             tracing::info!(%reason, "using the zfs command instead of libzfs_core");
             return Self(None);
         }
@@ -34,7 +33,7 @@ impl ZfsLibrary {
 
     /// Runs a request without a stream, and returns its output.
     pub(super) async fn run(&self, request: ZfsRequest) -> Option<Result<String>> {
-        Some(self.0.as_ref()?.zfs_list(&arguments(&request)).await)
+        Some(self.0.as_ref()?.zfs(&arguments(&request)).await)
     }
 
     pub(super) fn send(&self, range: StreamRange) -> Option<Result<ZfsStream>> {

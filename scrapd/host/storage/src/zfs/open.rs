@@ -80,7 +80,7 @@ impl ZfsBackend {
         }
         let get = ["get", "-Hp", "-o", "name,property,value,source", "sharenfs,sharesmb,canmount"];
         let get = get.map(str::to_owned).into_iter().chain(parents).collect::<Vec<_>>();
-        let table = output::parse_properties(&self.tools.zfs_list(&get).await?);
+        let table = output::parse_properties(&self.tools.zfs(&get).await?);
         let mut incomplete = Vec::new();
         for (name, shared) in table {
             let is = |property: &str| shared.get(property).map(|found| found.value.as_str());

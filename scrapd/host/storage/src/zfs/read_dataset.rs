@@ -137,7 +137,7 @@ impl ZfsBackend {
             let get = ["get", "-Hp", "-o", "name,property,value,source", "all"];
             let names = chunk.iter().map(|(_, name)| *name);
             let get: Vec<String> = get.into_iter().chain(names).map(str::to_owned).collect();
-            table.extend(output::parse_properties(&self.tools.zfs_list(&get).await?));
+            table.extend(output::parse_properties(&self.tools.zfs(&get).await?));
         }
         Ok(table)
     }

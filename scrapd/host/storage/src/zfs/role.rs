@@ -318,7 +318,7 @@ impl ZfsBackend {
         }
         arguments.extend(sources.iter().map(|text| (*text).to_owned()));
         arguments.push(last.to_owned());
-        self.tools.zfs_list(&arguments).await.map(|_| ())
+        self.tools.zfs(&arguments).await.map(|_| ())
     }
 
     /// See `Datasets::expect_promotion`. The pool commits each change of properties on its own, which takes longer than

@@ -143,8 +143,7 @@ impl ZfsBackend {
         if let Some(inside) = self.announced_length(plan).await? {
             return Ok(stream::length(inside));
         }
-        let arguments: Vec<&str> = plan.arguments.iter().map(String::as_str).collect();
-        Ok(stream::length(self.count_stream_bytes(&arguments).await?))
+        Ok(stream::length(self.count_stream_bytes(&plan.arguments).await?))
     }
 
     /// See `Datasets::estimate_cheaply`. If the tools cannot estimate, returns the size of the snapshot for a full
@@ -172,9 +171,7 @@ impl ZfsBackend {
         }
         let (send, rest) = plan.arguments.split_at(1);
         let dry = ["-n", "-v", "-P"].map(str::to_owned);
-        let arguments: Vec<String> =
-            send.iter().cloned().chain(dry).chain(rest.iter().cloned()).collect();
-        let out = self.tools.zfs_list(&arguments).await?;
+        let out = self.tools.zfs(&[send, &dry, rest].concat()).await?;
         let size = output::parse_estimate(&out).ok_or_else(|| Cause::Program {
             program: "zfs send -nvP".to_owned(),
             message: format!("`{}` contains no size", out.trim()),

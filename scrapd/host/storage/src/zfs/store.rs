@@ -107,8 +107,7 @@ impl ZfsStore {
     }
 
     async fn with_password(&self, arguments: &[&str], password: &str) -> Result<()> {
-        let arguments: Vec<String> = arguments.iter().map(|&text| text.to_owned()).collect();
-        let mut command = self.tools.start_input_stream(&arguments)?;
+        let mut command = self.tools.start_input_stream(arguments)?;
         command.write(format!("{password}\n").as_bytes()).await?;
         command.end().await
     }

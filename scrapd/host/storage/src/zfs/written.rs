@@ -112,9 +112,8 @@ impl ZfsBackend {
     }
 
     /// Generates a stream and counts its bytes.
-    pub(super) async fn count_stream_bytes(&self, arguments: &[&str]) -> Result<u64> {
-        let arguments: Vec<String> = arguments.iter().map(|&text| text.to_owned()).collect();
-        let mut stream = self.tools.start_output_stream(&arguments)?;
+    pub(super) async fn count_stream_bytes(&self, arguments: &[impl AsRef<str>]) -> Result<u64> {
+        let mut stream = self.tools.start_output_stream(arguments)?;
         let (mut buffer, mut bytes) = (vec![0; 128 << 10], 0_u64);
         loop {
             match stream.read(&mut buffer).await {

@@ -36,14 +36,10 @@ pub struct Destination {
 /// The name of a new backup relative to the root, the size of its files, and the length of its stream.
 pub type Sent = (String, Bytes, Bytes);
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|&word| word.to_owned()).collect()
-}
-
 /// Passes the stream of one command to another one, and counts its bytes.
 async fn pipe(
-    (sender, send): (&ZfsCommand, &[String]),
-    (receiver, receive): (&ZfsCommand, &[String]),
+    (sender, send): (&ZfsCommand, &[&str]),
+    (receiver, receive): (&ZfsCommand, &[&str]),
     progress: &AtomicU64,
 ) -> Result<()> {
     let mut sending = sender.start_output_stream(send)?;
@@ -125,10 +121,8 @@ impl ZfsStore {
         to: &Destination,
     ) -> Result<(String, Bytes)> {
         let (name, length) = (format!("{chain}@{}", to.snapshot), AtomicU64::new(0));
-        let receive =
-            words(&["receive", if to.resumable { "-su" } else { "-u" }, &self.below(&name)]);
-        let send = words(send);
-        match pipe((&self.local.inner.tools, &send), (&self.tools, &receive), &length).await {
+        let receive = ["receive", if to.resumable { "-su" } else { "-u" }, &self.below(&name)];
+        match pipe((&self.local.inner.tools, send), (&self.tools, &receive), &length).await {
             // The part would leave no space for other backups.
             Err(Cause::NoSpace) if to.resumable => {
                 return self.discard_part(chain).await.and(Err(Cause::NoSpace));
@@ -209,8 +203,7 @@ impl ZfsStore {
             }
             None => {
                 let dataset = self.local.temporary(&format!("scratch-{:016x}", random()?));
-                let (send, receive) =
-                    (words(&["send", &snapshot]), words(&["receive", "-u", &dataset.name]));
+                let (send, receive) = (["send", &snapshot], ["receive", "-u", &dataset.name]);
                 pipe((&self.tools, &send), (&dataset.tools, &receive), progress).await?;
                 let mountpoint = dataset.path.display().to_string();
                 (dataset, mountpoint)
