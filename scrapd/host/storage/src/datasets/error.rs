@@ -191,6 +191,10 @@ pub enum Cause {
 }
 
 impl Cause {
+    pub(crate) fn program(program: &str, message: String) -> Self {
+        Self::Program { program: program.to_owned(), message }
+    }
+
     /// Returns the cause for a stream that does not come from the backend of the receiver.
     pub(crate) fn other_backend(own: &str) -> Self {
         Self::BadStream(format!(

@@ -82,7 +82,7 @@ impl ZfsBackend {
                 None => self.adoptable(id, name).await?,
                 Some((above, last)) => {
                     let present = format!("{}/{last}", self.names.of(DatasetId::Grain(above)));
-                    self.find_named(id, present).await?.ok_or(Cause::Missing)?
+                    self.get_named(id, &present).await?
                 }
             };
             let record = Adopted { above, ..self.record(&found, name).await? };
@@ -130,7 +130,7 @@ impl ZfsBackend {
                 "overlaps {root}, which has the grains of this node; name another one"
             ));
         }
-        let Some(found) = self.find_named(id, name.to_owned()).await? else {
+        let Some(found) = self.find_named(id, name).await? else {
             return refuse("does not exist; `zfs list` on the node shows the names");
         };
         let root_of_key = |it: &ZfsDataset| {
@@ -191,8 +191,7 @@ impl ZfsBackend {
         let text = serde_json::to_string(record).map_err(|it| Cause::Adoption(it.to_string()))?;
         self.set(&found.name, &encode_text(RECORD, &text)).await?;
         self.unmount(&found.name).await?;
-        let parent =
-            self.find_named(found.id, self.names.parent("grains")).await?.ok_or(Cause::Missing)?;
+        let parent = self.get_named(found.id, &self.names.parent("grains")).await?;
         let kept = KEPT.iter().filter_map(|name| Some((*name, found.properties.get(*name)?)));
         let kept = kept.filter(|(name, it)| !it.is_local && !parent.has_property(name, &it.value));
         let mut properties: Vec<_> =
@@ -211,14 +210,14 @@ impl ZfsBackend {
         {
             return Err(Cause::Busy(format!("{name} returns after its parent")));
         }
-        if self.find_named(found.id, name.clone()).await?.is_some() {
+        if self.find_named(found.id, name).await?.is_some() {
             let own = &found.name;
             return Err(Cause::Adoption(format!(
                 "another dataset has the name {name} now; rename it, then {own} gets this name"
             )));
         }
         let parent = name.rsplit_once('/').map_or("", |it| it.0);
-        if self.find_named(found.id, parent.to_owned()).await?.is_none() {
+        if self.find_named(found.id, parent).await?.is_none() {
             return Err(Cause::Adoption(format!(
                 "{name} needs its parent {parent}; release or create it"
             )));
@@ -247,7 +246,7 @@ impl ZfsBackend {
     /// Sets the properties of the dataset that a record names to those of the record. The admin's later changes of other
     /// properties stay.
     async fn restore_properties(&self, id: DatasetId, record: &Adopted) -> Result<()> {
-        let found = self.find_named(id, record.name.clone()).await?.ok_or(Cause::Missing)?;
+        let found = self.get_named(id, &record.name).await?;
         let is_new =
             |name: &str| found.value(name).is_some() && !record.properties.contains_key(name);
         for name in MANAGED.into_iter().chain(KEPT).filter(|name| is_new(name)) {
@@ -275,14 +274,13 @@ impl ZfsBackend {
 
     /// Mounts what was mounted, and removes the properties of SCRAP from a dataset that has its own name.
     async fn finish_return(&self, id: DatasetId, record: &Adopted) -> Result<()> {
-        let found = self.find_named(id, record.name.clone()).await?.ok_or(Cause::Missing)?;
+        let found = self.get_named(id, &record.name).await?;
         for (name, _) in found.properties.iter().filter(|(name, it)| it.is_local && is_own(name)) {
             self.unset(&found.name, name).await?;
         }
         for (rest, canmount) in &record.mounted {
             let name = format!("{}{rest}", record.name);
-            let present = self.find_named(id, name.clone()).await?;
-            let Some(present) = present else { continue };
+            let Some(present) = self.find_named(id, &name).await? else { continue };
             if !present.has_property("canmount", canmount) {
                 self.restore_canmount(id, &name, canmount).await?;
             }
@@ -296,7 +294,7 @@ impl ZfsBackend {
     /// Gives a child its former `canmount`, without a local value if the default or a received one is the same.
     async fn restore_canmount(&self, id: DatasetId, name: &str, canmount: &str) -> Result<()> {
         let is_reset = self.tools.zfs(&["inherit", "-S", "canmount", name]).await.is_ok();
-        let found = self.find_named(id, name.to_owned()).await?;
+        let found = self.find_named(id, name).await?;
         if is_reset && found.is_some_and(|it| it.has_property("canmount", canmount)) {
             return Ok(());
         }

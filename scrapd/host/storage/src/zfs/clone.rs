@@ -94,7 +94,7 @@ impl ZfsBackend {
         let first = shared.unwrap_or(snap).snapshot.guid;
         properties.push((ORIGIN.to_owned(), first.to_string()));
         properties.extend(self.writable_properties(id));
-        let copy = self.find_named(id, incoming.clone()).await?.ok_or(Cause::Missing)?;
+        let copy = self.get_named(id, &incoming).await?;
         self.enforce_properties(&copy, &properties).await?;
         self.enforce_properties(&copy, &owner_limits(limit, copy.shared_size())).await?;
         self.set(&incoming, &[(READY.to_owned(), "yes".to_owned())]).await

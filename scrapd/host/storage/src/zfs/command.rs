@@ -170,6 +170,16 @@ impl ZfsCommand {
         self.retry_while_busy(|| self.run(&self.zfs, &arguments)).await
     }
 
+    /// Returns the value of one property.
+    pub(super) async fn get(&self, property: &str, name: &str) -> Result<String> {
+        Ok(self.zfs(&["get", "-Hp", "-o", "value", property, name]).await?.trim().to_owned())
+    }
+
+    /// Lists a dataset and those directly below it, one name per line.
+    pub(super) async fn list_with_children(&self, name: &str) -> Result<String> {
+        self.zfs(&["list", "-H", "-r", "-d", "1", "-o", "name", name]).await
+    }
+
     /// Repeats work for a limited time while it returns [`Cause::Busy`].
     pub(super) async fn retry_while_busy<T, F>(&self, work: impl Fn() -> F) -> Result<T>
     where

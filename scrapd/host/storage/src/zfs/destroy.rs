@@ -34,8 +34,7 @@ impl ZfsBackend {
     /// Removes what an earlier call could not remove because it was in use.
     async fn empty_trash(&self, id: DatasetId) -> Result<()> {
         let trash_prefix = self.names.trash_of(id);
-        let list = ["list", "-H", "-r", "-d", "1", "-o", "name", &self.names.parent("trash")];
-        let out = self.tools.zfs(&list).await?;
+        let out = self.tools.list_with_children(&self.names.parent("trash")).await?;
         for name in out.lines().filter(|name| name.starts_with(&trash_prefix)) {
             self.remove_named(name).await?;
         }

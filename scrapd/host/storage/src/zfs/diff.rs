@@ -25,8 +25,8 @@ impl ZfsBackend {
 
     /// Walks through both trees. Removes the views that it created for that.
     async fn compare(&self, found: &ZfsDataset, from: &PoolSnapshot, limit: usize) -> Result<Diff> {
-        let list = ["list", "-H", "-r", "-d", "1", "-o", "name", &self.names.parent("views")];
-        let before = self.tools.zfs(&list).await?;
+        let views = self.names.parent("views");
+        let before = self.tools.list_with_children(&views).await?;
         let old = self.view(found.id, Some(from.snapshot.guid)).await?;
         let (mounted, cutoff) = (found.is_mounted(), MtimeCutoff::of(from.taken));
         let new = if mounted {
@@ -39,10 +39,8 @@ impl ZfsBackend {
             Err(cause) => Err(cause),
         };
         let (view_prefix, _) = self.names.view(found.id, "");
-        for name in
-            self.tools.zfs(&list).await?.lines().filter(|name| name.starts_with(&view_prefix))
-        {
-            if !before.lines().any(|was| was == name) {
+        for name in self.tools.list_with_children(&views).await?.lines() {
+            if name.starts_with(&view_prefix) && !before.lines().any(|was| was == name) {
                 self.destroy_view(name).await?;
             }
         }

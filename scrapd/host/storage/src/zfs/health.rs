@@ -5,7 +5,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
 use super::{Result, ZfsBackend, output};
-use crate::datasets::{Cause, PoolHealth, PoolState, Space};
+use crate::datasets::{PoolHealth, PoolState, Space};
 
 impl ZfsBackend {
     /// See `Datasets::health`.
@@ -62,11 +62,9 @@ impl ZfsBackend {
     /// Returns the time at which the pool was created.
     async fn pool_created(&self) -> Result<Timestamp> {
         let pool = self.names.pool();
-        let out = self.tools.zfs(&["get", "-Hp", "-o", "value", "creation", pool]).await?;
-        let seconds = out.trim().parse::<i64>().map_err(|_| Cause::Program {
-            program: format!("zfs get creation {pool}"),
-            message: format!("`{}` is not a time", out.trim()),
-        })?;
+        let out = self.tools.get("creation", pool).await?;
+        let seconds: i64 =
+            output::parse_value(&format!("zfs get creation {pool}"), &out, "a time")?;
         Ok(Timestamp(seconds.saturating_mul(1000)))
     }
 

@@ -8,7 +8,7 @@ use scrap_host_os::sys::files::ZFS_ACL_TYPE;
 use super::dataset::ZfsDataset;
 use super::names::{PARENTS, TEMPORARY};
 use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
-use super::{Result, ZfsBackend, blocking, output, path_error};
+use super::{Result, ZfsBackend, blocking, path_error};
 use crate::datasets::{Cause, DatasetId, DatasetRole};
 
 /// Property with which `zfs-auto-snapshot` selects datasets.
@@ -26,8 +26,7 @@ impl ZfsBackend {
     /// Creates the parents and the folders for mountpoints if they are missing.
     pub(super) async fn prepare(&self) -> Result<()> {
         self.disable_auto_snapshots().await?;
-        let list = ["list", "-H", "-r", "-d", "1", "-o", "name", self.names.root()];
-        let existing = self.tools.zfs(&list).await?;
+        let existing = self.tools.list_with_children(self.names.root()).await?;
         let exists = |name: &String| existing.lines().any(|line| line == name);
         let parents = PARENTS.map(|parent| self.names.parent(parent));
         let incomplete = self.disable_sharing(parents.into_iter().filter(exists).collect()).await?;
@@ -78,11 +77,10 @@ impl ZfsBackend {
         if parents.is_empty() {
             return Ok(Vec::new());
         }
-        let get = ["get", "-Hp", "-o", "name,property,value,source", "sharenfs,sharesmb,canmount"];
-        let get = get.map(str::to_owned).into_iter().chain(parents).collect::<Vec<_>>();
-        let table = output::parse_properties(&self.tools.zfs(&get).await?);
+        let mut arguments = vec!["sharenfs,sharesmb,canmount"];
+        arguments.extend(parents.iter().map(String::as_str));
         let mut incomplete = Vec::new();
-        for (name, shared) in table {
+        for (name, shared) in self.property_table(&arguments).await? {
             let is = |property: &str| shared.get(property).map(|found| found.value.as_str());
             if is("canmount") != Some("off") {
                 incomplete.push(name.clone());
@@ -153,7 +151,7 @@ impl ZfsBackend {
         // Trash comes last: a dataset that waits in `incoming` must replace the old one before that is destroyed.
         for parent in ["views", "incoming", "trash"] {
             let name = self.names.parent(parent);
-            let out = self.tools.zfs(&["list", "-H", "-r", "-d", "1", "-o", "name", &name]).await?;
+            let out = self.tools.list_with_children(&name).await?;
             let below = out.lines().filter(|line| **line != name);
             all.extend(below.map(|line| (parent, line.to_owned())));
         }

@@ -86,8 +86,7 @@ impl ZfsBackend {
 
     /// Returns the orphan of this grain whose last snapshot has this name: an earlier call created it.
     async fn find_orphan(&self, request: &OrphanRequest) -> Result<Option<DatasetId>> {
-        let list = ["list", "-H", "-r", "-d", "1", "-o", "name", &self.names.parent("orphans")];
-        let out = self.tools.zfs(&list).await?;
+        let out = self.tools.list_with_children(&self.names.parent("orphans")).await?;
         for id in out.lines().filter_map(|name| self.names.parse(name)) {
             if !request.is_orphan(id) {
                 continue;

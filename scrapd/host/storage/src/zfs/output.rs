@@ -2,9 +2,11 @@
 //! between versions.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use scrap_zfs::ZfsFailure;
 
+use super::Result;
 use crate::datasets::Cause;
 
 /// Converts an error message to a cause. `pool` is the name to report if the pool is missing.
@@ -64,7 +66,7 @@ pub(super) fn parse_error(program: &str, message: &str, pool: &str) -> Cause {
     ]) {
         return Cause::BadStream(text);
     }
-    Cause::Program { program: program.to_owned(), message: text }
+    Cause::program(program, text)
 }
 
 fn cause_of(failure: ZfsFailure) -> Cause {
@@ -79,7 +81,7 @@ fn cause_of(failure: ZfsFailure) -> Cause {
         ZfsFailure::NoSpace => Cause::NoSpace,
         ZfsFailure::Diverged => Cause::Diverged { newest: None, from: None },
         ZfsFailure::BadStream(text) => Cause::BadStream(text),
-        ZfsFailure::Other(message) => Cause::Program { program: "scrap-zfs".to_owned(), message },
+        ZfsFailure::Other(message) => Cause::program("scrap-zfs", message),
     }
 }
 
@@ -123,6 +125,11 @@ pub(super) fn parse_properties(out: &str) -> PropertyTable {
 /// Parses a number. Returns `None` for `-` and `none`, which mean that there is no value.
 pub(super) fn parse_number(text: &str) -> Option<u64> {
     text.parse().ok()
+}
+
+/// Parses the output of a command. `expected` names the kind of value for the error.
+pub(super) fn parse_value<T: FromStr>(command: &str, out: &str, expected: &str) -> Result<T> {
+    out.parse().map_err(|_| Cause::program(command, format!("`{out}` is not {expected}")))
 }
 
 /// Returns the number of bytes that `zfs send -nvP` announces.

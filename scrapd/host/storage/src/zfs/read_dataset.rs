@@ -18,7 +18,7 @@ impl ZfsBackend {
     /// Reads a dataset; `None` if it does not exist. A missing root is an error, because that does not prove that the
     /// dataset is gone.
     pub(super) async fn find(&self, id: DatasetId) -> Result<Option<ZfsDataset>> {
-        self.find_named(id, self.names.of(id)).await
+        self.find_named(id, &self.names.of(id)).await
     }
 
     /// Reads a dataset; [`Cause::Missing`] if it does not exist.
@@ -31,12 +31,13 @@ impl ZfsBackend {
         found.describe(&self.names, &*self.origins().await?)
     }
 
-    pub(super) async fn find_named(
-        &self,
-        id: DatasetId,
-        name: String,
-    ) -> Result<Option<ZfsDataset>> {
-        let (properties, snaps) = match self.properties_and_snapshots(&name).await {
+    /// Like [`Self::get_existing`], for a dataset that is not in the place of its id.
+    pub(super) async fn get_named(&self, id: DatasetId, name: &str) -> Result<ZfsDataset> {
+        self.find_named(id, name).await?.ok_or(Cause::Missing)
+    }
+
+    pub(super) async fn find_named(&self, id: DatasetId, name: &str) -> Result<Option<ZfsDataset>> {
+        let (properties, snaps) = match self.properties_and_snapshots(name).await {
             Ok(both) => both,
             Err(Cause::Missing) => {
                 self.check_root_exists().await?;
@@ -44,7 +45,8 @@ impl ZfsBackend {
             }
             Err(cause) => return Err(cause),
         };
-        let mut found = ZfsDataset { id, name, properties, before: Vec::new(), snaps };
+        let mut found =
+            ZfsDataset { id, name: name.to_owned(), properties, before: Vec::new(), snaps };
         found.before = self.inherited_snapshots(found.clone_of().map(str::to_owned)).await?;
         Ok(Some(found))
     }
@@ -53,16 +55,20 @@ impl ZfsBackend {
         &self,
         name: &str,
     ) -> Result<(BTreeMap<String, PropertyValue>, PoolSnapshots)> {
-        let get = ["get", "-Hp", "-o", "name,property,value,source"];
         if self.capabilities.snapshots_in_get_all {
-            let arguments = [&get[..], &["-r", "-d", "1", "all", name]].concat();
-            let mut table = output::parse_properties(&self.tools.zfs(&arguments).await?);
+            let mut table = self.property_table(&["-r", "-d", "1", "all", name]).await?;
             let snaps = snapshots(name, &table);
             return Ok((table.remove(name).unwrap_or_default(), snaps));
         }
-        let all = [&get[..], &["all", name]].concat();
-        let (out, snaps) = tokio::join!(self.tools.zfs(&all), self.snapshots_of(name));
-        Ok((output::parse_properties(&out?).remove(name).unwrap_or_default(), snaps?))
+        let all = ["all", name];
+        let (table, snaps) = tokio::join!(self.property_table(&all), self.snapshots_of(name));
+        Ok((table?.remove(name).unwrap_or_default(), snaps?))
+    }
+
+    /// Runs `zfs get` with these further arguments.
+    pub(super) async fn property_table(&self, arguments: &[&str]) -> Result<PropertyTable> {
+        let get = [&["get", "-Hp", "-o", "name,property,value,source"], arguments].concat();
+        Ok(output::parse_properties(&self.tools.zfs(&get).await?))
     }
 
     pub(super) async fn check_root_exists(&self) -> Result<()> {
@@ -134,10 +140,9 @@ impl ZfsBackend {
     async fn properties_of_all(&self, listed: &[(DatasetId, &str)]) -> Result<PropertyTable> {
         let mut table = PropertyTable::new();
         for chunk in listed.chunks(200) {
-            let get = ["get", "-Hp", "-o", "name,property,value,source", "all"];
-            let names = chunk.iter().map(|(_, name)| *name);
-            let get: Vec<String> = get.into_iter().chain(names).map(str::to_owned).collect();
-            table.extend(output::parse_properties(&self.tools.zfs(&get).await?));
+            let mut arguments = vec!["all"];
+            arguments.extend(chunk.iter().map(|(_, name)| *name));
+            table.extend(self.property_table(&arguments).await?);
         }
         Ok(table)
     }

@@ -320,8 +320,7 @@ impl ZfsBackend {
         header: &ZfsStreamHeader,
         epoch: Epoch,
     ) -> Result<()> {
-        let name = self.names.incoming(id);
-        let received = self.find_named(id, name).await?.ok_or(Cause::Missing)?;
+        let received = self.get_named(id, &self.names.incoming(id)).await?;
         self.enforce_properties(&received, &pairs(&STANDBY_PROPERTIES)).await?;
         let role = match id {
             DatasetId::Template(_) => DatasetRole::Template,

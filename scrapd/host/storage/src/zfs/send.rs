@@ -151,8 +151,7 @@ impl ZfsBackend {
     pub(super) async fn estimate_cheaply(&self, plan: &ZfsSendPlan) -> Result<Option<u64>> {
         let inside = match self.announced_length(plan).await? {
             None if plan.ends.from.is_none() => {
-                let get = ["get", "-Hp", "-o", "value", "referenced", &plan.ends.to];
-                output::parse_number(self.tools.zfs(&get).await?.trim())
+                output::parse_number(&self.tools.get("referenced", &plan.ends.to).await?)
             }
             announced => announced,
         };
@@ -172,11 +171,9 @@ impl ZfsBackend {
         let (send, rest) = plan.arguments.split_at(1);
         let dry = ["-n", "-v", "-P"].map(str::to_owned);
         let out = self.tools.zfs(&[send, &dry, rest].concat()).await?;
-        let size = output::parse_estimate(&out).ok_or_else(|| Cause::Program {
-            program: "zfs send -nvP".to_owned(),
-            message: format!("`{}` contains no size", out.trim()),
-        });
-        size.map(Some)
+        let invalid =
+            || Cause::program("zfs send -nvP", format!("`{}` contains no size", out.trim()));
+        output::parse_estimate(&out).map(Some).ok_or_else(invalid)
     }
 
     /// Generates a stream that a pool with these features can receive, and writes it. Only its first record shows which

@@ -11,7 +11,7 @@ use scrap_zfs::ZfsRequest;
 
 use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::names::{self, CREATED};
-use super::{DatasetLockGuard, Result, ZfsBackend};
+use super::{DatasetLockGuard, Result, ZfsBackend, output};
 use crate::datasets::{
     self, CLONE_TAG, Cause, Dataset, DatasetError, DatasetId, DatasetRole, Frozen, ORIGIN_TAG,
     check,
@@ -61,12 +61,8 @@ impl ZfsBackend {
     }
 
     async fn guid_of(&self, full: &str) -> Result<Guid> {
-        let out = self.tools.zfs(&["get", "-Hp", "-o", "value", "guid", full]).await?;
-        let guid = out.trim().parse().map_err(|_| Cause::Program {
-            program: format!("zfs get guid {full}"),
-            message: format!("`{}` is not a guid", out.trim()),
-        });
-        guid.map(Guid)
+        let out = self.tools.get("guid", full).await?;
+        output::parse_value(&format!("zfs get guid {full}"), &out, "a guid").map(Guid)
     }
 
     /// See `Datasets::snapshot_all`. Creates all snapshots that are possible now with one command. The others return an
@@ -277,8 +273,7 @@ impl ZfsBackend {
     pub(super) async fn release_before_destroy(&self, snaps: &[&PoolSnapshot]) -> Result<()> {
         for snap in snaps.iter().filter(|snap| snap.userrefs > 0) {
             self.release_snapshots(std::slice::from_ref(&snap.full)).await?;
-            let get = ["get", "-Hp", "-o", "value", "userrefs", &snap.full];
-            if self.tools.zfs(&get).await?.trim() != "0" {
+            if self.tools.get("userrefs", &snap.full).await? != "0" {
                 let what = format!(
                     "snapshot {0} has a `zfs hold` that SCRAP did not create: find its tag with `zfs holds {0}`, and run `zfs release TAG {0}`",
                     snap.full

@@ -63,11 +63,9 @@ impl ZfsBackend {
 
     /// Returns a property of a dataset; `None`: the property has no value, or the dataset does not exist.
     async fn read_property(&self, property: &str, name: &str) -> Result<Option<String>> {
-        match self.tools.zfs(&["get", "-Hp", "-o", "value", property, name]).await {
+        match self.tools.get(property, name).await {
             // `zfs get` prints `-` for a property without a value.
-            Ok(out) => {
-                Ok(Some(out.trim().to_owned()).filter(|value| !matches!(value.as_str(), "" | "-")))
-            }
+            Ok(value) => Ok(Some(value).filter(|value| !matches!(value.as_str(), "" | "-"))),
             Err(Cause::Missing) => Ok(None),
             Err(cause) => Err(cause),
         }

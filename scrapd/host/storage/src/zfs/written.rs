@@ -10,7 +10,7 @@ use scrap_schema::unit::Bytes;
 use super::dataset::ZfsDataset;
 use super::names::TEMPORARY;
 use super::{DatasetLockGuard, Result, ZfsBackend, blocking, output, path_error, random};
-use crate::datasets::{Cause, DatasetId, DatasetRole, Written};
+use crate::datasets::{DatasetId, DatasetRole, Written};
 
 /// Length of an empty increment: one record for its begin and one for its end.
 const EMPTY_STREAM: u64 = 2 * 312;
@@ -29,9 +29,8 @@ impl ZfsBackend {
             DatasetRole::Owner => self.increment_bound(&found).await?,
             DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => 0,
         };
-        let size =
-            self.tools.zfs(&["get", "-Hp", "-o", "value", "referenced", &found.name]).await?;
-        let head = Bytes(output::parse_number(size.trim()).unwrap_or(0));
+        let size = self.tools.get("referenced", &found.name).await?;
+        let head = Bytes(output::parse_number(&size).unwrap_or(0));
         if role == DatasetRole::Owner {
             self.enforce_pending_limit(&mut found, head).await;
         }
@@ -63,12 +62,10 @@ impl ZfsBackend {
         if !self.capabilities.written {
             return self.measure_trial_stream(found, &newest.full).await;
         }
-        let property = format!("written@{}", newest.full);
-        let get = ["get", "-Hp", "-o", "value", &property, &found.name];
-        let mut bytes = self.written_property(&get).await?;
+        let mut bytes = self.written_since(found, &newest.full).await?;
         if bytes == 0 {
             self.sync_pool().await?;
-            bytes = self.written_property(&get).await?;
+            bytes = self.written_since(found, &newest.full).await?;
         }
         if bytes == 0 {
             return Ok(0);
@@ -79,13 +76,9 @@ impl ZfsBackend {
         Ok(bytes.saturating_mul(2).saturating_add(OVERHEAD))
     }
 
-    async fn written_property(&self, get: &[&str]) -> Result<u64> {
-        let out = self.tools.zfs(get).await?;
-        let text = out.trim();
-        output::parse_number(text).ok_or_else(|| Cause::Program {
-            program: "zfs get written@".to_owned(),
-            message: format!("`{text}` is not a number of bytes"),
-        })
+    async fn written_since(&self, found: &ZfsDataset, snapshot: &str) -> Result<u64> {
+        let out = self.tools.get(&format!("written@{snapshot}"), &found.name).await?;
+        output::parse_value("zfs get written@", &out, "a number of bytes")
     }
 
     /// Returns the bound for a head without snapshots: zero if it is empty, otherwise all its data.

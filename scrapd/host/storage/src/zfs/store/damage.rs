@@ -106,10 +106,7 @@ impl ZfsStore {
                 return Ok(status);
             } else {
                 let message = "it was stopped before its end".to_owned();
-                return Err(Cause::Program {
-                    program: format!("zpool scrub {}", self.pool()),
-                    message,
-                });
+                return Err(Cause::program(&format!("zpool scrub {}", self.pool()), message));
             }
         }
     }

@@ -159,8 +159,7 @@ impl ZfsDatasets {
     /// Imports a removable pool. Its datasets can only be mounted below `mounts`.
     pub async fn import_store(&self, guid: &str, devices: &str, mounts: &Path) -> Result<ZfsStore> {
         let tools = self.store_tools();
-        let failed =
-            |message: String| Cause::Program { program: "zpool import".to_owned(), message };
+        let failed = |message| Cause::program("zpool import", message);
         if let Some(pool) = self.imported_name(guid).await? {
             if pool == self.inner.names.pool() {
                 return Err(failed(format!("pool {pool} contains the grains of this node")));
