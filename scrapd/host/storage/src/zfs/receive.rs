@@ -110,10 +110,18 @@ impl ZfsBackend {
         target: &ReceiveTarget,
         header: &ZfsStreamHeader,
     ) -> Result<ZfsStream> {
-        match self.library.receive(self.receive_destination(id, target, header)) {
-            Some(stream) => stream,
-            None => self.tools.start_input_stream(&self.receive_arguments(id, target, header)),
-        }
+        let to = format!("{}@{}", self.target_name(id, target), header.snapshot.name);
+        let (origin, properties) = match target {
+            ReceiveTarget::Incoming { origin } if !header.rest => {
+                (origin.clone(), pairs(&STANDBY_PROPERTIES))
+            }
+            ReceiveTarget::Incoming { .. } | ReceiveTarget::Existing => (None, Vec::new()),
+        };
+        let destination = ReceiveDestination { to, origin, properties };
+        let arguments = self.receive_arguments(&destination);
+        self.library
+            .receive(destination)
+            .unwrap_or_else(|| self.tools.start_input_stream(&arguments))
     }
 
     /// Checks a stream against the existing datasets.
@@ -178,50 +186,26 @@ impl ZfsBackend {
         }
     }
 
-    fn receive_arguments(
-        &self,
-        id: DatasetId,
-        target: &ReceiveTarget,
-        header: &ZfsStreamHeader,
-    ) -> Vec<String> {
+    /// Returns the command that replaces the library.
+    fn receive_arguments(&self, destination: &ReceiveDestination) -> Vec<String> {
         let mut arguments = vec!["receive".to_owned(), "-u".to_owned()];
         if self.capabilities.resume {
             arguments.push("-s".to_owned());
         }
-        let name = match target {
-            ReceiveTarget::Existing => self.names.of(id),
-            ReceiveTarget::Incoming { origin } => {
-                if self.capabilities.receive_properties && !header.rest {
-                    let origin = origin.iter().map(|origin| ("origin", origin.as_str()));
-                    for (property, value) in STANDBY_PROPERTIES.into_iter().chain(origin) {
-                        arguments.extend(["-o".to_owned(), format!("{property}={value}")]);
-                    }
-                }
-                self.names.incoming(id)
+        if self.capabilities.receive_properties {
+            let origin = destination.origin.clone().map(|origin| ("origin".to_owned(), origin));
+            for (property, value) in destination.properties.iter().chain(&origin) {
+                arguments.extend(["-o".to_owned(), format!("{property}={value}")]);
             }
-        };
-        arguments.push(format!("{name}@{}", header.snapshot.name));
+        }
+        arguments.push(destination.to.clone());
         arguments
     }
 
-    /// Returns the same parameters for the library.
-    fn receive_destination(
-        &self,
-        id: DatasetId,
-        target: &ReceiveTarget,
-        header: &ZfsStreamHeader,
-    ) -> ReceiveDestination {
-        let name = &header.snapshot.name;
+    fn target_name(&self, id: DatasetId, target: &ReceiveTarget) -> String {
         match target {
-            ReceiveTarget::Existing => {
-                let to = format!("{}@{name}", self.names.of(id));
-                ReceiveDestination { to, origin: None, properties: Vec::new() }
-            }
-            ReceiveTarget::Incoming { origin } => {
-                let to = format!("{}@{name}", self.names.incoming(id));
-                let properties = if header.rest { Vec::new() } else { pairs(&STANDBY_PROPERTIES) };
-                ReceiveDestination { to, origin: origin.clone(), properties }
-            }
+            ReceiveTarget::Existing => self.names.of(id),
+            ReceiveTarget::Incoming { .. } => self.names.incoming(id),
         }
     }
 
@@ -275,10 +259,7 @@ impl ZfsBackend {
         header: &ZfsStreamHeader,
         epoch: Epoch,
     ) -> Result<ZfsDataset> {
-        let name = match target {
-            ReceiveTarget::Existing => self.names.of(id),
-            ReceiveTarget::Incoming { .. } => self.names.incoming(id),
-        };
+        let name = self.target_name(id, target);
         let full = format!("{name}@{}", header.snapshot.name);
         let created = [(CREATED.to_owned(), header.snapshot.created.0.to_string())];
         // Answers wait for a round, and the property costs a transaction. The time of the pool is exact enough.
