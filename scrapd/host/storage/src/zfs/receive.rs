@@ -70,19 +70,18 @@ impl ZfsBackend {
             .then(|| self.tools.begin_topology_change());
         let mut stream = self.open_stream(id, &target, &header)?;
         stream.set_registration(orders.clone());
-        let (stream, held) =
-            match copy_to_pool(&mut reader, &header, &mut stream, &mut orders).await {
-                Ok(held) => (stream, held),
-                Err(problem) => {
-                    let cause = self.failure_cause(stream, problem).await;
-                    return Err(self.explain_early_rejection(id, &received, cause).await);
-                }
-            };
+        let held = match copy_to_pool(&mut reader, &header, &mut stream, &mut orders).await {
+            Ok(held) => held,
+            Err(problem) => {
+                let cause = self.failure_cause(stream, problem).await;
+                return Err(self.explain_early_rejection(id, &received, cause).await);
+            }
+        };
         let mut lock = tokio::select! {
             lock = self.lock(id) => lock,
-            () = wait_for_stop(&mut orders) => {
+            cause = wait_for_stop(&mut orders) => {
                 stream.kill().await;
-                return Err(invalid_stream("another operation changed the dataset during the receive"));
+                return Err(cause);
             }
         };
         match cached.filter(|_| is_final_increment) {
@@ -235,11 +234,7 @@ impl ZfsBackend {
                 }
                 cause
             }
-            ReceiveFailure::Stopped => {
-                stream.kill().await;
-                invalid_stream("another operation changed the dataset during the receive")
-            }
-            ReceiveFailure::Hangs(cause) => {
+            ReceiveFailure::Aborted(cause) => {
                 stream.kill().await;
                 cause
             }
@@ -396,15 +391,14 @@ enum ReceiveFailure {
     Stream(Cause),
     /// The pool accepts no more data.
     Pool,
-    /// The pool made no progress within the time limit.
-    Hangs(Cause),
-    /// Another operation needs the dataset.
-    Stopped,
+    /// The pool made no progress within the time limit, or another operation needs the dataset.
+    Aborted(Cause),
 }
 
-/// Returns when the receive must stop.
-async fn wait_for_stop(orders: &mut watch::Receiver<ReceiveControl>) {
+/// Waits until the receive must stop, and returns its error.
+async fn wait_for_stop(orders: &mut watch::Receiver<ReceiveControl>) -> Cause {
     orders.wait_for(|order| *order == ReceiveControl::Stop).await.ok();
+    invalid_stream("another operation changed the dataset during the receive")
 }
 
 /// Passes a stream to the pool, except for its last piece, which it returns.
@@ -418,7 +412,7 @@ async fn copy_to_pool(
     loop {
         let piece = tokio::select! {
             piece = reader.read_piece() => piece.map_err(ReceiveFailure::Stream)?,
-            () = wait_for_stop(orders) => return Err(ReceiveFailure::Stopped),
+            cause = wait_for_stop(orders) => return Err(ReceiveFailure::Aborted(cause)),
         };
         let Some(piece) = piece else { return Ok(held) };
         let announced = header.snapshot.guid;
@@ -427,8 +421,8 @@ async fn copy_to_pool(
             return Err(ReceiveFailure::Stream(invalid_stream(why)));
         }
         let taken = tokio::select! {
-            taken = stream.write(&held) => taken.map_err(ReceiveFailure::Hangs)?,
-            () = wait_for_stop(orders) => return Err(ReceiveFailure::Stopped),
+            taken = stream.write(&held) => taken.map_err(ReceiveFailure::Aborted)?,
+            cause = wait_for_stop(orders) => return Err(ReceiveFailure::Aborted(cause)),
         };
         if !taken {
             return Err(ReceiveFailure::Pool);
