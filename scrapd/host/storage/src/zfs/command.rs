@@ -117,15 +117,15 @@ impl ZfsCommand {
     }
 
     /// Begins a topology change, which ends when the returned value is dropped.
-    pub(super) fn begin_topology_change(&self) -> TopologyChange {
+    pub(super) fn begin_topology_change(&self) -> InvalidateOnDrop {
         self.topology_changes.fetch_add(1, Ordering::SeqCst);
-        TopologyChange(Arc::clone(&self.topology_changes))
+        self.invalidate_on_drop()
     }
 
     /// Returns a guard for work that leaves its dataset in an unknown state if it is interrupted. The guard invalidates
     /// all cached data unless [`InvalidateOnDrop::disarm`] is called.
     pub(super) fn invalidate_on_drop(&self) -> InvalidateOnDrop {
-        InvalidateOnDrop { topology_changes: Arc::clone(&self.topology_changes), ended: false }
+        InvalidateOnDrop(Some(Arc::clone(&self.topology_changes)))
     }
 
     /// Lets only one command mount a dataset of zfs-fuse. Two mounts at once can make all of its file systems hang.
@@ -222,32 +222,20 @@ impl ZfsCommand {
 
 /// Increases the version of the topology when it is dropped without a call of `disarm`. This invalidates all cached
 /// data.
-pub(super) struct InvalidateOnDrop {
-    topology_changes: Arc<AtomicU64>,
-    ended: bool,
-}
+pub(super) struct InvalidateOnDrop(Option<Arc<AtomicU64>>);
 
 impl InvalidateOnDrop {
     /// Ends the guard without invalidating anything.
     pub(super) fn disarm(mut self) {
-        self.ended = true;
+        self.0 = None;
     }
 }
 
 impl Drop for InvalidateOnDrop {
     fn drop(&mut self) {
-        if !self.ended {
-            self.topology_changes.fetch_add(1, Ordering::SeqCst);
+        if let Some(topology_changes) = &self.0 {
+            topology_changes.fetch_add(1, Ordering::SeqCst);
         }
-    }
-}
-
-/// A topology change in progress.
-pub(super) struct TopologyChange(Arc<AtomicU64>);
-
-impl Drop for TopologyChange {
-    fn drop(&mut self) {
-        self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
