@@ -166,7 +166,7 @@ impl Datasets for ZfsDatasets {
         snapshots: &[(GrainId, SnapshotName)],
         now: Timestamp,
     ) -> Vec<(GrainId, Result<Frozen>)> {
-        Arc::clone(&self.inner).snapshot_all(snapshots.to_vec(), now).await
+        self.inner.snapshot_all(snapshots, now).await
     }
 
     async fn snapshot_sizes(&self, grain: GrainId) -> Result<BTreeMap<Guid, Bytes>> {

@@ -28,7 +28,8 @@ impl ZfsBackend {
         let what = match state {
             PoolState::Online => {
                 let message = message.filter(|_| errors > 0);
-                join_problems([message, self.warning.clone(), self.kept.problem()])
+                let problems = [message, self.warning.clone(), self.kept.problem()];
+                problems.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
             }
             PoolState::ReadOnly => {
                 Some(format!("{pool} is read-only: import it again without `readonly=on`"))
@@ -76,12 +77,6 @@ impl ZfsBackend {
         let (used, free) = (values.next().unwrap_or(0), values.next().unwrap_or(0));
         Ok(Space { total: Bytes(used.saturating_add(free)), free: Bytes(free) })
     }
-}
-
-/// Joins problems to one text; `None` if there are none.
-fn join_problems(problems: impl IntoIterator<Item = Option<String>>) -> Option<String> {
-    let problems: Vec<String> = problems.into_iter().flatten().collect();
-    (!problems.is_empty()).then(|| problems.join("; "))
 }
 
 /// Converts the state that `zpool` reports. An unknown one counts as faulted.

@@ -86,15 +86,16 @@ impl ZfsBackend {
         if cached.is_some() {
             return Ok(cached);
         }
-        let part = self.read_snapshots_up_to(full).await?;
-        if let Some(part) = &part
-            && self.is_template_snapshot(full)
-        {
+        let Some((dataset, _)) = full.split_once('@') else { return Ok(None) };
+        let mut part = self.snapshots_of(dataset).await?.permanent;
+        let Some(at) = part.iter().position(|snap| snap.full == full) else { return Ok(None) };
+        part.truncate(at + 1);
+        if self.is_template_snapshot(full) {
             self.origin_cache.with(topology_version, |cached| {
                 cached.sealed.insert(full.to_owned(), part.clone())
             });
         }
-        Ok(part)
+        Ok(Some(part))
     }
 
     /// Returns true if there is a dataset with this name. Only for names that SCRAP alone creates.
@@ -116,17 +117,6 @@ impl ZfsBackend {
             }
             Err(cause) => Err(cause),
         }
-    }
-
-    /// Reads the snapshots of one dataset up to the one with this full name.
-    async fn read_snapshots_up_to(&self, full: &str) -> Result<Option<Vec<PoolSnapshot>>> {
-        let Some((dataset, _)) = full.split_once('@') else { return Ok(None) };
-        let mut part = self.snapshots_of(dataset).await?.permanent;
-        let at = part.iter().position(|snap| snap.full == full);
-        Ok(at.map(|at| {
-            part.truncate(at + 1);
-            part
-        }))
     }
 }
 

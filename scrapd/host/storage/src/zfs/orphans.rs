@@ -170,13 +170,11 @@ impl ZfsBackend {
     /// snapshots need no holds.
     async fn release_orphan_holds(&self, id: DatasetId) -> Result<()> {
         let orphan = self.get_existing(id).await?;
-        let held = orphan.snaps.permanent.iter().filter(|snap| snap.userrefs > 0);
-        let held: Vec<String> = held.map(|snap| snap.full.clone()).collect();
-        self.release_snapshots(&held).await?;
-        let tags: Vec<String> =
-            orphan.properties.keys().filter_map(|name| names::hold_tag(name)).collect();
-        for tag in &tags {
-            self.unset(&orphan.name, &names::hold_property(tag)).await?;
+        for snap in orphan.snaps.permanent.iter().filter(|snap| snap.userrefs > 0) {
+            self.release_in_pool(&snap.full).await?;
+        }
+        for tag in orphan.properties.keys().filter_map(|name| names::hold_tag(name)) {
+            self.unset(&orphan.name, &names::hold_property(&tag)).await?;
         }
         Ok(())
     }

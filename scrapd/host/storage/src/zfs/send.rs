@@ -10,7 +10,7 @@ use super::dataset::ZfsDataset;
 use super::flow::ZfsStream;
 use super::stream::features::{self, Compatibility};
 use super::stream::{self, EnvelopeWriter, PIECE, ZfsStreamHeader};
-use super::{DatasetLockGuard, Result, ZfsBackend, ZfsDatasets, output};
+use super::{Result, ZfsBackend, ZfsDatasets, output};
 use crate::datasets::{self, Cause, DatasetError, DatasetId};
 
 /// The option of `zfs send` that keeps blocks compressed.
@@ -74,7 +74,10 @@ impl ZfsDatasets {
         work: &'static str,
     ) -> datasets::Result<ZfsSendPlan> {
         self.locked_with_cache(id, work, move |inner, mut held| async move {
-            inner.plan(&mut held, from, to).await
+            let found = held.get_existing(&inner).await?;
+            let plan = inner.plan(&found, from, to)?;
+            held.cache(found);
+            Ok(plan)
         })
         .await
     }
@@ -90,24 +93,7 @@ async fn read_piece(stream: &mut ZfsStream, buffer: &mut Vec<u8>) -> Result<()> 
 
 impl ZfsBackend {
     /// Plans a stream by the snapshots that exist now.
-    pub(super) async fn plan(
-        &self,
-        held: &mut DatasetLockGuard,
-        from: Option<Guid>,
-        to: Guid,
-    ) -> Result<ZfsSendPlan> {
-        let found = held.get_existing(self).await?;
-        let plan = self.plan_between(&found, from, to)?;
-        held.cache(found);
-        Ok(plan)
-    }
-
-    fn plan_between(
-        &self,
-        found: &ZfsDataset,
-        from: Option<Guid>,
-        to: Guid,
-    ) -> Result<ZfsSendPlan> {
+    fn plan(&self, found: &ZfsDataset, from: Option<Guid>, to: Guid) -> Result<ZfsSendPlan> {
         let to = found.find_snapshot(to)?;
         if let Some(guid) = from {
             let base = found.base(guid)?;

@@ -1,7 +1,6 @@
 //! Creates, holds and prunes snapshots. Never changes a snapshot that SCRAP did not create.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use scrap_schema::id::GrainId;
@@ -26,21 +25,6 @@ fn find_by_name<'a>(found: &'a ZfsDataset, name: &SnapshotName) -> Option<&'a Po
 }
 
 impl ZfsBackend {
-    async fn snapshot_owner(
-        &self,
-        found: &mut ZfsDataset,
-        name: &SnapshotName,
-        now: Timestamp,
-    ) -> Result<Snapshot> {
-        if let Some(snap) = find_by_name(found, name) {
-            return Ok(snap.snapshot.clone());
-        }
-        check::role(found.role()?, DatasetRole::Owner)?;
-        let snapshot = self.create_snapshot(found, name, now).await?;
-        found.record_snapshot(snapshot.clone());
-        Ok(snapshot)
-    }
-
     /// Creates a snapshot of a dataset in any role.
     pub(super) async fn create_snapshot(
         &self,
@@ -68,13 +52,11 @@ impl ZfsBackend {
     /// See `Datasets::snapshot_all`. Creates all snapshots that are possible now with one command. The others return an
     /// error each.
     pub(super) async fn snapshot_all(
-        self: Arc<Self>,
-        snapshots: Vec<(GrainId, SnapshotName)>,
+        &self,
+        snapshots: &[(GrainId, SnapshotName)],
         now: Timestamp,
     ) -> Vec<(GrainId, datasets::Result<Frozen>)> {
-        let mut order: Vec<GrainId> = snapshots.iter().map(|(grain, _)| *grain).collect();
-        order.sort();
-        order.dedup();
+        let order: BTreeSet<GrainId> = snapshots.iter().map(|(grain, _)| *grain).collect();
         // Takes the locks in one order, and only those that are free soon, so that long work on one grain delays no
         // other grain. A single grain waits, or its streams could keep it from ever getting a snapshot.
         let mut locks = BTreeMap::new();
@@ -89,21 +71,19 @@ impl ZfsBackend {
         }
         // A single snapshot needs no common command.
         if self.capabilities.batches && snapshots.len() > 1 {
-            let together = self.snapshot_together(&mut locks, &snapshots, now).await;
+            let together = self.snapshot_together(&mut locks, snapshots, now).await;
             if let Err(cause) = together {
                 tracing::debug!(%cause, "cannot create the snapshots together; creating them one by one");
             }
         }
         let mut all = Vec::new();
         for (grain, name) in snapshots {
-            let result = match locks.get_mut(&grain) {
-                Some(held) => self.snapshot_and_describe(held, &name, now).await,
+            let result = match locks.get_mut(grain) {
+                Some(held) => self.snapshot_and_describe(held, name, now).await,
                 None => Err(Cause::Busy("another operation on it is running".to_owned())),
             };
-            all.push((
-                grain,
-                result.map_err(DatasetError::of("snapshot", DatasetId::Grain(grain))),
-            ));
+            let failed = DatasetError::of("snapshot", DatasetId::Grain(*grain));
+            all.push((*grain, result.map_err(failed)));
         }
         all
     }
@@ -116,7 +96,15 @@ impl ZfsBackend {
         now: Timestamp,
     ) -> Result<Frozen> {
         let mut found = held.get_existing(self).await?;
-        let snapshot = self.snapshot_owner(&mut found, name, now).await?;
+        let snapshot = match find_by_name(&found, name) {
+            Some(snap) => snap.snapshot.clone(),
+            None => {
+                check::role(found.role()?, DatasetRole::Owner)?;
+                let snapshot = self.create_snapshot(&found, name, now).await?;
+                found.record_snapshot(snapshot.clone());
+                snapshot
+            }
+        };
         let dataset = self.describe_dataset(&found).await?;
         held.cache(found);
         Ok(Frozen { snapshot, dataset })
@@ -258,21 +246,13 @@ impl ZfsBackend {
         {
             return Ok(());
         }
-        self.release_snapshots(std::slice::from_ref(&snap.full)).await
-    }
-
-    /// Releases SCRAP's `zfs hold` on snapshots, if there is one.
-    pub(super) async fn release_snapshots(&self, snapshots: &[String]) -> Result<()> {
-        for full in snapshots {
-            self.release_in_pool(full).await?;
-        }
-        Ok(())
+        self.release_in_pool(&snap.full).await
     }
 
     /// Releases SCRAP's `zfs hold` on snapshots that will be destroyed. Returns an error if another hold is left.
     pub(super) async fn release_before_destroy(&self, snaps: &[&PoolSnapshot]) -> Result<()> {
         for snap in snaps.iter().filter(|snap| snap.userrefs > 0) {
-            self.release_snapshots(std::slice::from_ref(&snap.full)).await?;
+            self.release_in_pool(&snap.full).await?;
             if self.tools.get("userrefs", &snap.full).await? != "0" {
                 let what = format!(
                     "snapshot {0} has a `zfs hold` that SCRAP did not create: find its tag with `zfs holds {0}`, and run `zfs release TAG {0}`",

@@ -53,7 +53,7 @@ impl<'a> EnvelopeWriter<'a> {
         let mut writer = Self { out, written: 0, pieces: blake3::Hasher::new() };
         let text = serde_json::to_vec(header).map_err(|error| invalid_stream(error.to_string()))?;
         writer.write(MAGIC).await?;
-        writer.write_frame(&text).await?;
+        writer.write_piece(&text).await?;
         Ok(writer)
     }
 
@@ -63,7 +63,8 @@ impl<'a> EnvelopeWriter<'a> {
         Ok(())
     }
 
-    async fn write_frame(&mut self, bytes: &[u8]) -> Result<(), Cause> {
+    /// Writes one piece of at most [`PIECE`] bytes. An empty one marks the end.
+    pub(super) async fn write_piece(&mut self, bytes: &[u8]) -> Result<(), Cause> {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
         let hash = frame_hash(&self.pieces, length, bytes);
         self.pieces.update(&hash);
@@ -72,14 +73,9 @@ impl<'a> EnvelopeWriter<'a> {
         self.write(bytes).await
     }
 
-    /// Writes one piece, which must have between 1 and [`PIECE`] bytes.
-    pub(super) async fn write_piece(&mut self, bytes: &[u8]) -> Result<(), Cause> {
-        self.write_frame(bytes).await
-    }
-
     /// Writes the end. Returns the total length.
     pub(super) async fn end(mut self) -> Result<u64, Cause> {
-        self.write_frame(&[]).await?;
+        self.write_piece(&[]).await?;
         self.out.flush().await.map_err(write_error)?;
         Ok(self.written)
     }
