@@ -102,11 +102,8 @@ impl ZfsBackend {
         self.open_owner_head(id).await?;
         // The rename has also unmounted the children that have a mountpoint elsewhere.
         let found = self.get_existing(id).await?;
-        for (rest, _) in Adopted::of(&found)
-            .iter()
-            .flat_map(|it| &it.mounted)
-            .filter(|(rest, _)| !rest.is_empty())
-        {
+        let mounted = Adopted::of(&found).map(|it| it.mounted).unwrap_or_default();
+        for rest in mounted.keys().filter(|rest| !rest.is_empty()) {
             if let Err(cause) = self.mount(&format!("{}{rest}", found.name)).await {
                 tracing::warn!(dataset = %id, child = rest, %cause, "cannot mount a child of an adopted dataset");
             }
@@ -133,15 +130,12 @@ impl ZfsBackend {
         let Some(found) = self.find_named(id, name).await? else {
             return refuse("does not exist; `zfs list` on the node shows the names");
         };
-        let root_of_key = |it: &ZfsDataset| {
-            it.properties.get("encryptionroot").map(|it| it.value.clone()).filter(|it| it != "-")
-        };
-        let limit = found.properties.get("type").filter(|it| it.value != "filesystem");
-        if limit.is_some() {
+        let root_of_key = found.effective("encryptionroot").filter(|it| *it != "-");
+        if found.effective("type").is_some_and(|it| it != "filesystem") {
             refuse("is not a file system; name one")
         } else if found.clone_of().is_some() {
             refuse("is a clone; run `zfs promote` for it first")
-        } else if root_of_key(&found).is_some_and(|key| !is_below(root, &key)) {
+        } else if root_of_key.is_some_and(|key| !is_below(root, key)) {
             refuse(&format!(
                 "has another encryption key than {root}, which its copies would lack; {instead}"
             ))
@@ -223,14 +217,11 @@ impl ZfsBackend {
             )));
         }
         let needed = self.dependents(&found.name).await?;
-        let own = found
-            .snaps
-            .permanent
-            .iter()
-            .filter(|it| needed.iter().all(|(_, origin)| *origin != it.full));
-        self.release_before_destroy(&own.clone().collect::<Vec<_>>()).await?;
+        let mut own: Vec<_> = found.snaps.permanent.iter().collect();
+        own.retain(|it| needed.iter().all(|(_, origin)| *origin != it.full));
+        self.release_before_destroy(&own).await?;
         let own: Vec<String> =
-            own.map(|it| it.full.clone()).chain(found.snaps.temporary.clone()).collect();
+            own.iter().map(|it| it.full.clone()).chain(found.snaps.temporary.clone()).collect();
         self.unmount(&found.name).await?;
         self.destroy_snapshots(&found.name, &own).await?;
         for bookmark in &found.snaps.bookmarks {

@@ -78,7 +78,7 @@ impl ZfsBackend {
             return Ok(all);
         }
         let top = self.adoptable(id, name).await?;
-        let head = Path::new(top.properties.get("mountpoint").map_or("none", |it| &it.value));
+        let head = Path::new(top.effective("mountpoint").unwrap_or("none"));
         for child in self.child_file_systems(name, None).await? {
             let dataset = child.name.replacen(&format!("{name}/"), "", 1);
             let has_parent = dataset

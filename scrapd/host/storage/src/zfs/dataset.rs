@@ -152,14 +152,19 @@ impl ZfsDataset {
         self.record_snapshot(snapshot);
     }
 
+    /// Returns the value of a property, also an inherited one.
+    pub(super) fn effective(&self, name: &str) -> Option<&str> {
+        self.properties.get(name).map(|found| found.value.as_str())
+    }
+
     fn bytes(&self, name: &str) -> u64 {
-        self.properties.get(name).and_then(|value| output::parse_number(&value.value)).unwrap_or(0)
+        self.effective(name).and_then(output::parse_number).unwrap_or(0)
     }
 
     /// Returns true if a native property has this value, set or inherited. A limit of `none` equals zero.
     pub(super) fn has_property(&self, name: &str, value: &str) -> bool {
-        let same = |found: &str| found == value || (value == "none" && found == "0");
-        self.properties.get(name).is_some_and(|found| same(&found.value))
+        self.effective(name)
+            .is_some_and(|found| found == value || (value == "none" && found == "0"))
     }
 
     /// Returns true if there can be datasets below this one, which SCRAP never creates. ZFS also counts a stream that
@@ -174,10 +179,7 @@ impl ZfsDataset {
 
     /// Returns the full name of the snapshot that the dataset is a clone of.
     pub(super) fn clone_of(&self) -> Option<&str> {
-        self.properties
-            .get("origin")
-            .map(|value| value.value.as_str())
-            .filter(|name| name.contains('@'))
+        self.effective("origin").filter(|name| name.contains('@'))
     }
 
     /// Returns the role. It follows from the location, except for a grain, whose role is a property.
@@ -215,11 +217,8 @@ impl ZfsDataset {
 
     /// Returns the snapshot at which an increment can begin, or the bookmark of a destroyed one.
     pub(super) fn base(&self, guid: Guid) -> Result<&PoolSnapshot, Cause> {
-        let is = |snap: &&PoolSnapshot| snap.snapshot.guid == guid;
-        self.all_snapshots()
-            .find(is)
-            .or(self.orphaned_bookmarks().find(is))
-            .ok_or(Cause::NoSnapshot(guid))
+        let mut all = self.all_snapshots().chain(&self.snaps.bookmarks);
+        all.find(|snap| snap.snapshot.guid == guid).ok_or(Cause::NoSnapshot(guid))
     }
 
     /// Returns the bookmarks whose snapshots are gone, oldest first.

@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use scrap_host_os::sys::files::ZFS_ACL_TYPE;
 
 use super::dataset::ZfsDataset;
-use super::names::{PARENTS, TEMPORARY};
+use super::names::PARENTS;
 use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
 use super::{Result, ZfsBackend, blocking, path_error};
 use crate::datasets::{Cause, DatasetId, DatasetRole};
@@ -48,10 +48,9 @@ impl ZfsBackend {
                 properties.extend(pairs(&[("xattr", "sa"), ("acltype", ZFS_ACL_TYPE)]));
             }
             if parent == "incoming" {
-                let shut = STANDBY_PROPERTIES
-                    .iter()
-                    .filter(|(property, _)| INHERITED_IN_INCOMING.contains(property));
-                properties.extend(pairs(&shut.copied().collect::<Vec<_>>()));
+                let mut shut = pairs(&STANDBY_PROPERTIES);
+                shut.retain(|(property, _)| INHERITED_IN_INCOMING.contains(&property.as_str()));
+                properties.extend(shut);
             }
             match exists(&name) {
                 true => self.set(&name, &properties).await?,
@@ -164,9 +163,7 @@ impl ZfsBackend {
         if self.is_ready(name).await?
             && let Ok(grain) = short.parse()
         {
-            let id = DatasetId::Grain(grain);
-            self.move_into_place(id).await?;
-            return Ok(());
+            return self.move_into_place(DatasetId::Grain(grain)).await;
         }
         if self.read_resume_token(name).await?.is_some() {
             return Ok(());
@@ -177,9 +174,7 @@ impl ZfsBackend {
     /// Makes the properties and the mount of a dataset match its role.
     async fn enforce_role(&self, found: &ZfsDataset) -> Result<()> {
         for full in &found.snaps.temporary {
-            if full.contains(TEMPORARY) {
-                self.destroy_snapshots(&found.name, std::slice::from_ref(full)).await?;
-            }
+            self.destroy_snapshots(&found.name, std::slice::from_ref(full)).await?;
         }
         match found.role()? {
             DatasetRole::Owner => self.mount_writable(found).await,
