@@ -49,12 +49,7 @@ impl Datasets for ZfsDatasets {
 
     async fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        self.locked(
-            id,
-            "create",
-            move |inner| async move { inner.create(id, epoch, options).await },
-        )
-        .await
+        self.locked(id, "create", async move |inner| inner.create(id, epoch, options).await).await
     }
 
     async fn adopt(
@@ -66,7 +61,7 @@ impl Datasets for ZfsDatasets {
         options: DatasetOptions,
     ) -> Result<()> {
         let (id, dataset) = (DatasetId::Grain(grain), dataset.to_owned());
-        self.locked(id, "adopt", move |inner| async move {
+        self.locked(id, "adopt", async move |inner| {
             inner.adopt(id, epoch, &dataset, above, options).await
         })
         .await
@@ -90,7 +85,7 @@ impl Datasets for ZfsDatasets {
 
     async fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> Result<Dataset> {
         let id = DatasetId::Grain(grain);
-        self.locked_with_cache(id, "change the role of", move |inner, mut held| async move {
+        self.locked_with_cache(id, "change the role of", async move |inner, mut held| {
             inner.set_role(&mut held, id, role, epoch).await
         })
         .await
@@ -98,7 +93,7 @@ impl Datasets for ZfsDatasets {
 
     async fn expect_promotion(&self, grain: GrainId, expected: bool) -> Result<()> {
         let (id, work) = (DatasetId::Grain(grain), "prepare the promotion of");
-        self.locked_with_cache(id, work, move |inner, mut held| async move {
+        self.locked_with_cache(id, work, async move |inner, mut held| {
             inner.expect_promotion(&mut held, expected).await
         })
         .await
@@ -106,7 +101,7 @@ impl Datasets for ZfsDatasets {
 
     async fn set_options(&self, grain: GrainId, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        self.locked(id, "set the limits of", move |inner| async move {
+        self.locked(id, "set the limits of", async move |inner| {
             inner.set_options(id, options).await
         })
         .await
@@ -117,7 +112,7 @@ impl Datasets for ZfsDatasets {
         id: DatasetId,
         properties: BTreeMap<String, String>,
     ) -> Result<()> {
-        self.locked(id, "set properties of", move |inner| async move {
+        self.locked(id, "set properties of", async move |inner| {
             let found = inner.get_existing(id).await?;
             let existing = found.custom_properties();
             let new = properties.iter().filter(|(key, value)| existing.get(*key) != Some(*value));
@@ -138,11 +133,11 @@ impl Datasets for ZfsDatasets {
         if is_mountpoint(&self.inner.names.mountpoint(id)).await {
             return Ok(());
         }
-        self.locked(id, "open", move |inner| async move { inner.open_owner_head(id).await }).await
+        self.locked(id, "open", async move |inner| inner.open_owner_head(id).await).await
     }
 
     async fn written(&self, id: DatasetId) -> Result<Written> {
-        self.locked_with_cache(id, "measure", move |inner, mut held| async move {
+        self.locked_with_cache(id, "measure", async move |inner, mut held| {
             inner.written(&mut held).await
         })
         .await
@@ -155,7 +150,7 @@ impl Datasets for ZfsDatasets {
         now: Timestamp,
     ) -> Result<Snapshot> {
         let (id, name) = (DatasetId::Grain(grain), name.clone());
-        self.locked_with_cache(id, "snapshot", move |inner, mut held| async move {
+        self.locked_with_cache(id, "snapshot", async move |inner, mut held| {
             inner.snapshot_and_describe(&mut held, &name, now).await.map(|frozen| frozen.snapshot)
         })
         .await
@@ -177,7 +172,7 @@ impl Datasets for ZfsDatasets {
 
     async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<Dataset> {
         let (id, guids) = (DatasetId::Grain(grain), guids.to_vec());
-        self.locked_with_cache(id, "prune", move |inner, mut held| async move {
+        self.locked_with_cache(id, "prune", async move |inner, mut held| {
             inner.prune(&mut held, &guids).await
         })
         .await
@@ -185,7 +180,7 @@ impl Datasets for ZfsDatasets {
 
     async fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> Result<Dataset> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        self.locked_with_cache(id, "hold a snapshot of", move |inner, mut held| async move {
+        self.locked_with_cache(id, "hold a snapshot of", async move |inner, mut held| {
             inner.hold(&mut held, guid, &tag).await
         })
         .await
@@ -193,10 +188,8 @@ impl Datasets for ZfsDatasets {
 
     async fn release(&self, grain: GrainId, tag: &str) -> Result<()> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        self.locked(id, "release a snapshot of", move |inner| async move {
-            inner.release(id, &tag).await
-        })
-        .await
+        self.locked(id, "release a snapshot of", async move |inner| inner.release(id, &tag).await)
+            .await
     }
 
     async fn send(
@@ -268,7 +261,7 @@ impl Datasets for ZfsDatasets {
     ) -> Result<Dataset> {
         let id = DatasetId::Grain(grain);
         let request = OrphanRequest { grain, base, name: orphan_name.clone(), now };
-        let done = self.locked(id, "create an orphan of", move |inner| async move {
+        let done = self.locked(id, "create an orphan of", async move |inner| {
             inner.preserve_head(&request, ZfsOrphanStep::Done).await?.ok_or(Cause::Missing)
         });
         done.await
@@ -277,7 +270,7 @@ impl Datasets for ZfsDatasets {
     async fn restore_orphan(&self, grain: GrainId, epoch: Epoch) -> Result<Dataset> {
         let guard = self.inner.lock(DatasetId::Grain(grain)).await;
         let id = DatasetId::Orphan(grain, epoch);
-        self.locked(id, "restore", move |inner| async move {
+        self.locked(id, "restore", async move |inner| {
             let _guard = guard;
             inner.restore_orphan(grain, epoch, ZfsRestoreStep::Done).await?.ok_or(Cause::Missing)
         })
@@ -286,7 +279,7 @@ impl Datasets for ZfsDatasets {
 
     async fn restore(&self, grain: GrainId, guid: Guid) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        self.locked(id, "restore", move |inner| async move { inner.restore(id, guid).await }).await
+        self.locked(id, "restore", async move |inner| inner.restore(id, guid).await).await
     }
 
     async fn clone_from(
@@ -308,13 +301,12 @@ impl Datasets for ZfsDatasets {
 
     async fn begin_template(&self, template: TemplateId) -> Result<PathBuf> {
         let id = DatasetId::Template(template);
-        self.locked(id, "create", move |inner| async move { inner.begin_template(id).await }).await
+        self.locked(id, "create", async move |inner| inner.begin_template(id).await).await
     }
 
     async fn seal_template(&self, template: TemplateId, now: Timestamp) -> Result<Snapshot> {
         let id = DatasetId::Template(template);
-        self.locked(id, "seal", move |inner| async move { inner.seal_template(id, now).await })
-            .await
+        self.locked(id, "seal", async move |inner| inner.seal_template(id, now).await).await
     }
 
     async fn receive_template(
@@ -332,26 +324,20 @@ impl Datasets for ZfsDatasets {
     }
 
     async fn view(&self, id: DatasetId, guid: Option<Guid>) -> Result<PathBuf> {
-        self.locked(id, "create a view of", move |inner| async move { inner.view(id, guid).await })
-            .await
+        self.locked(id, "create a view of", async move |inner| inner.view(id, guid).await).await
     }
 
     async fn unmount_views(&self, id: DatasetId) -> Result<()> {
-        self.locked(
-            id,
-            "remove the views of",
-            move |inner| async move { inner.unmount_views(id).await },
-        )
-        .await
-    }
-
-    async fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> Result<Diff> {
-        self.locked(id, "compare", move |inner| async move { inner.diff(id, from, limit).await })
+        self.locked(id, "remove the views of", async move |inner| inner.unmount_views(id).await)
             .await
     }
 
+    async fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> Result<Diff> {
+        self.locked(id, "compare", async move |inner| inner.diff(id, from, limit).await).await
+    }
+
     async fn destroy(&self, id: DatasetId) -> Result<()> {
-        self.locked(id, "destroy", move |inner| async move { inner.destroy(id).await }).await
+        self.locked(id, "destroy", async move |inner| inner.destroy(id).await).await
     }
 
     async fn space(&self) -> Result<Space> {

@@ -73,7 +73,7 @@ impl ZfsDatasets {
         to: Guid,
         work: &'static str,
     ) -> datasets::Result<ZfsSendPlan> {
-        self.locked_with_cache(id, work, move |inner, mut held| async move {
+        self.locked_with_cache(id, work, async move |inner, mut held| {
             let found = held.get_existing(&inner).await?;
             let plan = inner.plan(&found, from, to)?;
             held.cache(found);
