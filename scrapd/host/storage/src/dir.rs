@@ -27,14 +27,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use crate::datasets::system::blocking;
+use crate::datasets::system::{blocking, lock};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Result, Space, Written,
     check,
@@ -94,18 +94,15 @@ impl DirBackend {
     }
 
     fn dataset_lock(&self, id: DatasetId) -> DirDatasetLock {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(locks.entry(id).or_default())
+        Arc::clone(lock(&self.locks).entry(id).or_default())
     }
 
     fn generation(&self, id: DatasetId) -> u64 {
-        let generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
-        generations.get(&id).copied().unwrap_or(0)
+        lock(&self.generations).get(&id).copied().unwrap_or(0)
     }
 
     fn stop_receives(&self, id: DatasetId) {
-        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
-        *generations.entry(id).or_default() += 1;
+        *lock(&self.generations).entry(id).or_default() += 1;
     }
 
     /// Lists every dataset that has a folder, in order.

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use scrap_schema::id::{Epoch, GrainId, TemplateId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
@@ -16,6 +16,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
+use crate::datasets::system::lock;
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
     ORIGIN_TAG, OtherDatasets, PoolHealth, PoolState, Result, Space, Written, check, template_name,
@@ -30,12 +31,6 @@ mod test_access;
 use stored::{
     MemPool, MemTree, StoredDataset, change_role, create_orphan, prune_snapshots, restore_orphan,
 };
-
-/// Locks a mutex and ignores poisoning. The state is plain data and valid after every statement, so a panic in another
-/// thread cannot have damaged it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// In-memory implementation of [`Datasets`]. Clones share the same state, like two handles of one pool.
 #[derive(Debug, Clone)]

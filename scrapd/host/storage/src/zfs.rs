@@ -34,12 +34,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use crate::datasets::system::{blocking, path_error, random, task_error};
+use crate::datasets::system::{blocking, lock, path_error, random, task_error};
 use crate::datasets::{self, Cause, DatasetError, DatasetId};
 
 pub use fuzz_entry::{parse_output, parse_stream};
@@ -195,31 +195,26 @@ impl ZfsSettings {
 
 impl ZfsBackend {
     fn new(settings: &ZfsSettings) -> Result<Self> {
-        let names = DatasetNames::new(&settings.root, &settings.mount_root)?;
-        let tools = settings.tools();
-        let (locks, receives) = (Mutex::default(), Mutex::default());
-        let synced = tokio::sync::Mutex::default();
-        let (capabilities, library) = (Capabilities::PLAIN, ZfsLibrary::default());
         Ok(Self {
-            names,
-            tools,
-            capabilities,
+            names: DatasetNames::new(&settings.root, &settings.mount_root)?,
+            tools: settings.tools(),
+            capabilities: Capabilities::PLAIN,
             kernel: None,
             is_encrypted: false,
             warning: None,
             flushes: Mutex::default(),
-            library,
-            locks,
-            receives,
+            library: ZfsLibrary::default(),
+            locks: Mutex::default(),
+            receives: Mutex::default(),
             origin_cache: OriginCache::default(),
             kept: KeptDatasets::default(),
-            synced,
+            synced: tokio::sync::Mutex::default(),
         })
     }
 
     /// Registers a receive. It stays registered until the returned receiver is dropped.
     fn register_receive(&self, id: DatasetId) -> Result<watch::Receiver<ReceiveControl>> {
-        let mut receives = self.receives.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut receives = lock(&self.receives);
         if receives.get(&id).is_some_and(|other| !other.is_closed()) {
             return Err(Cause::Busy("another receive is running".to_owned()));
         }
@@ -232,15 +227,11 @@ impl ZfsBackend {
     /// receive left behind. A receive that does not end in time stays registered, so that no other one starts beside
     /// it.
     async fn stop_receives(&self, id: DatasetId) -> Result<()> {
-        let orders = {
-            let receives = self.receives.lock().unwrap_or_else(PoisonError::into_inner);
-            receives.get(&id).cloned()
-        };
-        let Some(orders) = orders else { return Ok(()) };
+        let Some(orders) = lock(&self.receives).get(&id).cloned() else { return Ok(()) };
         orders.send_replace(ReceiveControl::Stop);
         let gone = tokio::time::timeout(self.tools.limit, orders.closed()).await;
         gone.map_err(|_| Cause::Busy("a running receive does not stop".to_owned()))?;
-        let mut receives = self.receives.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut receives = lock(&self.receives);
         // Another receive may have begun since.
         if receives.get(&id).is_some_and(|other| other.same_channel(&orders)) {
             receives.remove(&id);

@@ -218,15 +218,15 @@ impl Cause {
 }
 
 /// Returns the error for an invalid stream.
-pub(crate) fn invalid_stream(why: impl Into<String>) -> Cause {
-    Cause::BadStream(why.into())
+pub(crate) fn invalid_stream(why: impl ToString) -> Cause {
+    Cause::BadStream(why.to_string())
 }
 
 /// Returns the error for a stream that cannot be read.
 pub(crate) fn read_error(error: std::io::Error) -> Cause {
     match error.kind() {
         std::io::ErrorKind::UnexpectedEof => invalid_stream("it ends too early"),
-        _ => invalid_stream(error.to_string()),
+        _ => invalid_stream(error),
     }
 }
 

@@ -1,8 +1,11 @@
 //! Functions of the operating system for the storage backends: descriptions of errors, random numbers, and threads that
 //! may block.
 
+use std::fs::DirBuilder;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 use tokio::sync::oneshot;
@@ -28,6 +31,17 @@ pub(crate) fn path_error<E: Into<io::Error>>(call: &str, path: &Path) -> impl Fn
 /// Returns the cause for a task that was cancelled or has panicked.
 pub(crate) fn task_error(error: JoinError) -> Cause {
     io_error("the task was aborted", io::Error::other(error))
+}
+
+/// Locks a mutex and ignores poisoning. The state is plain data and valid after every statement, so a panic in another
+/// thread cannot have damaged it.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Creates a folder and its missing parents with this mode.
+pub(crate) fn make_dir(path: &Path, mode: u32) -> Result<(), Cause> {
+    DirBuilder::new().recursive(true).mode(mode).create(path).map_err(path_error("create", path))
 }
 
 /// Returns 64 random bits from the system.

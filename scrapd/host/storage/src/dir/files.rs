@@ -1,14 +1,15 @@
 //! File operations for the other modules: after a crash every change is either complete or absent, and every error
 //! names its path. Does not interpret the content of datasets.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::unit::Bytes;
 
-pub(super) use crate::datasets::system::{io_error, path_error, random};
+pub(super) use crate::datasets::system::{io_error, make_dir, path_error, random};
 use crate::datasets::{Cause, Space};
 
 /// Result inside this backend. The caller adds the dataset to the error.
@@ -20,21 +21,11 @@ pub(super) fn damaged_file(path: &Path, why: &str) -> Cause {
     Cause::Io { what, source: io::ErrorKind::InvalidData.into() }
 }
 
-/// Creates a folder and its missing parents with this mode.
-pub(super) fn make_dir(path: &Path, mode: u32) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(mode).create(path).map_err(path_error("create", path))
-}
-
 /// Creates an empty file that only this user may read.
 pub(super) fn create_file(path: &Path) -> Result<File> {
     let mut options = OpenOptions::new();
-    options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(path_error("create", path))
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path).map_err(path_error("create", path))
 }
 
 /// A file that is written under a temporary name. Dropping it removes the file unless [`Self::persist`] has renamed it,
@@ -127,12 +118,7 @@ pub(super) fn names(path: &Path) -> Result<Vec<String>> {
 
 /// Removes a file. Ignores a missing one.
 pub(super) fn remove_file(path: &Path) -> Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(path_error("remove", path)(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    ignore_not_found(fs::remove_file(path)).map_err(path_error("remove", path))
 }
 
 /// Removes a folder with its contents. Ignores a missing one. Never follows a link out of it.
@@ -143,10 +129,7 @@ pub(super) fn remove_tree(path: &Path) -> Result<()> {
             make_writable(path);
             fs::remove_dir_all(path).map_err(path_error("remove", path))
         }
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(path_error("remove", path)(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
+        removed => ignore_not_found(removed).map_err(path_error("remove", path)),
     }
 }
 

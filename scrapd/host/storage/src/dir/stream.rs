@@ -83,10 +83,6 @@ pub(super) fn frame(tag: Tag, payload: &[u8]) -> Result<Vec<u8>, Cause> {
     Ok(bytes)
 }
 
-fn text(result: serde_json::Result<String>) -> Result<String, Cause> {
-    result.map_err(|error| invalid_stream(error.to_string()))
-}
-
 /// A stream without its chunks, and the list of these chunks.
 pub(super) struct DirStreamPlan {
     /// Frames with the header, removed paths and entries.
@@ -114,21 +110,17 @@ impl DirStreamPlan {
             bytes: chunks.iter().map(|(_, length)| *length).fold(0, u64::saturating_add),
         };
         let mut frames =
-            vec![frame(Tag::Header, text(serde_json::to_string(&header))?.as_bytes())?];
+            vec![frame(Tag::Header, &serde_json::to_vec(&header).map_err(invalid_stream)?)?];
         if let Some(old) = old {
             let removed = old.entries.keys().filter(|path| !new.entries.contains_key(*path));
-            let lines = removed.map(|path| text(serde_json::to_string(path)).map(|t| t + "\n"));
+            let lines = removed.map(|path| serde_json::to_string(path).map(|t| t + "\n"));
             batches(Tag::Removed, lines, &mut frames)?;
         }
         let changed = new
             .entries
             .iter()
             .filter(|(path, entry)| old.and_then(|old| old.entries.get(*path)) != Some(entry));
-        batches(
-            Tag::Entries,
-            changed.map(|(path, entry)| text(encode_line(path, entry))),
-            &mut frames,
-        )?;
+        batches(Tag::Entries, changed.map(|(path, entry)| encode_line(path, entry)), &mut frames)?;
         Ok(Self { frames, chunks })
     }
 
@@ -158,12 +150,12 @@ fn collect_chunks(
 
 fn batches(
     tag: Tag,
-    lines: impl Iterator<Item = Result<String, Cause>>,
+    lines: impl Iterator<Item = serde_json::Result<String>>,
     frames: &mut Vec<Vec<u8>>,
 ) -> Result<(), Cause> {
     let mut batch = String::new();
     for line in lines {
-        batch.push_str(&line?);
+        batch.push_str(&line.map_err(invalid_stream)?);
         if batch.len() >= BATCH {
             frames.push(frame(tag, batch.as_bytes())?);
             batch.clear();
@@ -195,16 +187,13 @@ impl Assembly {
         if self.lines > LINES_MAX {
             return Err(invalid_stream("its file list is too large"));
         }
-        let text =
-            std::str::from_utf8(payload).map_err(|error| invalid_stream(error.to_string()))?;
-        Ok(text.lines())
+        Ok(std::str::from_utf8(payload).map_err(invalid_stream)?.lines())
     }
 
     /// Removes paths.
     pub(super) fn remove(&mut self, payload: &[u8]) -> Result<(), Cause> {
         for line in self.lines(payload)? {
-            let path: RelPath =
-                serde_json::from_str(line).map_err(|error| invalid_stream(error.to_string()))?;
+            let path: RelPath = serde_json::from_str(line).map_err(invalid_stream)?;
             self.manifest.entries.remove(&path);
         }
         Ok(())
@@ -222,7 +211,7 @@ impl Assembly {
     /// Returns the manifest if it matches the announced checksum and none of its paths leaves the dataset.
     pub(super) fn finish(self) -> Result<SnapshotManifest, Cause> {
         self.manifest.check().map_err(invalid_stream)?;
-        let bytes = self.manifest.encode().map_err(|error| invalid_stream(error.to_string()))?;
+        let bytes = self.manifest.encode().map_err(invalid_stream)?;
         if Hash::of(&bytes) != self.header.manifest {
             return Err(invalid_stream("its file list does not match its checksum"));
         }

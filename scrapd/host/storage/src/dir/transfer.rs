@@ -169,8 +169,7 @@ impl Receive {
         if tag != Tag::Header {
             return Err(invalid_stream("it does not begin with a header"));
         }
-        let header: DirStreamHeader =
-            serde_json::from_slice(&payload).map_err(|error| invalid_stream(error.to_string()))?;
+        let header: DirStreamHeader = serde_json::from_slice(&payload).map_err(invalid_stream)?;
         let meta = folder.meta()?;
         self.check_stream(inner, meta.as_ref(), &header)?;
         if header.bytes > inner.free()?.saturating_sub(RESERVE) {

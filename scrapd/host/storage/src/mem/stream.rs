@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::MemTree;
-use crate::datasets::Cause;
+use crate::datasets::{Cause, invalid_stream};
 
 const MAGIC: &[u8; 10] = b"SCRAPMEM1\n";
 const HEADER_MAX: u64 = 64 << 20;
@@ -60,7 +60,7 @@ pub(super) fn encode(
         changed_files(old, new).flat_map(|(_, bytes)| bytes.iter().copied()).collect();
     let checksum = blake3::hash(&body).to_string();
     let header = MemStreamHeader { from, snapshot: snapshot.clone(), removed, files, checksum };
-    let text = serde_json::to_vec(&header).map_err(|error| Cause::BadStream(error.to_string()))?;
+    let text = serde_json::to_vec(&header).map_err(invalid_stream)?;
     let mut out = MAGIC.to_vec();
     out.extend((text.len() as u64).to_be_bytes());
     out.extend(blake3::hash(&text).as_bytes());
@@ -69,32 +69,28 @@ pub(super) fn encode(
     Ok(out)
 }
 
-fn bad_stream(error: &std::io::Error) -> Cause {
-    Cause::BadStream(error.to_string())
-}
-
 /// Reads and verifies the header of a stream.
 pub(super) async fn read_header(
     input: &mut (dyn AsyncRead + Send + Unpin),
 ) -> Result<MemStreamHeader, Cause> {
     let mut magic = [0; MAGIC.len()];
-    input.read_exact(&mut magic).await.map_err(|error| bad_stream(&error))?;
+    input.read_exact(&mut magic).await.map_err(invalid_stream)?;
     if magic != *MAGIC {
         return Err(Cause::BadStream("it is not a stream of the `mem` backend".to_owned()));
     }
-    let length = input.read_u64().await.map_err(|error| bad_stream(&error))?;
+    let length = input.read_u64().await.map_err(invalid_stream)?;
     if length > HEADER_MAX {
         return Err(Cause::BadStream("its header is too long".to_owned()));
     }
     let mut hash = [0; 32];
-    input.read_exact(&mut hash).await.map_err(|error| bad_stream(&error))?;
+    input.read_exact(&mut hash).await.map_err(invalid_stream)?;
     let mut text = Vec::new();
     let mut limited = input.take(length);
-    limited.read_to_end(&mut text).await.map_err(|error| bad_stream(&error))?;
+    limited.read_to_end(&mut text).await.map_err(invalid_stream)?;
     if blake3::hash(&text) != hash {
         return Err(Cause::BadStream("its header does not match its checksum".to_owned()));
     }
-    serde_json::from_slice(&text).map_err(|error| Cause::BadStream(error.to_string()))
+    serde_json::from_slice(&text).map_err(invalid_stream)
 }
 
 /// Reads the contents that the header lists, and verifies their checksum.
@@ -107,7 +103,7 @@ pub(super) async fn read_body(
     for (path, length) in &header.files {
         let mut contents = Vec::new();
         let mut limited = (&mut *input).take(*length);
-        limited.read_to_end(&mut contents).await.map_err(|error| bad_stream(&error))?;
+        limited.read_to_end(&mut contents).await.map_err(invalid_stream)?;
         if contents.len() as u64 != *length {
             return Err(Cause::BadStream(format!("it ends within `{path}`")));
         }

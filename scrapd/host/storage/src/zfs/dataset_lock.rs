@@ -6,13 +6,13 @@
 //! most, and the tools reject what does not fit then. Nothing is stored after a failure, so the next attempt reads the
 //! dataset.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::OwnedMutexGuard;
 
 use super::dataset::ZfsDataset;
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, lock};
 use crate::datasets::{Cause, DatasetId};
 
 /// How long a cached dataset is valid. Listing all datasets finds manual changes within half a minute, too.
@@ -55,22 +55,14 @@ pub(super) struct DetachedCache {
 }
 
 impl ZfsBackend {
-    fn dataset_lock(&self, id: DatasetId) -> ZfsDatasetLock {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(locks.entry(id).or_default())
-    }
-
     /// Takes the lock of a dataset.
     pub(super) async fn lock(&self, id: DatasetId) -> DatasetLockGuard {
-        let mut guard = self.dataset_lock(id).lock_owned().await;
+        let mutex = Arc::clone(lock(&self.locks).entry(id).or_default());
+        let mut guard = mutex.lock_owned().await;
         guard.taken += 1;
         let cached = guard.cached.take();
-        DatasetLockGuard {
-            id,
-            guard,
-            cached,
-            read_at: (Instant::now(), self.tools.topology_version()),
-        }
+        let read_at = (Instant::now(), self.tools.topology_version());
+        DatasetLockGuard { id, guard, cached, read_at }
     }
 }
 

@@ -3,10 +3,10 @@
 //! they are gone.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use super::role::{STANDBY_PROPERTIES, pairs};
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, lock};
 use crate::datasets::Cause;
 
 /// Maps the name of each kept dataset to the reason: a snapshot or a child dataset.
@@ -15,7 +15,7 @@ pub(super) struct KeptDatasets(Mutex<BTreeMap<String, String>>);
 
 impl KeptDatasets {
     fn with<R>(&self, work: impl FnOnce(&mut BTreeMap<String, String>) -> R) -> R {
-        work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut lock(&self.0))
     }
 
     /// Returns what the operator has to do about these datasets; `None` if there are none.

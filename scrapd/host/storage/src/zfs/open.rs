@@ -1,14 +1,13 @@
 //! Opens a pool: creates the parents, and restores the last valid state of every dataset after a crash. A dataset that
 //! cannot be restored is logged and does not block the others.
 
-use std::os::unix::fs::DirBuilderExt;
-
 use scrap_host_os::sys::files::ZFS_ACL_TYPE;
 
 use super::dataset::ZfsDataset;
 use super::names::PARENTS;
 use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
-use super::{Result, ZfsBackend, blocking, path_error};
+use super::{Result, ZfsBackend, blocking};
+use crate::datasets::system::make_dir;
 use crate::datasets::{Cause, DatasetId, DatasetRole};
 
 /// Property with which `zfs-auto-snapshot` selects datasets.
@@ -117,10 +116,7 @@ impl ZfsBackend {
             for (folder, mode) in
                 [("", 0o711), ("grains", 0o711), ("templates", 0o700), ("views", 0o700)]
             {
-                let path = root.join(folder);
-                let mut builder = std::fs::DirBuilder::new();
-                builder.recursive(true).mode(mode);
-                builder.create(&path).map_err(path_error("create", &path))?;
+                make_dir(&root.join(folder), mode)?;
             }
             Ok(())
         })

@@ -3,10 +3,10 @@
 //! based on the cache: the pool is read again before that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::dataset::PoolSnapshot;
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, lock};
 use crate::datasets::Cause;
 
 /// Maps each dataset below the root to the full name of the snapshot that it is a clone of, or to `-`.
@@ -34,7 +34,7 @@ impl OriginCache {
         topology_version: u64,
         work: impl FnOnce(&mut CachedOrigins) -> R,
     ) -> Option<R> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.0);
         if cached.topology_version < topology_version {
             *cached = CachedOrigins { topology_version, ..CachedOrigins::default() };
         }
@@ -43,7 +43,7 @@ impl OriginCache {
 
     /// Invalidates everything.
     pub(super) fn invalidate(&self) {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.0);
         *cached =
             CachedOrigins { topology_version: cached.topology_version, ..CachedOrigins::default() };
     }

@@ -51,7 +51,7 @@ impl<'a> EnvelopeWriter<'a> {
         header: &ZfsStreamHeader,
     ) -> Result<Self, Cause> {
         let mut writer = Self { out, written: 0, pieces: blake3::Hasher::new() };
-        let text = serde_json::to_vec(header).map_err(|error| invalid_stream(error.to_string()))?;
+        let text = serde_json::to_vec(header).map_err(invalid_stream)?;
         writer.write(MAGIC).await?;
         writer.write_piece(&text).await?;
         Ok(writer)
@@ -63,7 +63,7 @@ impl<'a> EnvelopeWriter<'a> {
         Ok(())
     }
 
-    /// Writes one piece of at most [`PIECE`] bytes. An empty one marks the end.
+    /// Writes one piece of at most [`PIECE`] bytes. Only `end` may write an empty one, which marks the end.
     pub(super) async fn write_piece(&mut self, bytes: &[u8]) -> Result<(), Cause> {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes();
         let hash = frame_hash(&self.pieces, length, bytes);
@@ -106,8 +106,7 @@ impl<'a> EnvelopeReader<'a> {
         }
         let mut reader = Self { input, pieces: blake3::Hasher::new() };
         let text = reader.read_frame(HEADER_MAX).await?;
-        let header =
-            serde_json::from_slice(&text).map_err(|error| invalid_stream(error.to_string()))?;
+        let header = serde_json::from_slice(&text).map_err(invalid_stream)?;
         Ok((reader, header))
     }
 

@@ -6,7 +6,6 @@
 //! **Invariant:** in doubt, the grain has written.
 
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use scrap_host_os::ids::IdRange;
 use scrap_schema::id::GrainId;
@@ -14,7 +13,7 @@ use scrap_schema::id::GrainId;
 use super::dataset::ZfsDataset;
 #[cfg(target_os = "linux")]
 use super::file_watch::FileWatch;
-use super::{Result, ZfsBackend, ZfsDatasets};
+use super::{Result, ZfsBackend, ZfsDatasets, lock};
 use crate::datasets::{self, DatasetError, DatasetId};
 
 /// The folder with the statistics of OpenZFS.
@@ -88,11 +87,7 @@ impl ZfsDatasets {
     /// before each measurement of writes, and before each snapshot except a round.
     #[must_use]
     pub fn take_flush(&self, grain: GrainId) -> Option<Flush> {
-        self.inner
-            .flushes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&DatasetId::Grain(grain))
+        lock(&self.inner.flushes).remove(&DatasetId::Grain(grain))
     }
 }
 
@@ -110,10 +105,7 @@ impl ZfsBackend {
     /// Records the counter of a dataset that was just flushed.
     pub(super) fn record_flush(&self, found: &ZfsDataset) {
         if let Some((_, count)) = self.counter(found) {
-            self.flushes
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(found.id, Flush(count));
+            lock(&self.flushes).insert(found.id, Flush(count));
         }
     }
 }
