@@ -28,20 +28,12 @@ mod stream;
 #[cfg(any(test, feature = "testing"))]
 mod test_access;
 
-use stored::{
-    MemPool, MemTree, StoredDataset, change_role, create_orphan, prune_snapshots, restore_orphan,
-};
+use stored::{MemPool, MemTree, StoredDataset, change_role, create_orphan, restore_orphan};
 
 /// In-memory implementation of [`Datasets`]. Clones share the same state, like two handles of one pool.
 #[derive(Debug, Clone)]
 pub struct MemDatasets {
     state: Arc<Mutex<MemPool>>,
-}
-
-impl Default for MemDatasets {
-    fn default() -> Self {
-        Self::new(0)
-    }
 }
 
 impl MemDatasets {
@@ -185,7 +177,10 @@ impl Datasets for MemDatasets {
     async fn prune(&self, grain: GrainId, guids: &[Guid]) -> Result<Dataset> {
         self.with(DatasetId::Grain(grain), "prune", |state, id| {
             let stored = state.find(id)?;
-            prune_snapshots(stored, guids)?;
+            for guid in guids {
+                check::prunable(*guid, &stored.holds, stored.newest())?;
+            }
+            stored.line.retain(|(snapshot, _)| !guids.contains(&snapshot.guid));
             Ok(stored.describe(id))
         })
     }
@@ -366,7 +361,7 @@ impl Datasets for MemDatasets {
             let stored = state.find(id)?;
             let tree = match guid {
                 Some(guid) => stored.tree(guid)?.clone(),
-                None => stored.head.clone().unwrap_or_else(|| stored.newest_tree()),
+                None => stored.current_tree(),
             };
             let state_name = guid.map_or("head".to_owned(), |guid| guid.to_string());
             let path = PathBuf::from(format!("/mem/views/{id}/{state_name}"));
@@ -383,9 +378,7 @@ impl Datasets for MemDatasets {
     async fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> Result<Diff> {
         self.with(id, "compare", |state, id| {
             let stored = state.find(id)?;
-            let newest = stored.newest_tree();
-            let head = stored.head.as_ref().unwrap_or(&newest);
-            Ok(Diff::between(stored.tree(from)?, head, String::as_bytes, limit))
+            Ok(Diff::between(stored.tree(from)?, &stored.current_tree(), String::as_bytes, limit))
         })
     }
 

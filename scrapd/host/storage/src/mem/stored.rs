@@ -67,12 +67,17 @@ impl StoredDataset {
         self.line.last().map(|(_, tree)| tree.clone()).unwrap_or_default()
     }
 
-    pub(super) fn position(&self, guid: Guid) -> std::result::Result<usize, Cause> {
+    /// Returns the head, or the newest snapshot of a dataset without one.
+    pub(super) fn current_tree(&self) -> MemTree {
+        self.head.clone().unwrap_or_else(|| self.newest_tree())
+    }
+
+    pub(super) fn position(&self, guid: Guid) -> Result<usize, Cause> {
         let found = self.line.iter().position(|(snapshot, _)| snapshot.guid == guid);
         found.ok_or(Cause::NoSnapshot(guid))
     }
 
-    pub(super) fn tree(&self, guid: Guid) -> std::result::Result<&MemTree, Cause> {
+    pub(super) fn tree(&self, guid: Guid) -> Result<&MemTree, Cause> {
         let found = self.line.iter().find(|(snapshot, _)| snapshot.guid == guid);
         found.map(|(_, tree)| tree).ok_or(Cause::NoSnapshot(guid))
     }
@@ -124,7 +129,7 @@ impl MemPool {
         Guid(z ^ (z >> 31))
     }
 
-    pub(super) fn find(&mut self, id: DatasetId) -> std::result::Result<&mut StoredDataset, Cause> {
+    pub(super) fn find(&mut self, id: DatasetId) -> Result<&mut StoredDataset, Cause> {
         self.stored.get_mut(&id).ok_or(Cause::Missing)
     }
 
@@ -135,15 +140,9 @@ impl MemPool {
         sealed.find(|(snapshot, _)| snapshot.guid == guid)
     }
 
-    pub(super) fn used(&self) -> u64 {
-        self.stored
-            .values()
-            .map(|stored| stored.describe(DatasetId::Grain(GrainId(0))).used.0)
-            .sum()
-    }
-
     pub(super) fn space(&self) -> Space {
-        let free = self.space.free.0.saturating_sub(self.used());
+        let used = self.stored.iter().map(|(id, stored)| stored.describe(*id).used.0).sum();
+        let free = self.space.free.0.saturating_sub(used);
         Space { total: self.space.total, free: Bytes(free) }
     }
 
@@ -152,14 +151,14 @@ impl MemPool {
         id: DatasetId,
         name: &SnapshotName,
         now: Timestamp,
-    ) -> std::result::Result<Snapshot, Cause> {
+    ) -> Result<Snapshot, Cause> {
         let guid = self.guid();
         let stored = self.find(id)?;
         if let Some((existing, _)) = stored.line.iter().find(|(snapshot, _)| snapshot.name == *name)
         {
             return Ok(existing.clone());
         }
-        let tree = stored.head.clone().unwrap_or_else(|| stored.newest_tree());
+        let tree = stored.current_tree();
         let snapshot = Snapshot { name: name.clone(), guid, created: now };
         stored.line.push((snapshot.clone(), tree));
         Ok(snapshot)
@@ -171,13 +170,9 @@ pub(super) fn change_role(
     stored: &mut StoredDataset,
     role: DatasetRole,
     epoch: Epoch,
-) -> std::result::Result<(), Cause> {
+) -> Result<(), Cause> {
     match role {
-        DatasetRole::Owner => {
-            if stored.head.is_none() {
-                stored.head = Some(stored.newest_tree());
-            }
-        }
+        DatasetRole::Owner => stored.head = Some(stored.current_tree()),
         DatasetRole::Standby => {
             if stored.written().bytes.0 > 0 {
                 let newest = stored.newest();
@@ -191,17 +186,6 @@ pub(super) fn change_role(
     }
     stored.role = role;
     stored.epoch = epoch;
-    Ok(())
-}
-
-pub(super) fn prune_snapshots(
-    stored: &mut StoredDataset,
-    guids: &[Guid],
-) -> std::result::Result<(), Cause> {
-    for guid in guids {
-        check::prunable(*guid, &stored.holds, stored.newest())?;
-    }
-    stored.line.retain(|(snapshot, _)| !guids.contains(&snapshot.guid));
     Ok(())
 }
 
@@ -220,7 +204,7 @@ pub(super) fn create_orphan(
     base: Option<Guid>,
     name: &SnapshotName,
     now: Timestamp,
-) -> std::result::Result<Dataset, Cause> {
+) -> Result<Dataset, Cause> {
     if let Some(done) = find_orphan(state, grain, name) {
         return Ok(state.find(done)?.describe(done));
     }
@@ -256,7 +240,7 @@ pub(super) fn restore_orphan(
     state: &mut MemPool,
     grain: GrainId,
     epoch: Epoch,
-) -> std::result::Result<Dataset, Cause> {
+) -> Result<Dataset, Cause> {
     let (id, orphan_id) = (DatasetId::Grain(grain), DatasetId::Orphan(grain, epoch));
     let line: Vec<Guid> =
         state.find(orphan_id)?.line.iter().map(|(snapshot, _)| snapshot.guid).collect();
