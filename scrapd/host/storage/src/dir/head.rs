@@ -14,7 +14,7 @@ use super::attributes;
 use super::files::{self, Result, path_error};
 use super::folder::{Folder, Meta, SnapshotRecord};
 use super::index::{Index, IndexedStat};
-use super::manifest::{ManifestEntryKind, SnapshotManifest};
+use super::manifest::SnapshotManifest;
 use super::pack::PackWriter;
 use super::scan::{self, KeptAttributes};
 use super::tree::{self, DirTree};
@@ -30,7 +30,8 @@ pub(super) fn create_head(folder: &Folder, row: &SnapshotRecord, head: &Path) ->
     files::make_dir(head, 0o700)?;
     let mut tree = DirTree::open(head)?;
     tree.create_entries(&manifest, &mut packs, attributes::is_root())?;
-    let index = build_index(&mut tree, &manifest, files::parent(head))?;
+    let (mut index, paths) = (Index::default(), manifest.files().map(|(path, ..)| path));
+    add_to_index(&mut index, &mut tree, paths, files::parent(head))?;
     tree.sync()?;
     Ok(index)
 }
@@ -39,15 +40,6 @@ pub(super) fn create_head(folder: &Folder, row: &SnapshotRecord, head: &Path) ->
 pub(super) fn create_view(folder: &Folder, manifest: &SnapshotManifest, path: &Path) -> Result<()> {
     files::make_dir(path, 0o700)?;
     DirTree::open(path)?.create_entries(manifest, &mut folder.packs()?, attributes::is_root())
-}
-
-/// Returns the stat index of a new head.
-fn build_index(tree: &mut DirTree, manifest: &SnapshotManifest, beside: &Path) -> Result<Index> {
-    let files = manifest.entries.iter();
-    let files = files.filter(|(_, entry)| matches!(entry.kind, ManifestEntryKind::File { .. }));
-    let mut index = Index::default();
-    add_to_index(&mut index, tree, files.map(|(path, _)| path), beside)?;
-    Ok(index)
 }
 
 /// Records the stats of files that this process has just written. `beside` is a folder of the same file system.

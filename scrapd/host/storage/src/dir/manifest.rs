@@ -211,30 +211,31 @@ impl SnapshotManifest {
         Ok(())
     }
 
+    /// Returns the chunks of all files with their lengths, in the order of the paths.
+    pub(super) fn ordered_chunks(&self) -> impl Iterator<Item = (Hash, u64)> {
+        self.files().flat_map(|(_, size, chunks)| {
+            chunks.iter().enumerate().map(move |(number, hash)| (*hash, chunk_length(size, number)))
+        })
+    }
+
     /// Returns every distinct chunk with its length.
     pub(super) fn chunks(&self) -> HashMap<Hash, u64> {
-        let mut all = HashMap::new();
-        for entry in self.entries.values() {
-            if let ManifestEntryKind::File { size, chunks } = &entry.kind {
-                let lengths = chunks.iter().enumerate();
-                all.extend(lengths.map(|(number, hash)| (*hash, chunk_length(*size, number))));
-            }
-        }
-        all
+        self.ordered_chunks().collect()
+    }
+
+    /// Returns the path, the size and the chunks of each file.
+    pub(super) fn files(&self) -> impl Iterator<Item = (&RelPath, u64, &[Hash])> {
+        self.entries.iter().filter_map(|(path, entry)| {
+            let ManifestEntryKind::File { size, chunks } = &entry.kind else { return None };
+            Some((path, *size, chunks.as_slice()))
+        })
     }
 
     /// Returns the total size of all files, without their holes.
     pub(super) fn size(&self) -> u64 {
-        let sizes = self.entries.values().map(|entry| match &entry.kind {
-            ManifestEntryKind::File { size, chunks } => {
-                let holes = chunks.iter().filter(|hash| **hash == *HOLE).count() as u64;
-                size.saturating_sub(holes.saturating_mul(CHUNK))
-            }
-            ManifestEntryKind::Dir
-            | ManifestEntryKind::Symlink { .. }
-            | ManifestEntryKind::HardLink { .. }
-            | ManifestEntryKind::Fifo
-            | ManifestEntryKind::Socket => 0,
+        let sizes = self.files().map(|(_, size, chunks)| {
+            let holes = chunks.iter().filter(|hash| **hash == *HOLE).count() as u64;
+            size.saturating_sub(holes.saturating_mul(CHUNK))
         });
         sizes.fold(0, u64::saturating_add)
     }

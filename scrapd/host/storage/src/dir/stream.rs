@@ -2,12 +2,12 @@
 //! frames are one header, removed paths, entries, chunks, and an end with the hash of everything before. Accesses no
 //! folders, and verifies everything that it reads.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use scrap_schema::snapshot::{Guid, Snapshot};
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{CHUNK, Hash, ManifestEntry, SnapshotManifest, encode_line, parse_line};
+use super::manifest::{CHUNK, Hash, SnapshotManifest, encode_line, parse_line};
 use super::path::RelPath;
 use crate::datasets::{Cause, invalid_stream};
 
@@ -98,11 +98,10 @@ impl DirStreamPlan {
         checksum: Hash,
     ) -> Result<Self, Cause> {
         let mut existing_chunks = old.map(SnapshotManifest::chunks).unwrap_or_default();
-        let mut chunks = Vec::new();
-        for entry in new.entries.values() {
-            // In the order of the paths, so that packs are read forwards.
-            collect_chunks(entry, &mut existing_chunks, &mut chunks);
-        }
+        let is_new =
+            |(hash, length): &(Hash, u64)| existing_chunks.insert(*hash, *length).is_none();
+        // In the order of the paths, so that packs are read forwards.
+        let chunks: Vec<_> = new.ordered_chunks().filter(is_new).collect();
         let header = DirStreamHeader {
             from: old.map(|old| old.snapshot.guid),
             snapshot: new.snapshot.clone(),
@@ -129,22 +128,6 @@ impl DirStreamPlan {
         let frames: u64 = self.frames.iter().map(|frame| frame.len() as u64).sum();
         let chunks: u64 = self.chunks.iter().map(|(_, length)| length + FRAME_HEAD).sum();
         MAGIC.len() as u64 + frames + chunks + FRAME_HEAD + 32
-    }
-}
-
-fn collect_chunks(
-    entry: &ManifestEntry,
-    existing_chunks: &mut HashMap<Hash, u64>,
-    out: &mut Vec<(Hash, u64)>,
-) {
-    use super::manifest::{ManifestEntryKind, chunk_length};
-    if let ManifestEntryKind::File { size, chunks } = &entry.kind {
-        for (number, hash) in chunks.iter().enumerate() {
-            let length = chunk_length(*size, number);
-            if existing_chunks.insert(*hash, length).is_none() {
-                out.push((*hash, length));
-            }
-        }
     }
 }
 
