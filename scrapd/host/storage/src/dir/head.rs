@@ -55,13 +55,11 @@ pub(super) fn add_to_index<'a>(
     }
     let newest = stats.iter().map(|(_, stat)| tree::ctime(stat)).max().unwrap_or(i64::MIN);
     let settled = wait_for_newer_timestamp(beside, newest)?;
-    let began = if settled { None } else { Some(newest) };
-    let stats = stats.into_iter().map(|(path, stat)| {
-        let indexed = began
-            .map_or_else(|| IndexedStat::non_racy(&stat), |began| IndexedStat::new(&stat, began));
-        (path, indexed)
-    });
-    index.stats.extend(stats);
+    for (path, stat) in stats {
+        let indexed =
+            if settled { IndexedStat::non_racy(&stat) } else { IndexedStat::new(&stat, newest) };
+        index.stats.insert(path, indexed);
+    }
     Ok(())
 }
 

@@ -51,18 +51,15 @@ impl DirBackend {
         }
         let orphan = self.folder(id);
         let mut meta = orphan.existing_meta()?;
-        let holds = std::mem::take(&mut meta.holds);
         if meta.role != StoredRole::Orphan {
             meta.role = StoredRole::Orphan;
             meta.base = request.base;
-            // Kept until the standby has copied them.
-            meta.holds.clone_from(&holds);
+            // The holds are kept until the standby has copied them.
             orphan.save(&meta)?;
         }
         if last == DirOrphanStep::Marked {
             return Ok(None);
         }
-        meta.holds = holds;
         if let Some(base) = meta.base
             && self.folder(request.dataset()).meta()?.is_none()
         {

@@ -2,7 +2,7 @@
 //! written under a temporary name, synced, renamed, and never changed. This module does not determine which chunks are
 //! needed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -25,13 +25,11 @@ const SPACE_CHECK_INTERVAL: u64 = 1 << 20;
 
 /// A pack that is being written.
 pub(super) struct PackWriter {
-    folder: PathBuf,
-    id: u64,
     temporary: Temporary,
     file: BufWriter<File>,
-    rows: HashMap<Hash, u32>,
-    /// Hashes in the order of their chunks.
-    order: Vec<Hash>,
+    hashes: HashSet<Hash>,
+    /// The rows of the table, in the order of their chunks.
+    footer: Vec<u8>,
     bytes: u64,
     floor: u64,
 }
@@ -43,14 +41,13 @@ impl PackWriter {
         let (temporary, file) = Temporary::create(folder.join(format!("{id:016x}.tmp")))?;
         let mut file = BufWriter::new(file);
         file.write_all(MAGIC).map_err(path_error("write", temporary.path()))?;
-        let (rows, order) = (HashMap::new(), Vec::new());
-        let (folder, bytes, floor) = (folder.to_owned(), 0, MIN_FREE);
-        Ok(Self { folder, id, temporary, file, rows, order, bytes, floor })
+        let (hashes, footer) = (HashSet::new(), Vec::new());
+        Ok(Self { temporary, file, hashes, footer, bytes: 0, floor: MIN_FREE })
     }
 
     /// Adds a chunk unless the pack contains it already.
     pub(super) fn add(&mut self, hash: Hash, chunk: &[u8]) -> Result<()> {
-        if self.rows.contains_key(&hash) {
+        if self.hashes.contains(&hash) {
             return Ok(());
         }
         let length = u32::try_from(chunk.len())
@@ -58,36 +55,31 @@ impl PackWriter {
         let before = self.bytes / SPACE_CHECK_INTERVAL;
         self.bytes = self.bytes.saturating_add(u64::from(length));
         if self.bytes / SPACE_CHECK_INTERVAL != before
-            && files::space(&self.folder)?.free.0 < self.floor
+            && files::space(files::parent(self.temporary.path()))?.free.0 < self.floor
         {
             return Err(Cause::NoSpace);
         }
         self.file.write_all(chunk).map_err(path_error("write", self.temporary.path()))?;
-        self.rows.insert(hash, length);
-        self.order.push(hash);
+        self.hashes.insert(hash);
+        self.footer.extend(hash.0.into_iter().chain(length.to_be_bytes()));
         Ok(())
     }
 
     /// Syncs the pack and gives it its final name. Discards a pack without chunks.
     pub(super) fn finish(self) -> Result<Option<PathBuf>> {
-        let Self { folder, id, temporary, mut file, rows, order, bytes: _, floor: _ } = self;
-        if order.is_empty() {
+        let Self { temporary, mut file, hashes, mut footer, .. } = self;
+        if hashes.is_empty() {
             return Ok(None);
         }
-        let mut footer = Vec::with_capacity(order.len() * ROW + TRAILER);
-        for hash in &order {
-            footer.extend_from_slice(&hash.0);
-            footer.extend_from_slice(&rows.get(hash).copied().unwrap_or(0).to_be_bytes());
-        }
         let checksum = Hash::of(&footer);
-        footer.extend_from_slice(&(order.len() as u64).to_be_bytes());
+        footer.extend_from_slice(&(hashes.len() as u64).to_be_bytes());
         footer.extend_from_slice(&checksum.0);
         file.write_all(&footer).map_err(path_error("write", temporary.path()))?;
         let file = file
             .into_inner()
             .map_err(|error| path_error("write", temporary.path())(error.into_error()))?;
         file.sync_all().map_err(path_error("sync", temporary.path()))?;
-        let path = folder.join(format!("{id:016x}.pack"));
+        let path = temporary.path().with_extension("pack");
         temporary.persist(&path)?;
         Ok(Some(path))
     }

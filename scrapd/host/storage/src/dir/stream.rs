@@ -24,28 +24,19 @@ const LINES_MAX: u64 = 1 << 30;
 
 /// Type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
 pub(super) enum Tag {
-    Header,
-    Removed,
-    Entries,
-    Chunk,
-    End,
+    Header = b'H',
+    Removed = b'R',
+    Entries = b'E',
+    Chunk = b'C',
+    End = b'Z',
 }
 
 impl Tag {
-    pub(super) fn byte(self) -> u8 {
-        match self {
-            Self::Header => b'H',
-            Self::Removed => b'R',
-            Self::Entries => b'E',
-            Self::Chunk => b'C',
-            Self::End => b'Z',
-        }
-    }
-
     pub(super) fn from_byte(byte: u8) -> Option<Self> {
         let all = [Self::Header, Self::Removed, Self::Entries, Self::Chunk, Self::End];
-        all.into_iter().find(|tag| tag.byte() == byte)
+        all.into_iter().find(|tag| *tag as u8 == byte)
     }
 
     /// Returns the maximum length of a payload with this tag.
@@ -76,11 +67,7 @@ pub(super) fn frame(tag: Tag, payload: &[u8]) -> Result<Vec<u8>, Cause> {
     let length = u32::try_from(payload.len()).ok().filter(|length| *length <= tag.limit());
     let length = length
         .ok_or_else(|| invalid_stream(format!("a frame of {} bytes is too long", payload.len())))?;
-    let mut bytes = Vec::with_capacity(payload.len() + 5);
-    bytes.push(tag.byte());
-    bytes.extend_from_slice(&length.to_be_bytes());
-    bytes.extend_from_slice(payload);
-    Ok(bytes)
+    Ok([&[tag as u8][..], &length.to_be_bytes(), payload].concat())
 }
 
 /// A stream without its chunks, and the list of these chunks.

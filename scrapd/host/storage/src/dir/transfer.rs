@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::files::{self, Result, Staging};
 use super::folder::{Folder, Meta, SnapshotRecord, StoredRole};
-use super::manifest::{Hash, SnapshotManifest};
+use super::manifest::SnapshotManifest;
 use super::pack::{PackWriter, Packs};
 use super::stream::{self, Assembly, DirStreamHeader, DirStreamPlan, MAGIC, MissingChunks, Tag};
 use super::{DirBackend, head, ready};
@@ -116,13 +116,6 @@ struct Base {
     row: SnapshotRecord,
 }
 
-/// State of a receive once all lines are here: the manifest, the missing chunks, and the pack for them.
-struct PendingReceive {
-    manifest: SnapshotManifest,
-    needed: MissingChunks,
-    pack: PackWriter,
-}
-
 impl Receive {
     /// Checks a stream against the existing datasets before anything changes.
     fn check_stream(
@@ -209,10 +202,17 @@ impl Receive {
             }
             frame = frames.next()?;
         }
-        let mut filling = prepare_chunks(base, new, assembly, header)?;
+        let manifest = assembly.finish()?;
+        let here = base.map_or(new, |base| &base.folder).packs()?;
+        let mut needed = MissingChunks::new(&manifest, header, move |hash| here.length(hash))?;
+        let mut pack = PackWriter::new(&new.packs_dir())?;
         loop {
             match frame.0 {
-                Tag::Chunk => filling.take(&frame.1)?,
+                Tag::Chunk => {
+                    if let Some(hash) = needed.take(&frame.1)? {
+                        pack.add(hash, &frame.1)?;
+                    }
+                }
                 Tag::End => break,
                 Tag::Header | Tag::Removed | Tag::Entries => {
                     return Err(invalid_stream("its frames are out of order"));
@@ -223,9 +223,9 @@ impl Receive {
         if frame.1 != frames.before_last {
             return Err(invalid_stream("it does not match its checksum"));
         }
-        filling.needed.finish()?;
-        filling.pack.finish()?;
-        Ok(filling.manifest)
+        needed.finish()?;
+        pack.finish()?;
+        Ok(manifest)
     }
 
     /// Adds the received snapshot to the dataset. Repeats all checks, because the datasets may have changed while the
@@ -250,7 +250,7 @@ impl Receive {
         };
         let moved = move_packs(new, &folder)?;
         let packs = folder.packs()?;
-        if let Some(why) = missing_chunk_error(manifest, &packs) {
+        if let Err(why) = check_chunks(manifest, &packs) {
             // A prune removed a chunk that this stream relied on. The next attempt sends it.
             moved.iter().try_for_each(|path| files::remove_file(path))?;
             return Err(why);
@@ -279,36 +279,12 @@ impl Receive {
         if let Some(base) = self.base(inner, None)? {
             new.link_from(&base.folder, std::slice::from_ref(&base.row))?;
             meta.set_origin(base.row);
-            if let Some(why) = missing_chunk_error(manifest, &new.packs()?) {
-                return Err(why);
-            }
+            check_chunks(manifest, &new.packs()?)?;
         }
         meta.line.push(row);
         // Removes the packs that only the template needs.
         new.collect_garbage(&mut meta)?;
         new.save(&meta)
-    }
-}
-
-/// Prepares for the chunks of a stream whose lines are complete.
-fn prepare_chunks(
-    base: Option<&Base>,
-    new: &Folder,
-    assembly: Assembly,
-    header: &DirStreamHeader,
-) -> Result<PendingReceive> {
-    let manifest = assembly.finish()?;
-    let here = base.map_or_else(|| new.packs(), |base| base.folder.packs())?;
-    let needed = MissingChunks::new(&manifest, header, |hash| here.length(hash))?;
-    Ok(PendingReceive { manifest, needed, pack: PackWriter::new(&new.packs_dir())? })
-}
-
-impl PendingReceive {
-    fn take(&mut self, chunk: &[u8]) -> Result<()> {
-        match self.needed.take(chunk)? {
-            Some(hash) => self.pack.add(hash, chunk),
-            None => Ok(()),
-        }
     }
 }
 
@@ -333,7 +309,7 @@ impl FrameReceiver {
             self.before_last = *self.hasher.finalize().as_bytes();
         }
         let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-        self.hasher.update(&[tag.byte()]).update(&length.to_be_bytes()).update(&payload);
+        self.hasher.update(&[tag as u8]).update(&length.to_be_bytes()).update(&payload);
         Ok((tag, payload))
     }
 }
@@ -348,14 +324,11 @@ fn move_packs(new: &Folder, folder: &Folder) -> Result<Vec<PathBuf>> {
     Ok(moved)
 }
 
-fn missing_chunk_error(manifest: &SnapshotManifest, packs: &Packs) -> Option<Cause> {
-    let missing = |hash: &Hash| packs.length(hash).is_none();
-    let missing = manifest.chunks().keys().filter(|hash| missing(hash)).count();
-    (missing > 0).then(|| {
-        invalid_stream(format!(
-            "{missing} chunks that it depends on were pruned during the receive"
-        ))
-    })
+/// Checks that the packs contain all chunks of a manifest.
+fn check_chunks(manifest: &SnapshotManifest, packs: &Packs) -> Result<()> {
+    let missing = manifest.chunks().keys().filter(|hash| packs.length(hash).is_none()).count();
+    let why = format!("{missing} chunks that it depends on were pruned during the receive");
+    if missing == 0 { Ok(()) } else { Err(invalid_stream(why)) }
 }
 
 /// Makes a dataset an Owner, with its newest snapshot as the head.
