@@ -36,8 +36,7 @@ use scrap_schema::unit::Bytes;
 
 use crate::datasets::system::{blocking, lock};
 use crate::datasets::{
-    Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Result, Space, Written,
-    check,
+    Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Result, Written, check,
 };
 
 mod attributes;
@@ -64,6 +63,10 @@ use files::Staging;
 use folder::{Folder, Meta, StoredRole};
 use scan::KeptAttributes;
 pub use view::remove_temporary;
+
+/// Free space that a receive and the preparation of a copy must leave, so that a node with a full disk can still work
+/// and clean up.
+const RESERVE: u64 = 64 << 20;
 
 /// Backend that stores its datasets below one directory.
 #[derive(Debug, Clone)]
@@ -120,12 +123,20 @@ impl DirBackend {
         KeptAttributes::for_current_user(self.extended.load(Ordering::Relaxed))
     }
 
-    fn space(&self) -> files::Result<Space> {
-        files::space(&self.root)
+    /// Returns an error if the disk has not enough space for this many bytes.
+    fn check_space(&self, bytes: u64) -> files::Result<()> {
+        let free = files::space(&self.root)?.free.0;
+        if bytes > free.saturating_sub(RESERVE) { Err(Cause::NoSpace) } else { Ok(()) }
     }
 
-    fn free(&self) -> files::Result<u64> {
-        Ok(self.space()?.free.0)
+    /// Creates the folders of a new dataset in a staging folder.
+    fn stage(&self, purpose: &str) -> files::Result<(Staging, Folder)> {
+        let staging = Staging::new(&self.tmp(), purpose)?;
+        let new = Folder { path: staging.path().join("dataset") };
+        files::make_dir(&new.path, 0o711)?;
+        files::make_dir(&new.packs_dir(), 0o700)?;
+        files::make_dir(&new.snapshots_dir(), 0o700)?;
+        Ok((staging, new))
     }
 
     /// Moves a folder to `tmp` with one rename, then deletes it. Ignores a missing one.
@@ -186,9 +197,7 @@ impl DirBackend {
         epoch: Epoch,
         options: DatasetOptions,
     ) -> files::Result<()> {
-        let staging = Staging::new(&self.tmp(), "create")?;
-        let new = Folder { path: staging.path().join("dataset") };
-        new.create_folders()?;
+        let (_staging, new) = self.stage("create")?;
         files::make_dir(&new.head(), 0o755)?;
         new.save(&Meta::new(role, epoch, options))?;
         self.move_into_place(id, &new)
@@ -297,12 +306,6 @@ impl DirBackend {
 
     fn describe_dataset(&self, id: DatasetId) -> files::Result<Dataset> {
         Ok(self.folder(id).existing_meta()?.describe(id))
-    }
-
-    fn restore(&self, id: DatasetId, guid: Guid) -> files::Result<()> {
-        let folder = self.folder(id);
-        check::role(folder.existing_meta()?.role_of(id), DatasetRole::Owner)?;
-        orphans::restore(self, &folder, guid)
     }
 }
 

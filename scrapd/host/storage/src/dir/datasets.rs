@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::folder::{Folder, StoredRole};
 use super::orphans::{self, DirOrphanStep, DirRestoreStep};
 use super::transfer::{self, Receive};
-use super::{DirDatasets, scan};
+use super::{DirBackend, DirDatasets, files, scan};
 use crate::datasets::system::{blocking, detached, task_error};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
@@ -39,14 +39,13 @@ impl Datasets for DirDatasets {
 
     async fn create(&self, grain: GrainId, epoch: Epoch, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        let create =
-            move |inner: &super::DirBackend| inner.create(id, StoredRole::Owner, epoch, options);
+        let create = move |inner: &DirBackend| inner.create(id, StoredRole::Owner, epoch, options);
         self.locked(id, "create", create).await
     }
 
     async fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> Result<Dataset> {
         let id = DatasetId::Grain(grain);
-        let change = move |inner: &super::DirBackend| {
+        let change = move |inner: &DirBackend| {
             inner.set_role(id, role, epoch)?;
             inner.describe_dataset(id)
         };
@@ -65,7 +64,7 @@ impl Datasets for DirDatasets {
 
     async fn set_options(&self, grain: GrainId, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        let change = move |inner: &super::DirBackend| {
+        let change = move |inner: &DirBackend| {
             inner.change(id, |meta| {
                 meta.quota = options.quota;
                 meta.reservation = options.reservation;
@@ -81,7 +80,7 @@ impl Datasets for DirDatasets {
         id: DatasetId,
         properties: BTreeMap<String, String>,
     ) -> Result<()> {
-        let change = move |inner: &super::DirBackend| {
+        let change = move |inner: &DirBackend| {
             inner.change(id, |meta| {
                 meta.properties.extend(properties);
                 Ok(())
@@ -96,7 +95,7 @@ impl Datasets for DirDatasets {
 
     async fn ensure_head_mounted(&self, grain: GrainId) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        let check_role = move |inner: &super::DirBackend| {
+        let check_role = move |inner: &DirBackend| {
             check::role(inner.folder(id).existing_meta()?.role_of(id), DatasetRole::Owner)
         };
         self.locked(id, "open", check_role).await
@@ -133,7 +132,7 @@ impl Datasets for DirDatasets {
 
     async fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> Result<Dataset> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        let change = move |inner: &super::DirBackend| {
+        let change = move |inner: &DirBackend| {
             inner.change(id, |meta| {
                 meta.snapshot_record(guid)?;
                 if tag == ORIGIN_TAG {
@@ -149,7 +148,7 @@ impl Datasets for DirDatasets {
 
     async fn release(&self, grain: GrainId, tag: &str) -> Result<()> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        let change = move |inner: &super::DirBackend| {
+        let change = move |inner: &DirBackend| {
             inner.change(id, |meta| {
                 if tag != ORIGIN_TAG {
                     meta.holds.remove(&tag);
@@ -188,7 +187,7 @@ impl Datasets for DirDatasets {
     }
 
     async fn estimate(&self, id: DatasetId, from: Option<Guid>, to: Guid) -> Result<u64> {
-        let plan = move |inner: &super::DirBackend| transfer::plan(&inner.folder(id), from, to);
+        let plan = move |inner: &DirBackend| transfer::plan(&inner.folder(id), from, to);
         Ok(self.locked(id, "estimate the stream of", plan).await?.length())
     }
 
@@ -238,7 +237,7 @@ impl Datasets for DirDatasets {
 
     async fn restore(&self, grain: GrainId, guid: Guid) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        self.locked(id, "restore", move |inner| inner.restore(id, guid)).await
+        self.locked(id, "restore", move |inner| orphans::restore(inner, id, guid)).await
     }
 
     async fn clone_from(
@@ -250,7 +249,7 @@ impl Datasets for DirDatasets {
         options: DatasetOptions,
     ) -> Result<()> {
         let id = DatasetId::Grain(to);
-        let stage = move |inner: &super::DirBackend| {
+        let stage = move |inner: &DirBackend| {
             if inner.folder(from).meta()?.is_some() && inner.folder(id).meta()?.is_some() {
                 inner.folder(from).existing_meta()?.snapshot_record(guid)?;
                 return Err(Cause::Exists);
@@ -258,7 +257,7 @@ impl Datasets for DirDatasets {
             orphans::stage_clone(inner, from, guid, epoch, options)
         };
         let staging = self.locked(from, "clone", stage).await?;
-        let appear = move |inner: &super::DirBackend| {
+        let appear = move |inner: &DirBackend| {
             inner.move_into_place(id, &Folder { path: staging.path().join("dataset") })
         };
         self.locked(id, "create", appear).await
@@ -296,7 +295,7 @@ impl Datasets for DirDatasets {
     }
 
     async fn destroy(&self, id: DatasetId) -> Result<()> {
-        let discard = move |inner: &super::DirBackend| {
+        let discard = move |inner: &DirBackend| {
             inner.stop_receives(id);
             inner.remove_views(id)?;
             inner.discard(&inner.folder(id).path)
@@ -306,7 +305,7 @@ impl Datasets for DirDatasets {
 
     async fn space(&self) -> Result<Space> {
         let inner = Arc::clone(&self.inner);
-        let space = blocking(move || inner.space()).await;
+        let space = blocking(move || files::space(&inner.root)).await;
         space.map_err(DatasetError::of_storage("measure the file system"))
     }
 

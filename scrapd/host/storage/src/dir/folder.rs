@@ -170,13 +170,6 @@ impl Folder {
         self.snapshots_dir().join(format!("{guid}.manifest"))
     }
 
-    /// Creates the folders of a new dataset, without its `meta.json`.
-    pub(super) fn create_folders(&self) -> Result<()> {
-        files::make_dir(&self.path, 0o711)?;
-        files::make_dir(&self.packs_dir(), 0o700)?;
-        files::make_dir(&self.snapshots_dir(), 0o700)
-    }
-
     /// Reads the metadata; `None` if the dataset does not exist.
     pub(super) fn meta(&self) -> Result<Option<Meta>> {
         let path = self.meta_path();

@@ -139,9 +139,7 @@ impl DirBackend {
     ) -> Result<()> {
         let end = of.line.iter().position(|row| row.snapshot.guid == base);
         let end = end.ok_or(Cause::NoSnapshot(base))?;
-        let staging = Staging::new(&self.tmp(), "aside")?;
-        let new = Folder { path: staging.path().join("dataset") };
-        new.create_folders()?;
+        let (_staging, new) = self.stage("aside")?;
         let mut meta = Meta { role: StoredRole::Standby, base: None, ..of.clone() };
         meta.line.truncate(end + 1);
         let remaining: Vec<Guid> = meta.line.iter().map(|row| row.snapshot.guid).collect();
@@ -214,9 +212,7 @@ pub(super) fn stage_clone(
 ) -> Result<Staging> {
     let source = inner.folder(from);
     let row = source.existing_meta()?.snapshot_record(guid)?.clone();
-    let staging = Staging::new(&inner.tmp(), "clone")?;
-    let new = Folder { path: staging.path().join("dataset") };
-    new.create_folders()?;
+    let (staging, new) = inner.stage("clone")?;
     new.link_from(&source, std::slice::from_ref(&row))?;
     let mut meta = Meta::new(StoredRole::Owner, epoch, options);
     meta.set_origin(row.clone());
@@ -229,11 +225,13 @@ pub(super) fn stage_clone(
 }
 
 /// Makes a head equal to a snapshot. The old head is deleted with the staging folder.
-pub(super) fn restore(inner: &DirBackend, folder: &Folder, guid: Guid) -> Result<()> {
+pub(super) fn restore(inner: &DirBackend, id: DatasetId, guid: Guid) -> Result<()> {
+    let folder = inner.folder(id);
     let meta = folder.existing_meta()?;
+    check::role(meta.role_of(id), DatasetRole::Owner)?;
     let row = meta.snapshot_record(guid)?;
     let staging = Staging::new(&inner.tmp(), "restore")?;
     let new = staging.path().join("head");
-    head::create_head(folder, row, &new)?;
+    head::create_head(&folder, row, &new)?;
     files::exchange(&new, &folder.head())
 }

@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::files::{self, Result, Staging, io_error, path_error};
+use super::files::{self, Result, io_error, path_error};
 use super::folder::{Folder, Meta, SnapshotRecord, StoredRole};
 use super::index::Index;
-use super::transfer::RESERVE;
 use super::tree::DirTree;
 use super::{DirBackend, attributes, head};
-use crate::datasets::{Cause, DatasetId};
+use crate::datasets::DatasetId;
 
 /// Contents of `ready.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,14 +100,12 @@ pub(super) fn set_prepared(inner: &DirBackend, id: DatasetId, prepared: bool) ->
     }
     // Left by an attempt that has failed. They could take the space for the new files.
     discard(inner, &folder)?;
-    let staging = Staging::new(&inner.tmp(), "ready")?;
-    let source = Folder { path: staging.path().join("dataset") };
-    source.create_folders()?;
+    let (staging, source) = inner.stage("ready")?;
     // Streams and prunes continue meanwhile. The links keep the data of this snapshot.
     source.link_from(&folder, std::slice::from_ref(&newest))?;
     drop(guard);
     let manifest = source.manifest(&newest)?;
-    check_space(inner, manifest.size())?;
+    inner.check_space(manifest.size())?;
     let created = staging.path().join("head");
     let index = head::create_head(&source, &newest, &created)?;
 
@@ -223,7 +220,7 @@ fn change_files(
 ) -> Result<Bytes> {
     let old = present.snapshot.read_manifest(&folder.ready_base())?;
     let new = folder.manifest(newest)?;
-    check_space(inner, new.size().saturating_sub(old.size()))?;
+    inner.check_space(new.size().saturating_sub(old.size()))?;
     let mut packs = folder.packs()?;
     let mut index = Index::load(&folder.ready_index(), present.snapshot.snapshot.guid);
     folder.forget_ready_files()?;
@@ -233,9 +230,4 @@ fn change_files(
     head::add_to_index(&mut index, &mut tree, written.iter(), &folder.path)?;
     index.save(&folder.ready_index(), newest.snapshot.guid)?;
     Ok(Bytes(new.size()))
-}
-
-/// Returns an error if the disk has not enough space for this many bytes.
-fn check_space(inner: &DirBackend, bytes: u64) -> Result<()> {
-    if bytes > inner.free()?.saturating_sub(RESERVE) { Err(Cause::NoSpace) } else { Ok(()) }
 }

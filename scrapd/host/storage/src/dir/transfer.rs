@@ -18,10 +18,6 @@ use super::stream::{self, Assembly, DirStreamHeader, DirStreamPlan, MAGIC, Missi
 use super::{DirBackend, head, ready};
 use crate::datasets::{Cause, DatasetId, DatasetOptions, check, invalid_stream, read_error};
 
-/// Free space that a receive and the preparation of a copy must leave, so that a node with a full disk can still work
-/// and clean up.
-pub(super) const RESERVE: u64 = 64 << 20;
-
 /// Plans the stream of a snapshot. The caller must hold the dataset's lock.
 pub(super) fn plan(folder: &Folder, from: Option<Guid>, to: Guid) -> Result<DirStreamPlan> {
     let meta = folder.existing_meta()?;
@@ -165,13 +161,9 @@ impl Receive {
         let header: DirStreamHeader = serde_json::from_slice(&payload).map_err(invalid_stream)?;
         let meta = folder.meta()?;
         self.check_stream(inner, meta.as_ref(), &header)?;
-        if header.bytes > inner.free()?.saturating_sub(RESERVE) {
-            return Err(Cause::NoSpace);
-        }
+        inner.check_space(header.bytes)?;
         let base = self.base(inner, meta.as_ref())?;
-        let staging = Staging::new(&inner.tmp(), "receive")?;
-        let new = Folder { path: staging.path().join("dataset") };
-        new.create_folders()?;
+        let (_staging, new) = inner.stage("receive")?;
         let manifest = Self::receive_contents(&mut frames, &new, &header, base.as_ref())?;
         let checksum = new.store_manifest(&manifest)?;
         let row = SnapshotRecord { snapshot: header.snapshot.clone(), manifest: checksum };
@@ -204,6 +196,7 @@ impl Receive {
         }
         let manifest = assembly.finish()?;
         let here = base.map_or(new, |base| &base.folder).packs()?;
+        // The closure takes the packs, so that they are closed before the long receive.
         let mut needed = MissingChunks::new(&manifest, header, move |hash| here.length(hash))?;
         let mut pack = PackWriter::new(&new.packs_dir())?;
         loop {
