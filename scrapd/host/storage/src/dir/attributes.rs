@@ -57,9 +57,6 @@ pub(super) fn write(
     attributes: &ExtendedAttributes,
     is_root: bool,
 ) -> Result<()> {
-    if attributes.is_empty() {
-        return Ok(());
-    }
     for (key, value) in attributes.iter().filter(|(key, _)| is_kept(key, is_root)) {
         let (Some(raw_key), Some(value)) = (unescape(key), unescape(value)) else { continue };
         match xattr::set(folder, name, &raw_key, &value) {

@@ -11,7 +11,7 @@ use scrap_schema::time::Timestamp;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use super::folder::{Folder, StoredRole};
+use super::folder::{Folder, Meta, StoredRole};
 use super::orphans::{self, DirOrphanStep, DirRestoreStep};
 use super::transfer::{self, Receive};
 use super::{DirBackend, DirDatasets, files, scan};
@@ -64,15 +64,13 @@ impl Datasets for DirDatasets {
 
     async fn set_options(&self, grain: GrainId, options: DatasetOptions) -> Result<()> {
         let id = DatasetId::Grain(grain);
-        let change = move |inner: &DirBackend| {
-            inner.change(id, |meta| {
-                meta.quota = options.quota;
-                meta.reservation = options.reservation;
-                meta.record_size = options.record_size;
-                Ok(())
-            })
+        let change = move |meta: &mut Meta| {
+            meta.quota = options.quota;
+            meta.reservation = options.reservation;
+            meta.record_size = options.record_size;
+            Ok(())
         };
-        self.locked(id, "set the limits of", change).await
+        self.locked(id, "set the limits of", move |inner| inner.change(id, change)).await
     }
 
     async fn set_properties(
@@ -80,13 +78,11 @@ impl Datasets for DirDatasets {
         id: DatasetId,
         properties: BTreeMap<String, String>,
     ) -> Result<()> {
-        let change = move |inner: &DirBackend| {
-            inner.change(id, |meta| {
-                meta.properties.extend(properties);
-                Ok(())
-            })
+        let change = move |meta: &mut Meta| {
+            meta.properties.extend(properties);
+            Ok(())
         };
-        self.locked(id, "set properties of", change).await
+        self.locked(id, "set properties of", move |inner| inner.change(id, change)).await
     }
 
     fn path(&self, grain: GrainId) -> PathBuf {
@@ -132,31 +128,30 @@ impl Datasets for DirDatasets {
 
     async fn hold(&self, grain: GrainId, guid: Guid, tag: &str) -> Result<Dataset> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        let change = move |inner: &DirBackend| {
-            inner.change(id, |meta| {
-                meta.snapshot_record(guid)?;
-                if tag == ORIGIN_TAG {
-                    return Err(Cause::Held(format!("the tag `{tag}` is reserved")));
-                }
-                meta.holds.insert(tag, guid);
-                Ok(())
-            })?;
-            inner.describe_dataset(id)
+        let change = move |meta: &mut Meta| {
+            meta.snapshot_record(guid)?;
+            if tag == ORIGIN_TAG {
+                return Err(Cause::Held(format!("the tag `{tag}` is reserved")));
+            }
+            meta.holds.insert(tag, guid);
+            Ok(())
         };
-        self.locked(id, "hold a snapshot of", change).await
+        self.locked(id, "hold a snapshot of", move |inner| {
+            inner.change(id, change)?;
+            inner.describe_dataset(id)
+        })
+        .await
     }
 
     async fn release(&self, grain: GrainId, tag: &str) -> Result<()> {
         let (id, tag) = (DatasetId::Grain(grain), tag.to_owned());
-        let change = move |inner: &DirBackend| {
-            inner.change(id, |meta| {
-                if tag != ORIGIN_TAG {
-                    meta.holds.remove(&tag);
-                }
-                Ok(())
-            })
+        let change = move |meta: &mut Meta| {
+            if tag != ORIGIN_TAG {
+                meta.holds.remove(&tag);
+            }
+            Ok(())
         };
-        self.locked(id, "release a snapshot of", change).await
+        self.locked(id, "release a snapshot of", move |inner| inner.change(id, change)).await
     }
 
     async fn send(

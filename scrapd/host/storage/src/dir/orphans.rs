@@ -79,10 +79,7 @@ impl DirBackend {
 
     /// Returns the orphan of this grain whose last snapshot has this name: an earlier call created it.
     fn find_orphan(&self, request: &OrphanRequest) -> Result<Option<DatasetId>> {
-        for id in self.ids()? {
-            if !request.is_orphan(id) {
-                continue;
-            }
+        for id in self.ids()?.into_iter().filter(|id| request.is_orphan(*id)) {
             let Some(meta) = self.folder(id).meta()? else { continue };
             if meta.line.last().is_some_and(|row| row.snapshot.name == request.name) {
                 return Ok(Some(id));

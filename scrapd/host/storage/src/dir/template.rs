@@ -42,15 +42,11 @@ impl DirBackend {
 
     /// Returns the sealed template whose snapshot has this guid, if there is one.
     pub(super) fn template(&self, guid: Guid) -> Result<Option<(Folder, SnapshotRecord)>> {
-        for id in self.ids()? {
-            if !matches!(id, DatasetId::Template(_)) {
-                continue;
-            }
+        for id in self.ids()?.into_iter().filter(|id| matches!(id, DatasetId::Template(_))) {
             let folder = self.folder(id);
             let Some(meta) = folder.meta()? else { continue };
             if let Ok(row) = meta.snapshot_record(guid) {
-                let row = row.clone();
-                return Ok(Some((folder, row)));
+                return Ok(Some((folder, row.clone())));
             }
         }
         Ok(None)
