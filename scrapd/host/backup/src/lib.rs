@@ -136,21 +136,14 @@ impl Target {
         dirs: &BackupDirs,
         access: TargetAccess<'_>,
     ) -> Result<Self> {
-        let TargetAccess { spec, secrets, disk, create } = access;
+        let TargetAccess { spec, secrets, create, .. } = access;
         let ssh =
             ssh::SshCommand::prepare(&dirs.run, spec.ssh.as_ref(), secrets.ssh_key.as_deref())?;
         Ok(Self(match &spec.restic {
             Some(settings) => {
-                let login = restic::Login {
-                    password: &secrets.password,
-                    credential: secrets.credential.as_deref(),
-                };
-                Kind::Restic(Restic::open(settings, login, ssh, dirs, create).await?)
+                Kind::Restic(Restic::open(settings, secrets, ssh, dirs, create).await?)
             }
-            None => {
-                let place = pool::Place { spec, disk, mounts: dirs.run.join("pools") };
-                Kind::Pool(PoolTarget::open(datasets, place, &secrets.password, ssh, create).await?)
-            }
+            None => Kind::Pool(PoolTarget::open(datasets, access, ssh, dirs).await?),
         }))
     }
 

@@ -11,28 +11,20 @@ use std::path::PathBuf;
 use scrap_host_storage::any::AnyDatasets;
 use scrap_host_storage::datasets::{Cause, DatasetId};
 use scrap_host_storage::zfs::{Destination, Encryption, Sent, ZfsDatasets, ZfsStore};
-use scrap_schema::id::{ClusterId, Name};
+use scrap_schema::id::ClusterId;
 use scrap_schema::snapshot::Snapshot;
 use scrap_schema::spec::{RemovableDisk, RemovableTarget, TargetSpec};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use super::Progress;
 use super::error::{Result, TargetError, TargetErrorKind};
 use super::item::{Label, Saved, Source, Stored, Subject};
 use super::scratch::Scratch;
 use super::ssh::SshCommand;
+use super::{BackupDirs, Progress, TargetAccess};
 
 /// The age at which the part of a first backup is discarded. Its grain has probably been removed.
 const ABANDONED_AFTER: Span = Span::from_secs(90 * 86_400);
-
-/// Where a ZFS target is.
-pub(super) struct Place<'a> {
-    pub(super) spec: &'a TargetSpec,
-    pub(super) disk: Option<&'a Name>,
-    /// The folder below which removable pools are mounted.
-    pub(super) mounts: PathBuf,
-}
 
 /// An open ZFS target.
 pub(super) struct PoolTarget {
@@ -110,10 +102,9 @@ fn import_error(disk: &RemovableDisk, cause: Cause) -> TargetError {
 impl PoolTarget {
     pub(super) async fn open(
         datasets: &AnyDatasets,
-        Place { spec, disk, mounts }: Place<'_>,
-        password: &str,
+        TargetAccess { spec, secrets, disk, create }: TargetAccess<'_>,
         keys: SshCommand,
-        create: bool,
+        dirs: &BackupDirs,
     ) -> Result<Self> {
         let local = zfs_backend(datasets)?;
         let disk = spec.disks().iter().find(|known| Some(&known.name) == disk);
@@ -122,15 +113,16 @@ impl PoolTarget {
                 local.remote_store(keys.to(&zfs.host), zfs.program.as_deref(), &zfs.dataset)
             }
             (None, Some((removable, disk))) => {
-                let mounts = mounts.join(&disk.guid);
+                let mounts = dirs.run.join("pools").join(&disk.guid);
                 let imported = local.import_store(&disk.guid, device_folder(removable), &mounts);
                 imported.await.map_err(|cause| import_error(disk, cause))?
             }
             (None, None) => return Err(TargetErrorKind::Absent.error("no disk is plugged in")),
         };
         let target = Self { store, base_key: base_key(spec, disk), _keys: keys };
-        let unlock =
-            async { Ok(target.store.unlock(password, spec.allow_plaintext, create).await?) };
+        let unlock = async {
+            Ok(target.store.unlock(&secrets.password, spec.allow_plaintext, create).await?)
+        };
         let error = match target.watch(unlock).await {
             Ok(Encryption::On) => return Ok(target),
             Ok(Encryption::Off) if spec.allow_plaintext => return Ok(target),

@@ -22,7 +22,7 @@ use super::error::{Result, TargetError, TargetErrorKind};
 use super::item::{Label, Saved, Stored};
 use super::scratch::RestoreLock;
 use super::ssh::SshCommand;
-use super::{BackupDirs, Progress};
+use super::{BackupDirs, Progress, TargetSecrets};
 
 pub use output::RepositoryLock;
 pub use program::is_lock_owner_gone;
@@ -36,13 +36,6 @@ const PARTS: u32 = 8;
 /// Maximum number of snapshots in one command line.
 const FORGET_AT_ONCE: usize = 500;
 
-/// The secrets of a repository.
-#[derive(Clone, Copy)]
-pub(super) struct Login<'a> {
-    pub(super) password: &'a str,
-    pub(super) credential: Option<&'a [u8]>,
-}
-
 /// A repository.
 pub(super) struct Restic {
     program: Program,
@@ -55,14 +48,14 @@ impl Restic {
     /// second to derive its key.
     pub(super) async fn open(
         settings: &ResticTarget,
-        login: Login<'_>,
+        secrets: &TargetSecrets,
         keys: SshCommand,
         dirs: &BackupDirs,
         create: bool,
     ) -> Result<Self> {
         let mut program = Program::new(dirs)?;
         let mut repository = settings.repository.clone();
-        let secret = String::from_utf8_lossy(login.credential.unwrap_or_default());
+        let secret = String::from_utf8_lossy(secrets.credential.as_deref().unwrap_or_default());
         let credentials = settings.credentials.as_ref().map(|it| (it.user.as_str(), secret.trim()));
         match (settings.kind(), credentials) {
             (Some(Repository::Sftp { user, host, port }), _) => {
@@ -87,9 +80,8 @@ impl Restic {
                 .extend(["--cacert".to_owned(), keys.write("ca.pem", certificate.as_bytes())?]);
         }
         program.env.push(("RESTIC_REPOSITORY", repository));
-        program
-            .env
-            .push(("RESTIC_PASSWORD_FILE", keys.write("password", login.password.as_bytes())?));
+        let password_file = keys.write("password", secrets.password.as_bytes())?;
+        program.env.push(("RESTIC_PASSWORD_FILE", password_file));
         let restic = Self { program, keys };
         if create {
             if let Some(point) = mountpoint::unmounted(Path::new(&settings.repository)) {
