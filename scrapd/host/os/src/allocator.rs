@@ -10,30 +10,20 @@
 /// nothing with other libraries than glibc.
 pub fn limit_arenas() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    glibc::limit_arenas();
+    #[expect(unsafe_code, reason = "no safe function exists for this setting")]
+    {
+        /// Two, so that threads seldom wait for each other.
+        const ARENAS: libc::c_int = 2;
+        // SAFETY: passes two numbers. The library ignores values that it does not support.
+        let _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS) };
+    }
 }
 
 /// Returns freed memory to the kernel. By default, the C library returns only what is at the end of an arena, so a
 /// daemon stays as large as it was during its busiest moment. Does nothing with other libraries than glibc.
 pub fn release_free_memory() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    glibc::release_free_memory();
-}
-
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod glibc {
-    /// Two, so that threads seldom wait for each other.
-    const ARENAS: libc::c_int = 2;
-
-    #[expect(unsafe_code, reason = "no safe function exists for this setting")]
-    pub(super) fn limit_arenas() {
-        // SAFETY: passes two numbers. The library ignores values that it does not support.
-        let _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, ARENAS) };
-    }
-
     #[expect(unsafe_code, reason = "no safe function exists for this call")]
-    pub(super) fn release_free_memory() {
-        // SAFETY: passes one number. The library takes the locks of its arenas, and touches only freed memory.
-        let _ = unsafe { libc::malloc_trim(0) };
-    }
+    // SAFETY: passes one number. The library takes the locks of its arenas, and touches only freed memory.
+    let _ = unsafe { libc::malloc_trim(0) };
 }

@@ -9,10 +9,6 @@ pub(crate) fn current_thread() -> Pid {
     rustix::thread::gettid()
 }
 
-fn raw_thread_id(thread: Option<Pid>) -> libc::c_int {
-    thread.map_or(0, |thread| thread.as_raw_nonzero().get())
-}
-
 fn check_result(result: libc::c_long) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
@@ -25,7 +21,7 @@ pub fn set_scheduler(
     policy: libc::c_int,
     priority: libc::c_int,
 ) -> io::Result<()> {
-    let thread = raw_thread_id(thread);
+    let thread = Pid::as_raw(thread);
     // SAFETY: the kernel's `sched_param` consists of one `int`, which it reads during the call.
     check_result(unsafe {
         libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const priority)
@@ -46,9 +42,7 @@ pub(crate) fn set_io_priority(thread: Option<Pid>, first: bool) -> io::Result<()
     const BEFORE_OTHERS: libc::c_int = (1 << 13) | 7;
     let class = if first { BEFORE_OTHERS } else { NO_CLASS };
     // SAFETY: passes three numbers; no memory is read or written.
-    check_result(unsafe {
-        libc::syscall(libc::SYS_ioprio_set, THREAD, raw_thread_id(thread), class)
-    })
+    check_result(unsafe { libc::syscall(libc::SYS_ioprio_set, THREAD, Pid::as_raw(thread), class) })
 }
 
 /// Returns the scheduling policy of the calling thread.
