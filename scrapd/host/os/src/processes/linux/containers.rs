@@ -9,9 +9,6 @@ use crate::cgroups::{self, Cgroup};
 use crate::ids::IdRange;
 use crate::processes::{Process, stat};
 
-/// Checks whether the contents of a file in `/proc/<pid>` refer to one of these user ids.
-type UidMatcher = fn(&str, IdRange) -> bool;
-
 impl ProcessReader {
     /// Returns whether a process is in the cgroup, has a user id of the grain, or is in a user namespace that maps to
     /// these ids.
@@ -31,13 +28,8 @@ impl ProcessReader {
         let Some(ids) = ids.filter(|_| !cgroups::is_grain_cgroup(lines)) else {
             return Ok(false);
         };
-        let checks: [(&str, UidMatcher); 2] = [("status", has_uid_in), ("uid_map", maps_uids_to)];
-        for (file, check) in checks {
-            if self.text(pid, file, text)?.is_some_and(|text| check(text, ids)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        Ok(self.text(pid, "status", text)?.is_some_and(|status| has_uid_in(status, ids))
+            || self.text(pid, "uid_map", text)?.is_some_and(|map| maps_uids_to(map, ids)))
     }
 }
 
