@@ -4,7 +4,7 @@ pub(crate) mod files;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use scrap_decide::explain::preview;
 use scrap_decide::state::cluster::{Orphan, OrphanKey};
 use scrap_decide::state::refusal::Refusal;
@@ -20,7 +20,7 @@ use crate::api::openapi::PlannedOrStarted;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named, QueryParams};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
-use crate::api::server::owner_proxy::route_to_node;
+use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 use crate::api::workloads::grains::actions::{self, as_dry_run, start_operation};
@@ -36,16 +36,14 @@ const CHANGES_MAX: u64 = 100_000;
 #[utoipa::path(get, path = "/v1/orphans/{id}/diff", tag = "orphans",
     params(("limit" = Option<u64>, Query, description = "Maximum number of changes; 1000 by default")),
     responses((status = 200, description = "The changes since the common state", body = OrphanDiff)))]
-pub(crate) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn diff(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let limit = QueryParams::of(request.uri(), &["limit"])?.number("limit")?.unwrap_or(CHANGES);
-    let orphan = match locate(&api, &id, request).await? {
-        Ok(orphan) => orphan,
-        Err(response) => return Ok(response),
-    };
+    let orphan = locate(&api, &id, request).await?;
     let Some(base) = orphan.base else {
         let detail = "the orphan has no common snapshot with its grain, so all of its data are new";
         return Err(ApiError::new(Code::Unsupported, detail)
-            .hint(format!("to list its files: `scrapctl files {id}:/`")));
+            .hint(format!("to list its files: `scrapctl files {id}:/`"))
+            .into());
     };
     let limit = usize::try_from(limit.min(CHANGES_MAX)).unwrap_or(usize::MAX);
     let (changes, more) = orphans::diff(&api.daemon.local_node(), of(&orphan), base, limit).await?;
@@ -55,13 +53,10 @@ pub(crate) async fn diff(api: Api, Named(id): Named, request: Request) -> ApiRes
 /// Mounts an orphan read-only in a directory of its node.
 #[utoipa::path(post, path = "/v1/orphans/{id}/view", operation_id = "view_orphan", tag = "orphans",
     responses((status = 200, description = "The directory where the orphan is mounted", body = OrphanMount)))]
-pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
     let who = authorization::count_audited_action(&api, &request)?;
-    let orphan = match locate(&api, &id, request).await? {
-        Ok(orphan) => orphan,
-        Err(response) => return Ok(response),
-    };
+    let orphan = locate(&api, &id, request).await?;
     api.daemon.audit_buffer.record(&who, &format!("read orphan {id}"), None);
     let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
     Ok(api.json(OrphanMount { id, node: api.node_name(), path: path.display().to_string() }))
@@ -70,12 +65,10 @@ pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> ApiRes
 /// Unmounts an orphan.
 #[utoipa::path(delete, path = "/v1/orphans/{id}/view", operation_id = "conceal", tag = "orphans",
     responses((status = 204, description = "The orphan is not mounted any more")))]
-pub(crate) async fn unmount(api: Api, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn unmount(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
-    match locate(&api, &id, request).await? {
-        Ok(orphan) => orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?,
-        Err(response) => return Ok(response),
-    }
+    let orphan = locate(&api, &id, request).await?;
+    orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -246,23 +239,17 @@ pub(crate) fn of(orphan: &Orphan) -> (scrap_schema::id::GrainId, scrap_schema::i
 }
 
 /// Finds the node of an orphan in the local state, and forwards the request if that is another node.
-pub(crate) async fn locate(
-    api: &Api,
-    id: &str,
-    request: Request,
-) -> ApiResult<Result<Orphan, Response>> {
+pub(crate) async fn locate(api: &Api, id: &str, request: Request) -> RoutedResult<Orphan> {
     let orphan = find(api, id)?;
     if let Some((node, why)) = api.read(|cluster| orphan_gone_with(cluster, &orphan)) {
         let detail = format!("the orphan is on the disks of node {node}, which {why}");
         let hint = format!(
             "let that machine join again, or remove the orphan from the list: `scrapctl orphan discard {id}`"
         );
-        return Err(ApiError::new(Code::WrongState, detail).hint(hint));
+        return Err(ApiError::new(Code::WrongState, detail).hint(hint).into());
     }
-    Ok(match route_to_node(api, orphan.key.node, request).await? {
-        None => Ok(orphan),
-        Some(response) => Err(response),
-    })
+    route_to_node(api, orphan.key.node, request).await?;
+    Ok(orphan)
 }
 
 impl From<OrphanError> for ApiError {

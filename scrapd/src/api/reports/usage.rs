@@ -11,9 +11,11 @@ use scrap_schema::api::UsageView;
 use scrap_schema::id::NodeId;
 
 use crate::api::access::forwarded_identity::HEADER_HOP;
+use crate::api::cluster::nodes::find_node_id;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named};
-use crate::api::request::state::{Api, find_grain, find_node};
+use crate::api::request::state::{Api, find_grain};
+use crate::api::server::owner_proxy::RoutedResult;
 use crate::api::server::{owner_proxy, proxy};
 use crate::local::usage_history::{Range, Series};
 
@@ -61,12 +63,9 @@ async fn ask(api: &Api, node: NodeId, request: &ApiRequest) -> Option<UsageView>
 #[utoipa::path(get, path = "/v1/nodes/{name}/usage", tag = "nodes", operation_id = "get_node_usage",
     params(("range" = Option<String>, Query, description = "`2h` (the default), `2d` or `90d`")),
     responses((status = 200, description = "Averages in equal steps", body = UsageView)))]
-pub(crate) async fn of_node(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+pub(crate) async fn of_node(api: Api, Named(name): Named, request: ApiRequest) -> RoutedResult {
     let range = range(&request)?;
-    let node = api.read(|cluster| find_node(cluster, &name).map(|node| node.id))?;
-    if let Some(response) = owner_proxy::route_to_node(&api, node, request.to_request()).await? {
-        return Ok(response);
-    }
+    owner_proxy::route_to_node(&api, find_node_id(&api, &name)?, request.to_request()).await?;
     let view = api.daemon.agent.with(|state| state.usage_history.node.view(range, clock::wall()));
     Ok(Json(view).into_response())
 }

@@ -11,10 +11,10 @@ use scrap_schema::manifest::API_VERSION;
 
 use super::kinds::Resource;
 use crate::api::cluster::nodes::find_node_id;
-use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::error::ApiError;
 use crate::api::request::input::{ApiRequest, Named};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::route_to_node;
+use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 use crate::api::view::ViewInput;
 
 /// How long a test waits for the changes that its client has seen.
@@ -39,19 +39,17 @@ impl Resource for Notifiers {
         ("node" = Option<String>, Query, description = "The voter that sends it. The default is the node that receives the request"),
         ("index" = Option<u64>, Query, description = "The node first waits for this log index, such as that of a change of the notifier")),
     responses((status = 200, description = "Whether the service has accepted it", body = NotifierTest)))]
-pub(crate) async fn test(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+pub(crate) async fn test(api: Api, Named(name): Named, request: ApiRequest) -> RoutedResult {
     request.expect_no_body()?;
     let query = request.query(&["node", "index"])?;
-    if let Some(node) = query.text("node")
-        && let Some(response) =
-            route_to_node(&api, find_node_id(&api, node)?, request.to_request()).await?
-    {
-        return Ok(response);
+    if let Some(node) = query.text("node") {
+        route_to_node(&api, find_node_id(&api, node)?, request.to_request()).await?;
     }
     let name: Name = name.parse()?;
     let index = query.number("index")?.unwrap_or_default();
     if !api.daemon.consensus.wait_applied(index, CATCH_UP).await {
-        return Err(ApiError::unavailable(format!("node {} is not up to date", api.node_name())));
+        let detail = format!("node {} is not up to date", api.node_name());
+        return Err(ApiError::unavailable(detail).into());
     }
     let result = api.daemon.notifier().test(&name).await;
     let error = result.ok_or_else(|| ApiError::not_found("notifier", &name))?.err();

@@ -25,7 +25,7 @@ use crate::api::data::snapshots::files::{queued_response, short};
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named, QueryParams};
 use crate::api::request::state::{Api, find_grain};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::grains::apps::images;
 use crate::grains::snapshots::{ReadError, stream};
@@ -110,12 +110,9 @@ pub(crate) async fn save(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["service"])?;
-    let (grain, name, request) = match route_to_owner(&api, &name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, request) = route_to_owner(&api, &name, request).await?;
     let (local, wanted) = (api.daemon.local_node(), query.text("service").unwrap_or_default());
     let service =
         api.read(|it| it.grains.get(&grain)?.spec.app.as_ref()?.services.get(wanted).cloned());

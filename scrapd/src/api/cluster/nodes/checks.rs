@@ -7,20 +7,17 @@ use scrap_host::os::{checks, clock};
 use scrap_schema::api::{CheckResult, CheckView, NodeChecks};
 use scrap_schema::codes::FindingCode;
 
-use crate::api::request::error::ApiResult;
+use super::find_node_id;
 use crate::api::request::input::{Named, QueryParams};
-use crate::api::request::state::{Api, find_node};
-use crate::api::server::owner_proxy::route_to_node;
+use crate::api::request::state::Api;
+use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 
 /// Checks ZFS, programs, cgroups, clock and watchdog of a node, and its connections to the other nodes.
 #[utoipa::path(get, path = "/v1/nodes/{name}/checks", tag = "nodes",
     responses((status = 200, description = "The results", body = NodeChecks)))]
-pub(crate) async fn node_checks(api: Api, Named(name): Named, request: Request) -> ApiResult {
+pub(crate) async fn node_checks(api: Api, Named(name): Named, request: Request) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
-    let node = api.read(|cluster| find_node(cluster, &name).map(|node| node.id))?;
-    if let Some(response) = route_to_node(&api, node, request).await? {
-        return Ok(response);
-    }
+    route_to_node(&api, find_node_id(&api, &name)?, request).await?;
     let (mut checks, ports) = tokio::join!(checks::of_machine(&api.daemon.host_needs), ports(&api));
     checks.extend(ports.into_iter().chain(targets(&api)));
     Ok(api.json(NodeChecks { kernel: checks::kernel(), time: clock::wall(), checks }))

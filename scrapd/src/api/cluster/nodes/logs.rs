@@ -10,10 +10,11 @@ use futures_util::stream::unfold;
 use scrap_host::runtime::{LogChunk, log};
 use scrap_schema::problem::Code;
 
-use crate::api::request::error::{ApiError, ApiResult};
+use super::find_node_id;
+use crate::api::request::error::ApiError;
 use crate::api::request::input::{Named, QueryParams};
-use crate::api::request::state::{Api, find_node};
-use crate::api::server::owner_proxy::route_to_node;
+use crate::api::request::state::Api;
+use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::workloads::grains::logs::{PAUSE_MAX, PAUSE_MIN};
 use crate::grains::grain_log::PIECE;
@@ -30,14 +31,11 @@ pub(crate) async fn node_logs(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["tail", "follow"])?;
     let tail = query.parsed::<u32>("tail", Code::BadRequest)?;
     let follow = query.flag("follow")?;
-    let node = api.read(|cluster| find_node(cluster, &name).map(|node| node.id))?;
-    if let Some(response) = route_to_node(&api, node, request).await? {
-        return Ok(response);
-    }
+    route_to_node(&api, find_node_id(&api, &name)?, request).await?;
     let first = read(&api, 0, tail).await.map_err(|error| {
         ApiError::unavailable(format!("cannot read the log of node {name}: {error}"))
     })?;

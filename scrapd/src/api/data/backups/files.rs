@@ -2,7 +2,6 @@
 //! target.
 
 use axum::extract::Request;
-use axum::response::Response;
 use scrap_decide::state::cluster::Cluster;
 use scrap_decide::state::rules::node_of_target;
 use scrap_schema::api::FolderView;
@@ -15,10 +14,10 @@ use scrap_schema::snapshot::Guid;
 use crate::api::access::authorization;
 use crate::api::data::backups;
 use crate::api::data::snapshots::files::{FILES_MAX, file_view, path_error, queued_response};
-use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::error::ApiError;
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::route_to_node;
+use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::workloads::grains::files::{Downloaded, accepts_packed_file};
 use crate::backup::files::{self, BackupPath, FilesError, Form};
@@ -71,7 +70,7 @@ async fn locate(
     id: &str,
     query: &QueryParams,
     request: Request,
-) -> ApiResult<Result<Wanted, Response>> {
+) -> RoutedResult<Wanted> {
     let path = query.path().to_owned();
     let (wanted, node) = api.read(|cluster| {
         let entry = backups::find(cluster, id)?;
@@ -97,29 +96,23 @@ async fn locate(
         ApiError::new(Code::WrongState, "no node that votes and has storage is online")
             .hint("restore the whole backup as a new grain with `--as NEW`")
     })?;
-    if node != api.daemon.me {
-        let answer = route_to_node(api, node, request).await?;
-        return answer.map(Err).ok_or_else(|| ApiError::internal("the request was not forwarded"));
-    }
+    let request = route_to_node(api, node, request).await?;
     let who = authorization::count_audited_action(api, &request)?;
     api.daemon.audit_buffer.record(
         &who,
         &format!("read files in backup {id} of grain {}", wanted.grain),
         None,
     );
-    Ok(Ok(wanted))
+    Ok(wanted)
 }
 
 /// Lists a folder in a backup.
 #[utoipa::path(get, path = "/v1/backups/{id}/files", operation_id = "list_backup_files", tag = "backups",
     params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
-    let wanted = match locate(&api, &id, &query, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let wanted = locate(&api, &id, &query, request).await?;
     let listed = files::list(api.daemon.local_node(), wanted.path.clone(), FILES_MAX).await;
     let (entries, more) = listed.map_err(|error| wanted.failure(error))?;
     let files = entries.into_iter().map(file_view).collect();
@@ -139,7 +132,7 @@ pub(crate) async fn download(
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path", "archive", "link"])?;
     let (as_archive, packed) = (query.flag("archive")?, accepts_packed_file(&request));
     let form = match query.flag("link")? {
@@ -147,10 +140,7 @@ pub(crate) async fn download(
         false if as_archive || packed => Form::Archive,
         false => Form::Plain,
     };
-    let wanted = match locate(&api, &id, &query, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let wanted = locate(&api, &id, &query, request).await?;
     let download = files::download(api.daemon.local_node(), wanted.path.clone(), form).await;
     let download = download.map_err(|error| wanted.failure(error))?;
     let kind = match download.mode.filter(|_| !as_archive) {

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest as _, Request};
 use axum::http::request::Parts;
 use axum::http::{Method, header};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use scrap_decide::state::cluster::{Cluster, Orphan, OrphanKey};
 use scrap_host::storage::file_tree::{FileTree, Selection};
 use scrap_schema::api::{FolderView, MissingFiles, OrphanCopyBody, is_older};
@@ -22,6 +22,7 @@ use crate::api::data::snapshots::files::{
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named, QueryParams};
 use crate::api::request::state::Api;
+use crate::api::server::owner_proxy::RoutedResult;
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::workloads::grains::files::{self, Downloaded};
 use crate::grains::orphans::{self, OrphanError};
@@ -50,17 +51,13 @@ impl Wanted {
         id: String,
         query: &QueryParams,
         request: Request,
-    ) -> ApiResult<Result<Self, Response>> {
+    ) -> RoutedResult<Self> {
         let path = query.path().to_owned();
         require_upgrade(&api, find(&api, &id)?.key.node)?;
         let who = authorization::count_audited_action(&api, &request)?;
-        Ok(match locate(&api, &id, request).await? {
-            Err(response) => Err(response),
-            Ok(orphan) => {
-                api.daemon.audit_buffer.record(&who, &format!("read files in orphan {id}"), None);
-                Ok(Self { api, orphan, id, path, base: None })
-            }
-        })
+        let orphan = locate(&api, &id, request).await?;
+        api.daemon.audit_buffer.record(&who, &format!("read files in orphan {id}"), None);
+        Ok(Self { api, orphan, id, path, base: None })
     }
 
     /// Runs work with the files and the path.
@@ -127,12 +124,9 @@ fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
 #[utoipa::path(get, path = "/v1/orphans/{id}/files", operation_id = "list_orphan_files", tag = "orphans",
     params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> ApiResult {
+pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
-    let wanted = match Wanted::locate(api, id, &query, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let wanted = Wanted::locate(api, id, &query, request).await?;
     let (entries, more) = wanted.read(|tree, path| tree.find(path)?.list(FILES_MAX)).await?;
     let files = entries.into_iter().map(file_view).collect();
     Ok(wanted.api.json(FolderView { snapshot: wanted.orphan.head.guid, files, more }))
@@ -147,13 +141,10 @@ pub(crate) async fn download(
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let packed = files::accepts_packed_file(&request);
-    let wanted = match Wanted::locate(api, id, &query, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let wanted = Wanted::locate(api, id, &query, request).await?;
     let kind = wanted.read(move |tree, path| Ok(Downloaded::of(&tree.find(path)?, packed))).await?;
     let path = wanted.path.clone();
     Ok(wanted.stream(kind, closing, move |tree, _, out| tree.find(&path)?.write(packed, out)))
@@ -174,13 +165,10 @@ pub(crate) async fn changes(
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path", "exclude", "all", "empty"])?;
     let (all, names_only) = (query.flag("all")?, query.flag("empty")?);
-    let mut wanted = match Wanted::locate(api, id, &query, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let mut wanted = Wanted::locate(api, id, &query, request).await?;
     wanted.base = wanted.orphan.base.filter(|_| !all);
     wanted.read(|tree, path| tree.identify(path)).await?;
     let exclude = query.text("exclude").into_iter().flat_map(|names| names.split(SEPARATOR));
@@ -200,7 +188,7 @@ pub(crate) async fn copy(
     Named(id): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
     let (client, body) = request.into_parts();
     let request = ApiRequest::from_request(Request::from_parts(client.clone(), body), &api).await?;
@@ -208,20 +196,23 @@ pub(crate) async fn copy(
     if let Some(name) = exclude.iter().find(|name| name.contains(SEPARATOR)) {
         let detail = format!("`{}` is not a name, because it contains `/`", short(name));
         return Err(ApiError::bad_value(Code::BadRequest, "/exclude", &detail)
-            .hint("write only the name of a file or folder, such as `dovecot*`"));
+            .hint("write only the name of a file or folder, such as `dovecot*`")
+            .into());
     }
     let grain = find(&api, &id)?.key.grain;
     let Some(owner) = api.read(|cluster| cluster.grains.get(&grain).map(|grain| grain.owner))
     else {
         return Err(ApiError::new(Code::NotFound, "the grain of this orphan was deleted")
-            .hint(format!("copy its files to this machine: `scrapctl pull {id}:/ DIR`")));
+            .hint(format!("copy its files to this machine: `scrapctl pull {id}:/ DIR`"))
+            .into());
     };
     owner.map_or(Ok(()), |owner| require_upgrade(&api, owner))?;
     let (all, dry_run) = (all.to_string(), dry_run.to_string());
     let (path, exclude) = (path.unwrap_or_default(), exclude.join(SEPARATOR));
     let query = [("path", &*path), ("exclude", &exclude), ("all", &all), ("empty", &dry_run)];
     let read = for_client(&client, Method::GET, &format!("orphans/{id}/changes"), &query)?;
-    let archive = changes(api.clone(), Named(id), closing.clone(), read).await?;
+    // Not `?`, because the copy also continues with the archive of another node.
+    let archive = changes(api.clone(), Named(id), closing.clone(), read).await.into_response();
     if !archive.status().is_success() {
         return Ok(archive);
     }

@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 
 use super::not_chosen;
 use crate::api::access::authorization;
-use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::error::ApiError;
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::{Api, find_grain};
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::workloads::grains::files;
 use crate::api::workloads::grains::files::Downloaded;
@@ -46,11 +46,8 @@ struct Wanted {
         ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
     ),
     responses((status = 200, description = "Files by name", body = FolderView)))]
-pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> ApiResult {
-    let wanted = match locate(&api, &name, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> RoutedResult {
+    let wanted = locate(&api, &name, request).await?;
     let Wanted { grain, guid, path, .. } = &wanted;
     let (local, folder) = (api.daemon.local_node(), path.clone());
     let list = snapshots::with_files(local, *grain, *guid, move |tree| {
@@ -62,7 +59,9 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Api
         let (name, path) = (&wanted.name, short(path));
         let detail = format!("`{path}` is not a folder");
         let hint = format!("to copy the file: `scrapctl pull {name}@{guid}:{path} FILE`");
-        return Err(ApiError::bad_value(Code::BadRequest, "/query/path", &detail).hint(hint));
+        return Err(ApiError::bad_value(Code::BadRequest, "/query/path", &detail)
+            .hint(hint)
+            .into());
     };
     let files = entries.into_iter().map(file_view).collect();
     Ok(api.json(FolderView { snapshot: *guid, files, more }))
@@ -80,16 +79,13 @@ pub(crate) async fn download(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["snapshot", "path"])?;
     if query.text("snapshot").is_none() {
         return files::download(&api, &name, closing, request).await;
     }
     let packed = files::accepts_packed_file(&request);
-    let wanted = match locate(&api, &name, request).await? {
-        Ok(wanted) => wanted,
-        Err(response) => return Ok(response),
-    };
+    let wanted = locate(&api, &name, request).await?;
     let (local, path) = (api.daemon.local_node(), wanted.path.clone());
     let kind = snapshots::with_files(local.clone(), wanted.grain, wanted.guid, move |tree| {
         Ok(Downloaded::of(&tree.find(&path)?, packed))
@@ -134,18 +130,16 @@ async fn next_piece(
 }
 
 /// Finds the snapshot if this node owns the grain, and forwards the request otherwise.
-async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Result<Wanted, Response>> {
+async fn locate(api: &Api, name: &str, request: Request) -> RoutedResult<Wanted> {
     let query = QueryParams::of(request.uri(), &["snapshot", "path"])?;
     let Some(text) = query.text("snapshot").map(str::to_owned) else {
         let detail = "the query parameter `snapshot` is missing";
         return Err(ApiError::bad_value(Code::BadRequest, "/query/snapshot", detail)
-            .hint(format!("`scrapctl snapshots {}` lists the snapshots", short(name))));
+            .hint(format!("`scrapctl snapshots {}` lists the snapshots", short(name)))
+            .into());
     };
     let path = query.path().to_owned();
-    let (grain, name, request) = match route_to_owner(api, name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(Err(response)),
-    };
+    let (grain, name, request) = route_to_owner(api, name, request).await?;
     let who = authorization::count_audited_action(api, &request)?;
     let mut known = api.daemon.agent.with(|state| {
         state.facts.data.get(&grain).map(|data| data.snapshots.clone()).unwrap_or_default()
@@ -158,7 +152,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> ApiResult<Result<Wan
     })?;
     let what = format!("read files in snapshot {guid} of grain {name}");
     api.daemon.audit_buffer.record(&who, &what, None);
-    Ok(Ok(Wanted { grain, name, guid, snapshot, path }))
+    Ok(Wanted { grain, name, guid, snapshot, path })
 }
 
 /// Returns the name of a snapshot, or its time if it has none.

@@ -14,10 +14,10 @@ use super::exec_stream::{end_frame, first_line, frames_response, running};
 use super::sync::hold_exit;
 use super::terminal;
 use crate::api::access::authorization;
-use crate::api::request::error::{ApiError, ApiResult, from_runtime};
+use crate::api::request::error::{ApiError, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::{Routed, route_to_program};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 
 /// Exit status if the program does not exist.
@@ -35,12 +35,9 @@ pub(crate) async fn exec(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
-    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, request) = route_to_program(&api, &name, request).await?;
     let who = authorization::count_audited_action(&api, &request)?;
     let mut input = request.into_body().into_data_stream();
     let (line, rest) = first_line(&mut input).await?;
@@ -50,7 +47,7 @@ pub(crate) async fn exec(
     if let Some(first) = faults.first() {
         let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
         failure.problem.hint = first.hint.clone();
-        return Err(failure.errors(faults));
+        return Err(failure.errors(faults).into());
     }
     // Only the program is recorded, because arguments may be secrets.
     let program = command.first().map_or("nothing", String::as_str);
@@ -63,7 +60,7 @@ pub(crate) async fn exec(
             in_service(order, if rescue { "rescue" } else { "exec" }, service.unwrap_or_default());
     } else if service.is_some() {
         let detail = format!("grain `{name}` is no application");
-        return Err(ApiError::new(Code::BadRequest, detail).hint("leave out the service"));
+        return Err(ApiError::new(Code::BadRequest, detail).hint("leave out the service").into());
     }
     let started = api.daemon.host.runtime.exec(order).await;
     if is_session {
@@ -84,7 +81,7 @@ pub(crate) async fn exec(
             let error = format!("the program `{program}` of grain `{name}` {why}");
             Body::from(end_frame(Some(status), Some(error)))
         }
-        Err(error) => return Err(from_runtime(&error, &name)),
+        Err(error) => return Err(from_runtime(&error, &name).into()),
     };
     Ok(frames_response(body))
 }

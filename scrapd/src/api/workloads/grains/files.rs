@@ -19,7 +19,7 @@ use crate::api::access::authorization;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::{Routed, route_to_owner};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_owner};
 use crate::api::server::stream_guard::StreamGuard;
 
 mod data_at_rest;
@@ -49,7 +49,7 @@ pub(crate) async fn upload(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     change(api, &name, requested_upload(&request)?, closing, request).await
 }
 
@@ -60,11 +60,8 @@ async fn change(
     copy: FileCopy,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
-    let (grain, name, request) = match route_to_owner(&api, name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+) -> RoutedResult {
+    let (grain, name, request) = route_to_owner(&api, name, request).await?;
     let who = authorization::count_audited_action(&api, &request)?;
     closing.check_access(&name)?;
     let work =
@@ -90,7 +87,7 @@ async fn change(
     let own = program.at_rest.take();
     let result = tokio::select! {
         written = program.write(request.into_body().into_data_stream()) => written?,
-        () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason())),
+        () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason()).into()),
     };
     at_rest.into_iter().chain(own).try_for_each(|data| data.check_present())?;
     for id in written {
@@ -141,7 +138,7 @@ pub(crate) async fn download(
     name: &str,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let path = query.path();
     let copy = FileCopy::Read { path: path_in_grain(path)?, packed: accepts_packed_file(&request) };
@@ -155,11 +152,8 @@ async fn read(
     copy: FileCopy,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
-    let (grain, name, request) = match route_to_owner(api, name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+) -> RoutedResult {
+    let (grain, name, request) = route_to_owner(api, name, request).await?;
     let who = authorization::count_audited_action(api, &request)?;
     api.daemon.audit_buffer.record(&who, &format!("copy files out of grain {name}"), None);
     if let Some(secret) = data_at_rest::secret(api, grain, &copy).await? {
@@ -174,7 +168,7 @@ async fn read(
     })?;
     let (kind, content) = tokio::select! {
         begun = program.read() => begun?,
-        () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason())),
+        () = closing.cancelled() => return Err(ApiError::unavailable(closing.end_reason()).into()),
     };
     let pieces = unfold((content, closing), |(mut content, closing)| async move {
         let piece = tokio::select! {

@@ -24,7 +24,7 @@ use crate::api::access::authorization;
 use crate::api::request::error::{ApiError, ApiResult, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::{Routed, route_to_program};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::logging::chain;
 use crate::trust::ip_addresses;
@@ -48,12 +48,9 @@ pub(crate) async fn forward(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let port = port(&request)?;
-    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, request) = route_to_program(&api, &name, request).await?;
     // One program of a user can open many connections, so they do not count as changes.
     let who = authorization::client_name(&request);
     api.daemon.audit_buffer.record(&who, &format!("connect to port {port} of grain {name}"), None);

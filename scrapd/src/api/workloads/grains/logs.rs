@@ -16,7 +16,7 @@ use scrap_schema::problem::Code;
 use crate::api::request::error::{ApiError, ApiResult, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::{Routed, route_to_program};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::grains::grain_log::{self, LogSelection, MergedLog, PIECE};
 use crate::logging::chain;
@@ -41,7 +41,7 @@ pub(crate) async fn logs(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let keys = ["tail", "service", "follow", "timestamps", "after", "lastStart"];
     let query = QueryParams::of(request.uri(), &keys)?;
     let service = query.text("service").map(str::to_owned);
@@ -49,10 +49,7 @@ pub(crate) async fn logs(
     let after = query.number("after")?.map(Epoch);
     let (follow, timestamps) = (query.flag("follow")?, query.flag("timestamps")?);
     let is_of_last_start = query.flag("lastStart")?;
-    let (grain, name) = match route_to_program(&api, &name, request).await? {
-        Routed::Here { grain, name, request: _ } => (grain, name),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, _) = route_to_program(&api, &name, request).await?;
     let from = if is_of_last_start { Some(last_start(&api, grain, &name)?) } else { None };
     let filter = service.as_ref().map(|it| ServiceFilter::new(it, timestamps));
     let selection = LogSelection { tail, service, after, from };

@@ -17,17 +17,14 @@ use crate::api::access::authorization;
 use crate::api::request::error::{ApiError, ApiResult, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::{Api, find_grain};
-use crate::api::server::owner_proxy::{Routed, route_to_program};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 
 /// Lists the services inside a grain, as its init system reports them.
 #[utoipa::path(get, path = "/v1/grains/{name}/services", tag = "grains",
     responses((status = 200, description = "Services by name. Empty if the init system does not list them", body = ServicesView)))]
-pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> ApiResult {
+pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
-    let (grain, name) = match route_to_program(&api, &name, request).await? {
-        Routed::Here { grain, name, request: _ } => (grain, name),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, _) = route_to_program(&api, &name, request).await?;
     let reported = api.daemon.host.runtime.services(grain).await;
     let reported = reported.map_err(|error| from_runtime(&error, &name))?;
     let reported = reported.into_iter().filter(|service| service.name != ALL_SERVICES);
@@ -40,7 +37,7 @@ pub(crate) async fn services(api: Api, Named(name): Named, request: Request) -> 
 #[utoipa::path(post, path = "/v1/grains/{name}/services/restart", operation_id = "restart_service", tag = "grains",
     params(("service" = String, Query, description = "Name of the service")),
     responses((status = 204, description = "The init system has restarted it")))]
-pub(crate) async fn restart(api: Api, Named(name): Named, request: Request) -> ApiResult {
+pub(crate) async fn restart(api: Api, Named(name): Named, request: Request) -> RoutedResult {
     control(&api, &name, request, ServiceAction::Restart).await
 }
 
@@ -48,7 +45,7 @@ pub(crate) async fn restart(api: Api, Named(name): Named, request: Request) -> A
 #[utoipa::path(post, path = "/v1/grains/{name}/services/stop", operation_id = "stop_service", tag = "grains",
     params(("service" = String, Query, description = "Name of the service")),
     responses((status = 204, description = "The init system has stopped it")))]
-pub(crate) async fn stop(api: Api, Named(name): Named, request: Request) -> ApiResult {
+pub(crate) async fn stop(api: Api, Named(name): Named, request: Request) -> RoutedResult {
     control(&api, &name, request, ServiceAction::Stop).await
 }
 
@@ -56,19 +53,16 @@ pub(crate) async fn stop(api: Api, Named(name): Named, request: Request) -> ApiR
 #[utoipa::path(post, path = "/v1/grains/{name}/services/start", operation_id = "start_service", tag = "grains",
     params(("service" = String, Query, description = "Name of the service")),
     responses((status = 204, description = "The init system has started it")))]
-pub(crate) async fn start(api: Api, Named(name): Named, request: Request) -> ApiResult {
+pub(crate) async fn start(api: Api, Named(name): Named, request: Request) -> RoutedResult {
     control(&api, &name, request, ServiceAction::Start).await
 }
 
-async fn control(api: &Api, name: &str, request: Request, action: ServiceAction) -> ApiResult {
+async fn control(api: &Api, name: &str, request: Request, action: ServiceAction) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["service"])?;
     if action != ServiceAction::Restart {
         api.read(|cluster| require_current_owner(cluster, name))?;
     }
-    let (grain, name, request) = match route_to_program(api, name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, request) = route_to_program(api, name, request).await?;
     let (runtime, service) = (&api.daemon.host.runtime, query.text("service").unwrap_or_default());
     let app = api.read(|cluster| cluster.grains.get(&grain)?.spec.app.clone());
     let listed = runtime.services(grain).await.map_err(|error| from_runtime(&error, &name))?;
@@ -84,7 +78,8 @@ async fn control(api: &Api, name: &str, request: Request, action: ServiceAction)
     if !exists {
         let short: String = service.chars().take(80).collect();
         return Err(ApiError::not_found("service", short)
-            .hint(format!("list them: scrapctl services {name}")));
+            .hint(format!("list them: scrapctl services {name}"))
+            .into());
     }
     let who = authorization::count_audited_action(api, &request)?;
     let text = format!("{} service {service} in grain {name}", action.verb());

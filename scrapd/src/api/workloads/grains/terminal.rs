@@ -21,7 +21,7 @@ use crate::api::access::authorization;
 use crate::api::request::error::{ApiError, ApiResult, NO_PROGRAM, NO_USER, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
-use crate::api::server::owner_proxy::{Routed, route_to_program};
+use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::logging::chain;
 
@@ -35,12 +35,9 @@ pub(crate) async fn console(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
-    let (grain, name, request) = match route_to_program(&api, &name, request).await? {
-        Routed::Here { grain, name, request } => (grain, name, request),
-        Routed::Answered(response) => return Ok(response),
-    };
+    let (grain, name, request) = route_to_program(&api, &name, request).await?;
     let who = authorization::count_audited_action(&api, &request)?;
     let mut input = request.into_body().into_data_stream();
     let (line, rest) = first_line(&mut input).await?;
@@ -49,7 +46,7 @@ pub(crate) async fn console(
         if line.is_empty() { ConsoleBody::default() } else { strict_json(&line)? };
     api.daemon.audit_buffer.record(&who, &format!("console of grain {name}"), None);
     let started = api.daemon.host.runtime.console(grain, window).await;
-    attach(&name, started, (rest, input), closing)
+    Ok(attach(&name, started, (rest, input), closing)?)
 }
 
 /// Returns a response that streams a session, or the reason why the runtime could not start it.

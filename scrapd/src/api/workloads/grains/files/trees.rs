@@ -9,6 +9,7 @@ use super::{change, path_in_grain, read};
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::{Api, find_grain};
+use crate::api::server::owner_proxy::RoutedResult;
 use crate::api::server::stream_guard::StreamGuard;
 
 fn path_of(request: &Request) -> ApiResult<String> {
@@ -24,7 +25,7 @@ pub(crate) async fn index(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     read(&api, &name, FileCopy::Index(path_of(&request)?), closing, request).await
 }
 
@@ -39,7 +40,7 @@ pub(crate) async fn mirror(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path", "checkIndex"])?;
     let (path, index) =
         (path_in_grain(query.text("path").unwrap_or_default())?, query.number("checkIndex")?);
@@ -47,7 +48,7 @@ pub(crate) async fn mirror(
     let modified = api.read(|cluster| find_grain(cluster, &name).map(|it| it.modified))?;
     if index.is_some_and(|index: u64| index < modified) {
         let detail = format!("grain `{name}` has changed during the copy");
-        return Err(ApiError::new(Code::Changed, detail).hint("repeat the command"));
+        return Err(ApiError::new(Code::Changed, detail).hint("repeat the command").into());
     }
     change(api, &name, FileCopy::Mirror(path), closing, request).await
 }
@@ -61,6 +62,6 @@ pub(crate) async fn remove(
     Named(name): Named,
     closing: StreamGuard,
     request: Request,
-) -> ApiResult {
+) -> RoutedResult {
     change(api, &name, FileCopy::Remove(path_of(&request)?), closing, request).await
 }
