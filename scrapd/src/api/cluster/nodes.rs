@@ -22,10 +22,10 @@ use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 
 use crate::api::openapi::PlannedOrStarted;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{Api, find_node, json_response, json_response_with_etag};
-use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 use crate::api::workloads::grains::actions::{dry_run, start_operation};
 use crate::api::workloads::manifests::{NodeManifest, reject_ignored_metadata, wrong_kind};
@@ -204,14 +204,9 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", tag = "nodes",
     request_body(content = DrainBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn drain(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn drain(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     // A dry run rejects an invalid `wait`, too.
-    request.wait(&request.query(&["wait"])?)?;
+    request.wait_limit()?;
     let body: DrainBody = request.json_or_default()?;
     let node = find_node_id(&api, &name)?;
     api.refresh_child_datasets([node]).await;
@@ -222,7 +217,7 @@ pub(crate) async fn drain(
         };
         return dry_run(&api, work, preview).await;
     }
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Ends the drain of a node, so that it can run grains again.

@@ -4,6 +4,7 @@ pub(crate) mod files;
 pub(crate) mod recovery;
 pub(crate) mod targets;
 
+use crate::api::request::changes::OperationRequest;
 use crate::api::workloads::grains::actions::{clear_addresses, interrupted_users};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
@@ -29,7 +30,6 @@ use crate::api::openapi::PlannedOrStarted;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{Api, find_grain, fresh_operation, json_response, new_id};
-use crate::api::server::stream_guard::StreamGuard;
 
 /// Default length of a simulation.
 const YEAR: Span = Span::from_secs(365 * 24 * 3600);
@@ -131,20 +131,15 @@ pub(crate) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry
 #[utoipa::path(post, path = "/v1/backups/{id}/restore", operation_id = "restore_backup", tag = "backups",
     request_body(content = BackupRestoreBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn restore(
-    api: Api,
-    Named(id): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
-    let wait = request.wait(&request.query(&["wait"])?)?;
+pub(crate) async fn restore(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
+    request.wait_limit()?;
     let body: BackupRestoreBody = request.json_or_default()?;
     api.ensure_linearizable().await?;
     let (command, steps) =
         api.read(|cluster| find(cluster, &id).map(|entry| plan_restore(cluster, entry, &body)))?;
     if !body.dry_run {
         let outcome = api.propose(&request, command.into()).await?;
-        return api.operation_started(outcome, wait, &closing).await;
+        return request.started(&api, outcome).await;
     }
     Ok(api.read(|cluster| {
         let command = command.into();

@@ -17,11 +17,11 @@ use scrap_schema::problem::{Code, FieldError};
 
 use crate::api::access::authorization;
 use crate::api::openapi::PlannedOrStarted;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named, QueryParams};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
 use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
-use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 use crate::api::workloads::grains::actions::{self, as_dry_run, start_operation};
 use crate::grains::orphans::{self, OrphanError};
@@ -76,12 +76,7 @@ pub(crate) async fn unmount(api: Api, Named(id): Named, request: Request) -> Rou
 #[utoipa::path(post, path = "/v1/orphans/{id}/fork", tag = "orphans",
     request_body = ForkBody,
     responses(PlannedOrStarted))]
-pub(crate) async fn fork(
-    api: Api,
-    Named(id): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn fork(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let body: ForkBody = request.json()?;
     let orphan = find(&api, &id)?;
@@ -95,7 +90,7 @@ pub(crate) async fn fork(
     }
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(new_id()), of, epoch, node };
-    start_operation(&api, &closing, &request, work, Some(text)).await
+    start_operation(&api, &request, work, Some(text)).await
 }
 
 /// Returns the definition of the new grain. It is a copy of the orphan's grain, or of the grain in `like`, with its own
@@ -131,12 +126,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
 #[utoipa::path(post, path = "/v1/orphans/{id}/promote", tag = "orphans",
     request_body(content = PromoteBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn promote(
-    api: Api,
-    Named(id): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn promote(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let PromoteBody { dry_run } = request.json_or_default()?;
     let orphan = find(&api, &id)?;
@@ -154,7 +144,7 @@ pub(crate) async fn promote(
         };
         return actions::dry_run(&api, work, preview).await;
     }
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Starts to delete all orphans of a purged grain. A node that is offline deletes its orphans when it is back. If this
@@ -195,12 +185,7 @@ fn client_name(request: &ApiRequest) -> String {
 #[utoipa::path(post, path = "/v1/orphans/{id}/discard", tag = "orphans",
     request_body(content = DiscardBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn discard(
-    api: Api,
-    Named(id): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn discard(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let DiscardBody { by, dry_run } = request.json_or_default()?;
     if by.as_ref().is_some_and(|by| by.chars().count() > BY_MAX || by.chars().any(char::is_control))
@@ -220,7 +205,7 @@ pub(crate) async fn discard(
         };
         return actions::dry_run(&api, work, preview).await;
     }
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Finds an orphan by its id.

@@ -1,10 +1,12 @@
 //! Commits the changes that clients request, and waits for the operations that they start. Handlers propose changes
 //! only with [`Api::propose`], [`Api::try_propose`] and [`Api::propose_next`].
 
+use std::ops::Deref;
 use std::time::Duration;
 
+use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use scrap_decide::apply::proposal_policy::{require_platform, require_versions};
 use scrap_decide::state::cluster::{Cluster, Outcome};
 use scrap_decide::state::refusal::Refusal;
@@ -145,40 +147,60 @@ impl Api {
             }
         }
     }
+}
 
-    /// Returns the response to a request that started an operation: 202 while it runs, 200 if it has ended.
-    pub(crate) async fn operation_started(
-        &self,
-        outcome: Outcome,
-        wait: Option<Duration>,
-        closing: &StreamGuard,
-    ) -> ApiResult {
-        let operation = match outcome {
-            Outcome::Operation { operation }
-            | Outcome::Grain { operation: Some(operation), .. } => operation,
-            Outcome::Done
-            | Outcome::Unchanged
-            | Outcome::Node { .. }
-            | Outcome::Items { .. }
-            | Outcome::Grain { operation: None, .. } => {
-                return Err(ApiError::internal(
-                    "the change was committed but started no operation",
-                ));
-            }
-        };
-        let (index, view) = self.operation_after(operation, wait, closing).await?;
-        Ok(operation_answer(index, &view))
+/// A request whose client can wait for an operation.
+pub(crate) struct OperationRequest {
+    request: ApiRequest,
+    closing: StreamGuard,
+}
+
+impl FromRequest<Api> for OperationRequest {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, api: &Api) -> ApiResult<Self> {
+        let (mut parts, body) = request.into_parts();
+        let Ok(closing) = StreamGuard::from_request_parts(&mut parts, api).await;
+        let request = ApiRequest::from_request(Request::from_parts(parts, body), api).await?;
+        Ok(Self { request, closing })
     }
 }
 
-/// Returns an operation as a response: 202 while it runs, 200 if it has ended.
-pub(crate) fn operation_answer(index: u64, view: &OperationView) -> Response {
-    let location = [(header::LOCATION, format!("/v1/operations/{}", view.id))];
-    let response = (location, json_response(index, view)).into_response();
-    if view.state.is_final() {
-        return response;
+impl Deref for OperationRequest {
+    type Target = ApiRequest;
+
+    fn deref(&self) -> &ApiRequest {
+        &self.request
     }
-    (StatusCode::ACCEPTED, [(header::RETRY_AFTER, "1")], response).into_response()
+}
+
+impl OperationRequest {
+    /// Returns how long the client waits. Fails if the query has another parameter than `wait`. Call this before a
+    /// proposal, so that an invalid request changes nothing.
+    pub(crate) fn wait_limit(&self) -> ApiResult<Option<Duration>> {
+        self.wait(&self.query(&["wait"])?)
+    }
+
+    /// Returns the response with the operation that this request has started.
+    pub(crate) async fn started(&self, api: &Api, outcome: Outcome) -> ApiResult {
+        let (Outcome::Operation { operation } | Outcome::Grain { operation: Some(operation), .. }) =
+            outcome
+        else {
+            return Err(ApiError::internal("the change was committed but started no operation"));
+        };
+        self.respond(api, operation).await
+    }
+
+    /// Waits for an operation, and returns it as a response: 202 while it runs, 200 if it has ended.
+    pub(crate) async fn respond(&self, api: &Api, id: OperationId) -> ApiResult {
+        let (index, view) = api.operation_after(id, self.wait_limit()?, &self.closing).await?;
+        let location = [(header::LOCATION, format!("/v1/operations/{}", view.id))];
+        let response = (location, json_response(index, &view)).into_response();
+        if view.state.is_final() {
+            return Ok(response);
+        }
+        Ok((StatusCode::ACCEPTED, [(header::RETRY_AFTER, "1")], response).into_response())
+    }
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ use crate::api::access::principal::Principal;
 use crate::api::data::orphans::discard_orphans;
 use crate::api::data::snapshots::removal::removal_step;
 use crate::api::openapi::GrainOrPlan;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::selector::Selector;
 use crate::api::request::input::{ApiRequest, Head, Named, VersionMatch};
@@ -46,7 +47,6 @@ use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     json_response_with_etag, new_id,
 };
-use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 
 /// How much longer than the stop timeout of a grain a purge waits by default until the grain has stopped.
@@ -108,19 +108,13 @@ impl serde::Serialize for Views<'_> {
 #[utoipa::path(post, path = "/v1/grains", tag = "grains",
     request_body(content((GrainManifest = "application/json"), (GrainManifest = "application/yaml"))),
     responses((status = 202, description = "The operation that creates the grain", body = OperationView)))]
-pub(crate) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) -> ApiResult {
-    create_of_kind(&api, &closing, &request, "Grain").await
+pub(crate) async fn create(api: Api, request: OperationRequest) -> ApiResult {
+    create_of_kind(&api, &request, "Grain").await
 }
 
 /// Creates a grain or a volume.
-pub(crate) async fn create_of_kind(
-    api: &Api,
-    closing: &StreamGuard,
-    request: &ApiRequest,
-    kind: &str,
-) -> ApiResult {
-    let query = request.query(&["wait"])?;
-    let wait = request.wait(&query)?;
+pub(crate) async fn create_of_kind(api: &Api, request: &OperationRequest, kind: &str) -> ApiResult {
+    request.wait_limit()?;
     let manifest = request.manifest()?;
     if manifest.kind.name() != kind {
         return Err(wrong_kind(&manifest.kind, kind));
@@ -135,7 +129,7 @@ pub(crate) async fn create_of_kind(
     let outcome = api.try_propose(request, command).await?;
     let outcome = outcome
         .map_err(|refusal| api.read(|cluster| invalid_manifest(cluster, refusal, |_| None)))?;
-    api.operation_started(outcome, wait, closing).await
+    request.started(api, outcome).await
 }
 
 /// Returns a grain by name or id.

@@ -10,9 +10,9 @@ use scrap_schema::id::OperationId;
 use scrap_schema::operation::{OperationState, Work};
 
 use crate::api::access::principal::Principal;
-use crate::api::request::changes::operation_answer;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult};
-use crate::api::request::input::{ApiRequest, Head, Named, wait};
+use crate::api::request::input::{Head, Named, wait};
 use crate::api::request::state::{Api, json_response};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
@@ -80,15 +80,10 @@ fn check_visible(api: &Api, principal: &Principal, id: OperationId) -> ApiResult
 /// Requests that an operation is cancelled and undone.
 #[utoipa::path(delete, path = "/v1/operations/{id}", tag = "operations",
     responses((status = 202, description = "The operation, which is being undone", body = OperationView)))]
-pub(crate) async fn cancel(
-    api: Api,
-    Named(id): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
-    let query = request.query(&["wait"])?;
+pub(crate) async fn cancel(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
+    request.query(&["wait"])?;
     request.expect_no_body()?;
-    let wait = request.wait(&query)?;
+    request.wait_limit()?;
     let operation: OperationId = id.parse()?;
     check_visible(&api, &request.principal, operation)?;
     let drains = api.read(|cluster| {
@@ -100,6 +95,5 @@ pub(crate) async fn cancel(
         request.principal.authorize(Role::Admin)?;
     }
     api.propose(&request, Command::CancelOperation { operation }).await?;
-    let (index, view) = api.operation_after(operation, wait, &closing).await?;
-    Ok(operation_answer(index, &view))
+    request.respond(&api, operation).await
 }

@@ -21,12 +21,12 @@ use scrap_schema::spec::Adoption;
 use super::grains;
 use super::manifests::ManifestSchema;
 use crate::api::access::principal::Principal;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, json_response, json_response_with_etag,
 };
-use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 
 type VolumeManifest = ManifestSchema<Volumes>;
@@ -71,8 +71,8 @@ pub(crate) async fn list(
 #[utoipa::path(post, path = "/v1/volumes", tag = "volumes", operation_id = "create_volume",
     request_body(content((VolumeManifest = "application/json"), (VolumeManifest = "application/yaml"))),
     responses((status = 202, description = "The operation that creates the volume", body = OperationView)))]
-pub(crate) async fn create(api: Api, closing: StreamGuard, request: ApiRequest) -> ApiResult {
-    grains::create_of_kind(&api, &closing, &request, Volumes::NAME).await
+pub(crate) async fn create(api: Api, request: OperationRequest) -> ApiResult {
+    grains::create_of_kind(&api, &request, Volumes::NAME).await
 }
 
 /// Returns a volume by name or id.

@@ -20,26 +20,25 @@ use scrap_schema::spec::{Discovery, GrainSpec};
 use super::{child_datasets, grain_definition};
 use crate::api::data::snapshots;
 use crate::api::openapi::PlannedOrStarted;
+use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
-use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view::{self, ViewInput};
 use crate::api::workloads::manifests::GrainManifest;
 
 /// Starts an operation on a grain or on an orphan.
 pub(crate) async fn start_operation(
     api: &Api,
-    closing: &StreamGuard,
-    request: &ApiRequest,
+    request: &OperationRequest,
     work: Work,
     definition: Option<GrainDefinition>,
 ) -> ApiResult {
-    let wait = request.wait(&request.query(&["wait"])?)?;
+    request.wait_limit()?;
     let operation = fresh_operation();
     let command = Command::StartOperation { operation, work, definition };
     let outcome = api.propose(request, command).await?;
-    api.operation_started(outcome, wait, closing).await
+    request.started(api, outcome).await
 }
 
 pub(crate) fn find_grain_id(api: &Api, name: &str) -> ApiResult<GrainId> {
@@ -49,19 +48,14 @@ pub(crate) fn find_grain_id(api: &Api, name: &str) -> ApiResult<GrainId> {
 /// Starts a stopped grain. A grain whose program has failed is restarted.
 #[utoipa::path(post, path = "/v1/grains/{name}/start", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
-pub(crate) async fn start(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn start(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.expect_no_body()?;
     let grain = find_grain_id(&api, &name)?;
     let work = match has_failed(&api, grain) {
         true => Work::Restart { grain },
         false => Work::Start { grain },
     };
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Returns whether the program of a grain has failed, so that a start has to begin a new attempt.
@@ -93,41 +87,26 @@ pub(crate) async fn restart_failed_grain(
 /// Stops a grain and keeps it stopped.
 #[utoipa::path(post, path = "/v1/grains/{name}/stop", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
-pub(crate) async fn stop(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn stop(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.expect_no_body()?;
     let grain = find_grain_id(&api, &name)?;
-    start_operation(&api, &closing, &request, Work::Stop { grain }, None).await
+    start_operation(&api, &request, Work::Stop { grain }, None).await
 }
 
 /// Restarts a grain on its node.
 #[utoipa::path(post, path = "/v1/grains/{name}/restart", tag = "grains",
     responses((status = 202, description = "The operation", body = OperationView)))]
-pub(crate) async fn restart(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn restart(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.expect_no_body()?;
     let grain = find_grain_id(&api, &name)?;
-    start_operation(&api, &closing, &request, Work::Restart { grain }, None).await
+    start_operation(&api, &request, Work::Restart { grain }, None).await
 }
 
 /// Moves a grain to another node without losing data.
 #[utoipa::path(post, path = "/v1/grains/{name}/migrate", tag = "grains",
     request_body(content = MigrateBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn migrate(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn migrate(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let body: MigrateBody = request.json_or_default()?;
     let (grain, to) = with_target(&api, &name, body.to.as_ref())?;
@@ -149,7 +128,7 @@ pub(crate) async fn migrate(
         api.read(|cluster| child_datasets::check_move(cluster, grain.id, to))?;
     }
     api.with_view_input(|input| check_migration_target(input, &grain, to))?;
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Rejects a migration that has no possible target before it is proposed. The failure contains the reason for every
@@ -178,12 +157,7 @@ fn check_migration_target(
 #[utoipa::path(post, path = "/v1/grains/{name}/failover", tag = "grains",
     request_body(content = FailoverBody, description = "May be left out"),
     responses(PlannedOrStarted))]
-pub(crate) async fn failover(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn failover(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let body: FailoverBody = request.json_or_default()?;
     let (grain, to) = with_target(&api, &name, body.to.as_ref())?;
@@ -206,7 +180,7 @@ pub(crate) async fn failover(
             preview::check_loss_limit(input.cluster, input.observed, input.now, grain.id, &work)
         })?;
     }
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Returns whether a request with this key was handled already.
@@ -254,12 +228,7 @@ pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
 #[utoipa::path(post, path = "/v1/grains/{name}/snapshots", tag = "grains",
     request_body = SnapshotBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
-pub(crate) async fn snapshot(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn snapshot(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let SnapshotBody { name: wanted } = request.json()?;
     let grain = api.read(|cluster| find_grain(cluster, &name).cloned())?;
@@ -271,19 +240,14 @@ pub(crate) async fn snapshot(
         let detail = format!("grain `{name}` has a snapshot `{wanted}` already");
         return Err(ApiError::new(Code::Conflict, detail).hint("choose another name"));
     }
-    start_operation(&api, &closing, &request, work, None).await
+    start_operation(&api, &request, work, None).await
 }
 
 /// Restores the data of a grain from a snapshot. The previous state is kept as a snapshot.
 #[utoipa::path(post, path = "/v1/grains/{name}/restore", tag = "grains",
     request_body = RestoreBody,
     responses(PlannedOrStarted))]
-pub(crate) async fn restore(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn restore(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let body: RestoreBody = request.json()?;
     let grain = api.read(|cluster| find_grain(cluster, &name).cloned())?;
@@ -296,7 +260,7 @@ pub(crate) async fn restore(
     }
     let snapshot = snapshots::reserve(&api, &grain, &body.snapshot).await?;
     require_known_version(&grain, &snapshot)?;
-    start_operation(&api, &closing, &request, work(&snapshot), None).await
+    start_operation(&api, &request, work(&snapshot), None).await
 }
 
 /// Refuses to let an application run with data of a version that is not recorded any more.
@@ -351,12 +315,7 @@ pub(crate) fn interrupted_users(cluster: &Cluster, volume: &Grain) -> Option<Str
 #[utoipa::path(post, path = "/v1/grains/{name}/clone", tag = "grains",
     request_body = CloneBody,
     responses((status = 202, description = "The operation", body = OperationView)))]
-pub(crate) async fn clone(
-    api: Api,
-    Named(name): Named,
-    closing: StreamGuard,
-    request: ApiRequest,
-) -> ApiResult {
+pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     let body: CloneBody = request.json()?;
     let source = api.read(|cluster| find_grain(cluster, &name).cloned())?;
@@ -392,7 +351,7 @@ pub(crate) async fn clone(
     };
     let (snapshot, is_test) = (snapshot.map(|it| it.guid), body.isolated);
     let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()), is_test };
-    start_operation(&api, &closing, &request, work, Some(definition)).await
+    start_operation(&api, &request, work, Some(definition)).await
 }
 
 /// Removes from a copied spec what belongs to one grain: its addresses, its host names, and the role of the proxy.
