@@ -196,8 +196,7 @@ pub(crate) fn check_may_list_endpoints(request: &Request) -> ApiResult<()> {
 
 /// Returns the client of a request.
 fn of(request: &Request) -> ApiResult<&Principal> {
-    let missing = || ApiError::internal("the request was not authenticated");
-    request.extensions().get::<Principal>().ok_or_else(missing)
+    Principal::of(request.extensions())
 }
 
 /// Returns the name of the client for an action that changes no state but is in the audit log. The action counts as a

@@ -1,5 +1,8 @@
 //! The client of a request, with its role and the grains that it may access.
 
+use axum::extract::FromRequestParts;
+use axum::http::Extensions;
+use axum::http::request::Parts;
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_decide::state::refusal::{HOST, Refusal};
 use scrap_schema::access::Role;
@@ -41,7 +44,20 @@ pub(crate) struct Principal {
     pub(crate) source: PrincipalSource,
 }
 
+impl<S: Sync> FromRequestParts<S> for Principal {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> ApiResult<Self> {
+        Self::of(&parts.extensions).cloned()
+    }
+}
+
 impl Principal {
+    /// Returns the client of the request with these extensions.
+    pub(crate) fn of(extensions: &Extensions) -> ApiResult<&Self> {
+        extensions.get().ok_or_else(|| ApiError::internal("the request was not authenticated"))
+    }
+
     /// Checks that the client has a role, for all grains.
     ///
     /// # Errors

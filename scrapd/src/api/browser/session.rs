@@ -1,8 +1,8 @@
 //! `/v1/session`: signs a browser in and out, with a token or a one-time link.
 
+use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use ring::rand::{SystemRandom, generate};
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
@@ -32,11 +32,7 @@ const LINK_PREFIX: &str = "link-";
 /// Returns who the client is.
 #[utoipa::path(get, path = "/v1/session", operation_id = "get_session", tag = "tokens",
     responses((status = 200, description = "The client, if it is signed in", body = SessionView)))]
-pub(crate) async fn view(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn view(api: Api, principal: Principal, head: Head) -> ApiResult {
     head.query(&[])?;
     let Principal { role, grains, who, .. } = principal;
     let user =

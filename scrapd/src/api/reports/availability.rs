@@ -1,6 +1,5 @@
 //! `/v1/availability` and `/v1/grains/{name}/availability`: the outages of grains in a month.
 
-use axum::Extension;
 use scrap_decide::facts::availability::availability;
 use scrap_decide::state::cluster::Grain;
 use scrap_host::os::clock;
@@ -16,11 +15,7 @@ use crate::api::request::state::{Api, find_grain};
 #[utoipa::path(get, path = "/v1/availability", tag = "grains", operation_id = "list_availability",
     params(("month" = Option<String>, Query, description = "A month in UTC, such as `2026-11`. The default is the present one")),
     responses((status = 200, description = "Grains by name", body = [AvailabilityView])))]
-pub(crate) async fn list(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     let month = month(&head)?;
     api.respond(|input| {
         let grains = input.cluster.names.values().filter_map(|id| input.cluster.grains.get(id));

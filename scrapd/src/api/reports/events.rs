@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
 use axum::http::header;
 use axum::response::sse::{Event as Frame, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
@@ -74,7 +73,7 @@ impl EventFilter {
     ))]
 pub(crate) async fn events(
     api: Api,
-    Extension(principal): Extension<Principal>,
+    principal: Principal,
     closing: StreamGuard,
     head: Head,
 ) -> ApiResult {

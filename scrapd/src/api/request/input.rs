@@ -42,10 +42,8 @@ impl FromRequest<Api> for ApiRequest {
     type Rejection = ApiError;
     async fn from_request(request: Request, api: &Api) -> ApiResult<Self> {
         let ApiLimits { body: max_size, body_within, .. } = api.daemon.limits.allowance;
-        let (mut parts, body) = request.into_parts();
-        let principal = parts.extensions.remove::<Principal>();
-        let principal =
-            principal.ok_or_else(|| ApiError::internal("the request was not authenticated"))?;
+        let (parts, body) = request.into_parts();
+        let principal = Principal::of(&parts.extensions)?.clone();
         let length = parts.headers.get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
         if length.is_some_and(|length| length > max_size.0) {

@@ -1,6 +1,5 @@
 //! `/v1/routes` and `/v1/integrations/traefik`: the host names of grains.
 
-use axum::Extension;
 use scrap_decide::explain::health::route_views;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
@@ -16,11 +15,7 @@ use crate::grains::proxy::{local_addresses, traefik};
 /// Lists the host names, each with its certificate and the last answer through the proxy.
 #[utoipa::path(get, path = "/v1/routes", tag = "grains", operation_id = "list_routes",
     responses((status = 200, description = "Routes by name", body = [RouteView])))]
-pub(crate) async fn list(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     head.query(&["stale"])?.flag("stale")?;
     api.respond(|input| {
         let grains = input.cluster.grains.values().filter(|it| principal.may_see(&it.labels));

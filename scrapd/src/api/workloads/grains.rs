@@ -15,7 +15,6 @@ pub(crate) mod terminal;
 
 use std::time::Duration;
 
-use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use scrap_decide::apply::{require_no_parent, require_unused};
@@ -59,11 +58,7 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
         ("trashed" = Option<bool>, Query, description = "The grains in the trash instead"),
     ),
     responses((status = 200, description = "Grains by name", body = [GrainView])))]
-pub(crate) async fn list(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     api.with_view_input(|input| {
         let grains = select(input.cluster, &principal, &head, false)?;
         Ok(json_response(input.cluster.index, Views { input, grains }))

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use axum::Extension;
 use scrap_schema::access::Role;
 use scrap_schema::api::OperationView;
 use scrap_schema::command::Command;
@@ -27,11 +26,7 @@ const LIMIT: u64 = 100;
         ("limit" = Option<u64>, Query, description = "Maximum number; 100 by default"),
     ),
     responses((status = 200, description = "Newest first", body = [OperationView])))]
-pub(crate) async fn list(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     let query = head.query(&["state", "limit", "stale"])?;
     query.flag("stale")?;
     let words = ["running", "succeeded", "failed", "cancelled"];
@@ -54,7 +49,7 @@ pub(crate) async fn list(
     responses((status = 200, description = "The operation", body = OperationView)))]
 pub(crate) async fn get(
     api: Api,
-    Extension(principal): Extension<Principal>,
+    principal: Principal,
     Named(id): Named,
     closing: StreamGuard,
     head: Head,

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
 use scrap_decide::apply::require_no_parent;
@@ -55,11 +54,7 @@ fn require_volume<'a>(found: ApiResult<&'a Grain>, text: &str) -> ApiResult<&'a 
         ("trashed" = Option<bool>, Query, description = "The volumes in the trash instead"),
     ),
     responses((status = 200, description = "Volumes by name", body = [VolumeView])))]
-pub(crate) async fn list(
-    api: Api,
-    Extension(principal): Extension<Principal>,
-    head: Head,
-) -> ApiResult {
+pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     api.with_view_input(|input| {
         let volumes = grains::select(input.cluster, &principal, &head, true)?;
         let views: Vec<_> = volumes.iter().map(|it| view::volume(input, it)).collect();
