@@ -83,7 +83,7 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
         let hint = format!("use `scrapctl node rename {name} {to}`");
         return Err(bad_manifest(vec![fault.with_hint(hint)]));
     }
-    let if_index = request.version_match(&query, version)?.index();
+    let if_index = request.version_match(&query, version)?;
     let labels = manifest.metadata.labels.clone();
     let command = Command::UpdateNode { node, if_index, labels, spec: spec.clone() };
     api.propose(&request, command).await?;
@@ -276,7 +276,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
         });
     }
     let node = find_node_id(&api, &name)?;
-    let if_index = request.if_match(&query)?.index();
+    let if_index = request.if_match(&query)?;
     let command = Command::RemoveNode { node, if_index, leave_orphans };
     match api.try_propose(&request, command).await? {
         Ok(_) => Ok(StatusCode::NO_CONTENT.into_response()),

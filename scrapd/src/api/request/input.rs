@@ -202,25 +202,6 @@ fn at(key: &str) -> String {
     format!("/query/{}", key.replace('~', "~0").replace('/', "~1"))
 }
 
-/// The versions of an object that a request may change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum VersionMatch {
-    /// Only the version with this modify index.
-    Index(u64),
-    /// Any version.
-    Any,
-}
-
-impl VersionMatch {
-    /// Returns the required modify index, or `None` if any version may be changed.
-    pub(crate) fn index(self) -> Option<u64> {
-        match self {
-            Self::Index(index) => Some(index),
-            Self::Any => None,
-        }
-    }
-}
-
 impl ApiRequest {
     /// Returns the query parameters. Only the allowed keys are accepted.
     pub(crate) fn query(&self, allowed: &[&str]) -> ApiResult<QueryParams> {
@@ -335,32 +316,21 @@ impl ApiRequest {
         &self,
         query: &QueryParams,
         in_body: Option<u64>,
-    ) -> ApiResult<VersionMatch> {
+    ) -> ApiResult<Option<u64>> {
         let is_default = !self.headers.contains_key(header::IF_MATCH) && !query.flag("force")?;
         match in_body.filter(|_| is_default) {
-            Some(modify_index) => Ok(VersionMatch::Index(modify_index)),
+            Some(modify_index) => Ok(Some(modify_index)),
             None => self.if_match(query),
         }
     }
 
-    /// Returns the modify index that an object must have for a `PUT` request, which can also create it. Index 0 makes
-    /// the command fail if another client creates the object first.
-    pub(crate) fn index_to_put(
-        &self,
-        query: &QueryParams,
-        in_body: Option<u64>,
-        exists: bool,
-    ) -> ApiResult<Option<u64>> {
-        if exists { Ok(self.version_match(query, in_body)?.index()) } else { Ok(Some(0)) }
-    }
-
     /// Returns which version of an existing object the request may change. The header `If-Match` or the parameter
-    /// `force` is required.
-    pub(crate) fn if_match(&self, query: &QueryParams) -> ApiResult<VersionMatch> {
+    /// `force` is required. The result is a modify index, or `None` for any version.
+    pub(crate) fn if_match(&self, query: &QueryParams) -> ApiResult<Option<u64>> {
         let forced = query.flag("force")?;
         let Some(value) = self.headers.get(header::IF_MATCH) else {
             if forced {
-                return Ok(VersionMatch::Any);
+                return Ok(None);
             }
             let detail = "a change of an existing object needs the header If-Match";
             return Err(ApiError::new(Code::PreconditionRequired, detail)
@@ -368,12 +338,12 @@ impl ApiRequest {
         };
         let text = value.to_str().unwrap_or_default().trim();
         if text == "*" {
-            return Ok(VersionMatch::Any);
+            return Ok(None);
         }
         let index = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         match index.and_then(|index| index.parse().ok()) {
-            Some(_) if forced => Ok(VersionMatch::Any),
-            Some(index) => Ok(VersionMatch::Index(index)),
+            Some(_) if forced => Ok(None),
+            Some(index) => Ok(Some(index)),
             None => {
                 let detail = "the header If-Match is not an ETag of this API";
                 Err(ApiError::bad_value(Code::BadRequest, "/headers/if-match", detail)

@@ -90,7 +90,8 @@ async fn put<K: Resource>(api: Api, Named(name): Named, request: ApiRequest) -> 
         return Err(bad_manifest(vec![FieldError::new("/metadata/name", detail)]));
     }
     let exists = api.read(|cluster| K::names(cluster).contains(&&name));
-    let if_index = request.index_to_put(&query, version, exists)?;
+    // Index 0 makes the command fail if another client creates the object first.
+    let if_index = if exists { request.version_match(&query, version)? } else { Some(0) };
     api.propose(&request, K::put(written, if_index, manifest.kind).ok_or(wrong)?).await?;
     show::<K>(&api, &name)
 }
@@ -100,7 +101,7 @@ async fn delete<K: Resource>(api: Api, Named(name): Named, request: ApiRequest) 
     request.expect_no_body()?;
     let name: Name = name.parse()?;
     show::<K>(&api, &name)?;
-    let if_index = request.if_match(&query)?.index();
+    let if_index = request.if_match(&query)?;
     api.propose(&request, K::delete(name, if_index)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -41,7 +41,7 @@ use crate::api::openapi::GrainOrPlan;
 use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::selector::Selector;
-use crate::api::request::input::{ApiRequest, Head, Named, VersionMatch};
+use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     json_response_with_etag, new_id,
@@ -159,7 +159,7 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
         check_same_name(grain, &text)?;
         Ok::<_, ApiError>(grain.id)
     })?;
-    let if_index = request.version_match(&query, version)?.index();
+    let if_index = request.version_match(&query, version)?;
     update(&api, &request, grain, if_index, text).await?
 }
 
@@ -174,10 +174,10 @@ pub(crate) async fn patch(api: Api, Named(name): Named, request: ApiRequest) -> 
     for _ in 0..TRIES {
         let before = api.read(|cluster| find_grain(cluster, &name).cloned())?;
         let wanted = request.if_match(&query)?;
-        let may_retry = wanted == VersionMatch::Any;
+        let may_retry = wanted.is_none();
         let text = apply_patch(&before, &patch)?;
         // The patch was applied to this version, so the result may replace only this version.
-        let if_index = wanted.index().or(Some(before.modified));
+        let if_index = wanted.or(Some(before.modified));
         match update(&api, &request, before.id, if_index, text).await? {
             Err(failure) if may_retry && failure.problem.code == Code::Changed => (),
             answer => return answer,
@@ -331,10 +331,9 @@ async fn move_to_trash(
     api: &Api,
     request: &ApiRequest,
     grain: GrainId,
-    wanted: VersionMatch,
+    if_index: Option<u64>,
 ) -> ApiResult<()> {
     let keep_until = clock::wall() + TRASH_KEPT;
-    let if_index = wanted.index();
     api.propose(request, Command::TrashGrain { grain, if_index, keep_until }).await?;
     Ok(())
 }
@@ -343,11 +342,11 @@ async fn remove(
     api: &Api,
     request: &ApiRequest,
     grain: &Grain,
-    wanted: VersionMatch,
+    wanted: Option<u64>,
     wait: Duration,
 ) -> ApiResult<()> {
     let if_index = match grain.trashed_until {
-        Some(_) => wanted.index(),
+        Some(_) => wanted,
         None => {
             move_to_trash(api, request, grain.id, wanted).await?;
             None

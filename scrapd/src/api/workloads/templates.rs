@@ -64,7 +64,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     let query = request.query(&["force"])?;
     request.expect_no_body()?;
     let template = api.read(|cluster| find(cluster, &name).map(|template| template.id))?;
-    let if_index = request.if_match(&query)?.index();
+    let if_index = request.if_match(&query)?;
     api.propose(&request, Command::RemoveTemplate { template, if_index }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
