@@ -44,7 +44,7 @@ fn not_formed() -> ApiError {
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "Health with its reasons", body = ClusterView)))]
 pub(super) async fn cluster(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show(&api).await
 }
 
@@ -57,7 +57,7 @@ pub(super) async fn show(api: &Api) -> ApiResult {
 #[utoipa::path(get, path = "/v1/cluster/quorum", tag = "cluster",
     responses((status = 200, description = "Votes and members", body = QuorumView)))]
 pub(super) async fn quorum(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     let consensus = &api.daemon.consensus;
     let part = view::MembershipProgress {
         changing: consensus.members().joint,
@@ -95,7 +95,7 @@ pub(super) async fn hash(api: Api, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/orphans", tag = "orphans",
     responses((status = 200, description = "By grain, epoch and node", body = [OrphanView])))]
 pub(super) async fn orphans(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let orphans = input.cluster.orphans.values();
         Ok(orphans.filter_map(|orphan| view::orphan(input, orphan)).collect::<Vec<_>>())
@@ -106,7 +106,7 @@ pub(super) async fn orphans(api: Api, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/orphans/{id}", tag = "orphans",
     responses((status = 200, description = "The orphan", body = OrphanView)))]
 pub(super) async fn orphan(api: Api, Named(id): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let mut orphans = input.cluster.orphans.values();
         let found = orphans.find(|orphan| view::orphan_id(input, orphan) == id);

@@ -7,9 +7,6 @@ use crate::api::request::error::ApiResult;
 use crate::api::request::input::Head;
 use crate::api::request::state::{Api, json_response};
 
-/// Default number of entries in a list.
-const LIMIT: u64 = 100;
-
 /// Returns the audit log: changes, rejected requests and sessions inside grains. Each entry contains a hash of the previous one.
 #[utoipa::path(get, path = "/v1/audit", tag = "audit",
     params(
@@ -19,9 +16,8 @@ const LIMIT: u64 = 100;
     responses((status = 200, description = "Oldest first", body = AuditView)))]
 pub(crate) async fn audit(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["since", "limit", "stale"])?;
-    query.flag("stale")?;
     let since = query.number("since")?;
-    let limit = usize::try_from(query.number("limit")?.unwrap_or(LIMIT)).unwrap_or(usize::MAX);
+    let limit = query.limit()?;
     Ok(api.read(|cluster| {
         let from = since.map_or(0, |since| since.saturating_add(1));
         let mut entries: Vec<AuditEntry> = Vec::new();

@@ -65,7 +65,7 @@ fn failure(api: &Api, error: &LoginError) -> ApiError {
 #[utoipa::path(get, path = "/v1/login", tag = "tokens",
     responses((status = 200, description = "The identity provider", body = LoginView)))]
 pub(crate) async fn view(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     let issuer = login(&api)?.config().issuer.clone();
     let pass = tokens::connection_string(&api, None)?.expose_secret();
     Ok(api.json(LoginView { issuer, pass }))
@@ -155,8 +155,7 @@ fn token_name(person: &str) -> ApiResult<Name> {
     params(("name" = String, Path, description = "The name of that token")),
     responses((status = 204, description = "It was removed")))]
 pub(crate) async fn logout(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let name: Name = name.parse()?;
     match &request.principal.source {
         PrincipalSource::Token(own, _) if *own == name => (),

@@ -40,7 +40,7 @@ fn view(cluster: &Cluster, name: &Name, token: &TokenState) -> TokenView {
 #[utoipa::path(get, path = "/v1/tokens", operation_id = "list_tokens", tag = "tokens",
     responses((status = 200, description = "Tokens by name", body = [TokenView])))]
 pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     Ok(api.read(|cluster| {
         let tokens = cluster.tokens.iter();
         let views: Vec<TokenView> =
@@ -159,8 +159,7 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
 #[utoipa::path(delete, path = "/v1/tokens/{name}", tag = "tokens",
     responses((status = 204, description = "It was removed")))]
 pub(crate) async fn revoke(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let name: Name = name.parse()?;
     api.propose(&request, Command::RevokeToken { name }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

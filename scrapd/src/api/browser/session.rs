@@ -101,8 +101,7 @@ async fn forward_to_leader(api: &Api, request: &ApiRequest) -> ApiResult<Option<
 #[utoipa::path(delete, path = "/v1/session", operation_id = "sign_out", tag = "tokens",
     responses((status = 204, description = "The browser is signed out")))]
 pub(crate) async fn sign_out(api: Api, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     if let PrincipalSource::Token(name, _) = &request.principal.source
         && (is_login(name) || name.as_str().starts_with(LINK_PREFIX))
         && let Err(failure) = revoke(&api, &request, name).await

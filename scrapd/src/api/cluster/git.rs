@@ -22,7 +22,7 @@ const HEARTBEAT: Span = Span::from_secs(600);
 #[utoipa::path(get, path = "/v1/cluster/git", operation_id = "get_git_report", tag = "cluster",
     responses((status = 200, description = "The report, or an empty one", body = GitReport)))]
 pub(crate) async fn get(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     Ok(api.json(api.read(Cluster::git_report).0))
 }
 
@@ -62,8 +62,7 @@ pub(crate) async fn put(api: Api, request: ApiRequest) -> ApiResult {
 #[utoipa::path(delete, path = "/v1/cluster/git", operation_id = "delete_git_report", tag = "cluster",
     responses((status = 200, description = "The removed report, or an empty one", body = GitReport)))]
 pub(crate) async fn delete(api: Api, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     api.ensure_linearizable().await?;
     let (report, _) = api.read(Cluster::git_report);
     if !report.commit.is_empty() {

@@ -36,7 +36,7 @@ use crate::trust::{CertificateSigningRequest, CertificateSubject, TrustError, ip
 #[utoipa::path(get, path = "/v1/nodes", operation_id = "list_nodes", tag = "nodes",
     responses((status = 200, description = "Nodes by name", body = [NodeView])))]
 pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let mut nodes: Vec<&Node> = input.cluster.nodes.values().collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
@@ -48,7 +48,7 @@ pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/nodes/{name}", operation_id = "get_node", tag = "nodes",
     responses((status = 200, description = "The node; its ETag is its modify index", body = NodeView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show(&api, &name)
 }
 
@@ -247,8 +247,7 @@ async fn change_node(
     name: &str,
     command: impl FnOnce(NodeId) -> Command,
 ) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let node = find_node_id(api, name)?;
     api.propose(request, command(node)).await?;
     show(api, name)

@@ -40,7 +40,6 @@ const YEAR: Span = Span::from_secs(365 * 24 * 3600);
     responses((status = 200, description = "By grain and target", body = [BackupSeriesView])))]
 pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["stale", "grain"])?;
-    query.flag("stale")?;
     let grain = query.parsed::<Name>("grain", Code::BadRequest)?;
     api.respond(|input| {
         let mut all = backup_series(input);
@@ -222,7 +221,6 @@ fn plan_restore(
     responses((status = 200, description = "The backups at the end", body = SimulationView)))]
 pub(crate) async fn simulation(api: Api, Named(name): Named, head: Head) -> ApiResult {
     let query = head.query(&["stale", "for"])?;
-    query.flag("stale")?;
     let duration = query.parsed::<Span>("for", Code::BadQuantity)?.unwrap_or(YEAR);
     let name: Name = name.parse()?;
     let (index, policy) = api.read(|cluster| {

@@ -37,7 +37,6 @@ type NodeSnapshots = (NodeId, Option<Vec<SnapshotReport>>);
     responses((status = 200, description = "Oldest first", body = SnapshotsView)))]
 pub(crate) async fn snapshots(api: Api, Named(name): Named, head: Head) -> ApiResult {
     let query = head.query(&["snapshot", "stale"])?;
-    query.flag("stale")?;
     let (index, grain) = api
         .read(|cluster| Ok::<_, ApiError>((cluster.index, find_grain(cluster, &name)?.clone())))?;
     let copies = grain.standbys.iter().filter(|node| grain.owner != Some(**node));

@@ -40,6 +40,5 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 
 fn month(head: &Head) -> ApiResult<Month> {
     let query = head.query(&["month", "stale"])?;
-    query.flag("stale")?;
     Ok(query.parsed("month", Code::BadRequest)?.unwrap_or_else(|| Month::of(clock::wall())))
 }

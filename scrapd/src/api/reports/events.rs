@@ -26,8 +26,6 @@ use crate::api::server::stream_guard::StreamGuard;
 
 /// Interval of the keep-alive messages in a stream.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Default number of events in a list.
-const LIMIT: u64 = 100;
 
 const TOPICS: [&str; 11] = [
     "cluster",
@@ -78,9 +76,8 @@ pub(crate) async fn events(
     head: Head,
 ) -> ApiResult {
     let query = head.query(&["since", "topic", "grain", "limit", "stale"])?;
-    query.flag("stale")?;
     let mut since = query.number("since")?;
-    let limit = usize::try_from(query.number("limit")?.unwrap_or(LIMIT)).unwrap_or(usize::MAX);
+    let limit = query.limit()?;
     let topic = query.one_of("topic", &TOPICS)?;
     let grain = query.text("grain");
     let grain = grain.map(|name| {

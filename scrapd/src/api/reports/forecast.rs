@@ -34,7 +34,6 @@ const OUTDATED_AFTER: Span = Span::from_secs(300);
     responses((status = 200, description = "The failures, the worst one first", body = ForecastView)))]
 pub(crate) async fn forecast(api: Api, head: Head) -> ApiResult {
     let query = head.query(&["node", "zone", "stale"])?;
-    query.flag("stale")?;
     let failure = match (query.text("node"), query.text("zone")) {
         (None, None) => None,
         (Some(node), None) => {
@@ -66,7 +65,7 @@ pub(crate) async fn forecast(api: Api, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/rebalance", tag = "cluster",
     responses((status = 200, description = "The migrations, in their order", body = RebalanceView)))]
 pub(crate) async fn rebalance(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     let calculation = calculate(&api, |ForecastInput { cluster, observed, now, .. }| {
         json_response(
             cluster.index,

@@ -107,9 +107,12 @@ impl<S: Sync> FromRequestParts<S> for Head {
 }
 
 impl Head {
-    /// Returns the query parameters. Only the allowed keys are accepted.
+    /// Returns the query parameters. Only the allowed keys are accepted. Also checks the value of `stale`, which only
+    /// the routing uses.
     pub(crate) fn query(&self, allowed: &[&str]) -> ApiResult<QueryParams> {
-        QueryParams::of(&self.uri, allowed)
+        let query = QueryParams::of(&self.uri, allowed)?;
+        query.flag("stale")?;
+        Ok(query)
     }
 }
 
@@ -168,6 +171,11 @@ impl QueryParams {
             })
         };
         self.text(key).map(number).transpose()
+    }
+
+    /// Returns the maximum number of items in a list: the parameter `limit`, or 100.
+    pub(crate) fn limit(&self) -> ApiResult<usize> {
+        Ok(usize::try_from(self.number("limit")?.unwrap_or(100)).unwrap_or(usize::MAX))
     }
 
     /// Returns a parameter of any type that can be parsed from text.
@@ -260,6 +268,12 @@ impl ApiRequest {
             return Ok(());
         }
         Err(ApiError::new(Code::BadRequest, "this endpoint accepts no body"))
+    }
+
+    /// Checks that the request has neither a query nor a body.
+    pub(crate) fn expect_no_input(&self) -> ApiResult<()> {
+        self.query(&[])?;
+        self.expect_no_body()
     }
 
     /// Parses the body as a JSON merge patch.

@@ -55,7 +55,7 @@ pub(crate) trait Resource: Kind {
 }
 
 async fn list<K: Resource>(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let names = K::names(input.cluster).into_iter();
         Ok(names.filter_map(|name| Some(K::view(input, name)?.1)).collect::<Vec<_>>())
@@ -63,7 +63,7 @@ async fn list<K: Resource>(api: Api, head: Head) -> ApiResult {
 }
 
 async fn get<K: Resource>(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show::<K>(&api, &name.parse()?)
 }
 

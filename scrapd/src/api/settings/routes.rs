@@ -16,7 +16,7 @@ use crate::grains::proxy::{local_addresses, traefik};
 #[utoipa::path(get, path = "/v1/routes", tag = "grains", operation_id = "list_routes",
     responses((status = 200, description = "Routes by name", body = [RouteView])))]
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let grains = input.cluster.grains.values().filter(|it| principal.may_see(&it.labels));
         let mut all: Vec<RouteView> = grains.flat_map(|it| route_views(input, it)).collect();

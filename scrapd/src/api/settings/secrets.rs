@@ -30,7 +30,7 @@ fn view(cluster: &Cluster, name: &Name, secret: &SecretState) -> SecretView {
 #[utoipa::path(get, path = "/v1/secrets", operation_id = "list_secrets", tag = "secrets",
     responses((status = 200, description = "Secrets by name", body = [SecretView])))]
 pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     Ok(api.read(|cluster| {
         let secrets = cluster.secrets.iter();
         let views: Vec<SecretView> =
@@ -114,8 +114,7 @@ fn differences<T: PartialEq>(
 #[utoipa::path(delete, path = "/v1/secrets/{name}", operation_id = "delete_secret", tag = "secrets",
     responses((status = 204, description = "It was removed")))]
 pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let name: Name = name.parse()?;
     api.propose(&request, Command::DeleteSecret { name }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

@@ -41,7 +41,7 @@ use crate::api::openapi::GrainOrPlan;
 use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::selector::Selector;
-use crate::api::request::input::{ApiRequest, Head, Named};
+use crate::api::request::input::{ApiRequest, Head, Named, QueryParams};
 use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     json_response_with_etag, new_id,
@@ -72,7 +72,7 @@ pub(crate) fn select<'a>(
     head: &Head,
     volumes: bool,
 ) -> ApiResult<Vec<&'a Grain>> {
-    let query = head.query(&["selector", "trashed", "stale"])?;
+    let query = QueryParams::of(&head.uri, &["selector", "trashed", "stale"])?;
     let selector: Option<Selector> = query.parsed("selector", Code::BadRequest)?;
     let trashed = query.flag("trashed")?;
     query.flag("stale")?;
@@ -131,7 +131,7 @@ pub(crate) async fn create_of_kind(api: &Api, request: &OperationRequest, kind: 
 #[utoipa::path(get, path = "/v1/grains/{name}", tag = "grains",
     responses((status = 200, description = "The grain; its ETag is its modify index", body = GrainView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show(&api, |cluster| find_grain(cluster, &name))
 }
 
@@ -456,8 +456,7 @@ pub(crate) fn removal_plan(
 #[utoipa::path(post, path = "/v1/grains/{name}/undelete", tag = "grains",
     responses((status = 200, description = "The restored grain", body = GrainView)))]
 pub(crate) async fn undelete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let grain = api.read(|cluster| find_grain_to_undelete(cluster, &name).map(|grain| grain.id))?;
     api.propose(&request, Command::UndeleteGrain { grain }).await?;
     show_id(&api, grain)

@@ -140,8 +140,7 @@ pub(crate) async fn save(
 #[utoipa::path(post, path = "/v1/images/prune", operation_id = "prune_images", tag = "images",
     responses((status = 200, description = "The result of each node", body = [PrunedView])))]
 pub(crate) async fn prune(api: Api, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     api.daemon.audit_buffer.record(&request.principal.who, "prune images", None);
     let (local, index) = (&api.daemon.local_node(), api.read(|cluster| cluster.index));
     let nodes: Vec<_> =

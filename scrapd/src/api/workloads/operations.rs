@@ -16,9 +16,6 @@ use crate::api::request::state::{Api, json_response};
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 
-/// Default number of operations in a list.
-const LIMIT: u64 = 100;
-
 /// Lists operations, newest first.
 #[utoipa::path(get, path = "/v1/operations", operation_id = "list_operations", tag = "operations",
     params(
@@ -28,10 +25,9 @@ const LIMIT: u64 = 100;
     responses((status = 200, description = "Newest first", body = [OperationView])))]
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     let query = head.query(&["state", "limit", "stale"])?;
-    query.flag("stale")?;
     let words = ["running", "succeeded", "failed", "cancelled"];
     let state: Option<OperationState> = query.one_of("state", &words)?;
-    let limit = usize::try_from(query.number("limit")?.unwrap_or(LIMIT)).unwrap_or(usize::MAX);
+    let limit = query.limit()?;
     api.respond(|input| {
         let all = input.cluster.operations.values();
         let all = all.filter(|it| principal.may_see_id(input.cluster, it.work.grain()));
@@ -55,7 +51,6 @@ pub(crate) async fn get(
     head: Head,
 ) -> ApiResult {
     let query = head.query(&["wait", "stale"])?;
-    query.flag("stale")?;
     let wait = wait(&head.headers, &query)?;
     let id: OperationId = id.parse()?;
     check_visible(&api, &principal, id)?;

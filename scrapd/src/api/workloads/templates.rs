@@ -21,7 +21,7 @@ use crate::logging::chain;
 #[utoipa::path(get, path = "/v1/templates", operation_id = "list_templates", tag = "templates",
     responses((status = 200, description = "Templates by name", body = [TemplateView])))]
 pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let templates = input.cluster.templates.values();
         let mut views: Vec<TemplateView> =
@@ -35,7 +35,7 @@ pub(crate) async fn list(api: Api, head: Head) -> ApiResult {
 #[utoipa::path(get, path = "/v1/templates/{name}", operation_id = "get_template", tag = "templates",
     responses((status = 200, description = "The template; its ETag is its modify index", body = TemplateView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show(&api, &name)
 }
 

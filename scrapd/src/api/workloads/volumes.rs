@@ -74,7 +74,7 @@ pub(crate) async fn create(api: Api, request: OperationRequest) -> ApiResult {
 #[utoipa::path(get, path = "/v1/volumes/{name}", tag = "volumes", operation_id = "get_volume",
     responses((status = 200, description = "The volume; its ETag is its modify index", body = VolumeView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     show(&api, &name)
 }
 

@@ -76,8 +76,7 @@ fn confirm_off_plan(
 #[utoipa::path(post, path = "/v1/nodes/{name}/fence-test", tag = "nodes",
     responses((status = 200, description = "The power state that the fence device reports", body = FenceTest)))]
 pub(crate) async fn fence_test(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let (index, node, settings, spec) = api.read(|cluster| {
         let node = find_node(cluster, &name)?;
         let (settings, spec) = (node.joined_name().clone(), node.spec.fence.clone());

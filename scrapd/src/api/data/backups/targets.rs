@@ -67,8 +67,7 @@ async fn act(
     request: &ApiRequest,
     command: impl FnOnce(Name) -> BackupCommand,
 ) -> ApiResult {
-    request.query(&[])?;
-    request.expect_no_body()?;
+    request.expect_no_input()?;
     let name: Name = name.parse()?;
     api.propose(request, command(name.clone()).into()).await?;
     show::<Targets>(api, &name)

@@ -371,7 +371,7 @@ pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
 #[utoipa::path(get, path = "/v1/grains/{name}/placement", tag = "grains",
     responses((status = 200, description = "Best first", body = PlacementView)))]
 pub(crate) async fn placement(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&["stale"])?.flag("stale")?;
+    head.query(&["stale"])?;
     api.respond(|input| {
         let grain = find_grain(input.cluster, &name)?;
         let wanted = PlacementRequest::of(grain, PlacementPurpose::Run);
