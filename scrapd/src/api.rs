@@ -28,7 +28,9 @@ mod workloads;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::Request;
+use axum::http::header;
 use axum::middleware::{from_fn, from_fn_with_state};
+use axum::response::IntoResponse;
 use axum::{Extension, Router};
 use utoipa::openapi::OpenApi;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter, UtoipaMethodRouterExt};
@@ -122,8 +124,7 @@ impl GuardedRouter {
 /// Returns the endpoints that need no leader. This node handles the requests, or forwards them to the node that has the
 /// data.
 fn local_routes() -> OpenApiRouter<Api> {
-    let router = GuardedRouter { router: OpenApiRouter::default(), led: false };
-    router
+    GuardedRouter { router: OpenApiRouter::default(), led: false }
         .add(RequiredRole::Nothing, routes!(cluster::health::livez))
         .add(RequiredRole::Nothing, routes!(cluster::health::readyz))
         .add(RequiredRole::All(Role::Integration), routes!(metrics::metrics))
@@ -256,8 +257,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
 
 /// Returns the endpoints for tokens, logins and the audit log that the leader handles.
 fn access_routes() -> OpenApiRouter<Api> {
-    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
-    router
+    GuardedRouter { router: OpenApiRouter::default(), led: true }
         .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
         .add(ADMIN, routes!(access::tokens::revoke))
         .add(ADMIN, routes!(browser::session::create_link))
@@ -271,8 +271,7 @@ fn access_routes() -> OpenApiRouter<Api> {
 
 /// Returns the endpoints for volumes, which the leader handles.
 fn volume_routes() -> OpenApiRouter<Api> {
-    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
-    router
+    GuardedRouter { router: OpenApiRouter::default(), led: true }
         .add(RequiredRole::Some(Role::Integration), routes!(volumes::list))
         .add(RequiredRole::Some(Role::Operator), routes!(volumes::create))
         .add(RequiredRole::Grain(Role::Integration), routes!(volumes::get))
@@ -283,8 +282,7 @@ fn volume_routes() -> OpenApiRouter<Api> {
 
 /// Returns the endpoints for backups that the leader handles.
 fn backup_routes() -> OpenApiRouter<Api> {
-    let router = GuardedRouter { router: OpenApiRouter::default(), led: true };
-    router
+    GuardedRouter { router: OpenApiRouter::default(), led: true }
         .add_kind::<kind::Targets>(VIEWER, ADMIN)
         .add(ADMIN, routes!(backups::targets::unlock))
         .add(ADMIN, routes!(backups::targets::init))
@@ -313,10 +311,7 @@ pub fn openapi() -> OpenApi {
     responses((status = 200, description = "OpenAPI 3.1", body = Object)))]
 async fn openapi_document(head: input::Head) -> error::ApiResult {
     head.query(&[])?;
-    let mut response = axum::response::Response::new(openapi_json().into());
-    let json = axum::http::HeaderValue::from_static("application/json");
-    response.headers_mut().insert(axum::http::header::CONTENT_TYPE, json);
-    Ok(response)
+    Ok(([(header::CONTENT_TYPE, "application/json")], openapi_json()).into_response())
 }
 
 /// Returns the OpenAPI document as JSON. The text is created only once.

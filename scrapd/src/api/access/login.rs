@@ -81,7 +81,7 @@ pub(crate) async fn begin(api: Api, request: ApiRequest) -> ApiResult {
     let LoginBody { redirect } = request.json_or_default()?;
     let _busy = acquire_login_slot()?;
     let begun = login.begin(redirect).await.map_err(|error| failure(&api, &error))?;
-    Ok(tokens::no_store((StatusCode::OK, Json(begun)).into_response()))
+    Ok(tokens::no_store((StatusCode::OK, Json(begun))))
 }
 
 fn acquire_login_slot() -> ApiResult<tokio::sync::SemaphorePermit<'static>> {
@@ -170,8 +170,7 @@ pub(crate) async fn logout(api: Api, Named(name): Named, request: ApiRequest) ->
             .hint("an admin can revoke other tokens: `scrapctl token revoke TOKEN`"));
         }
     }
-    api.propose(&request, Command::RevokeToken { name }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, Command::RevokeToken { name }).await
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `/v1/tokens`: tokens for users, programs and new machines. The secret of a token is returned only once, when it is
 //! created.
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::state::cluster::{Cluster, Node, TokenState};
 use scrap_host::os::clock;
@@ -95,7 +95,7 @@ pub(crate) async fn create_token(
 ) -> ApiResult {
     let (index, created) = add_token(api, request, name, grant).await?;
     let location = [(header::LOCATION, "/v1/tokens")];
-    Ok(no_store((StatusCode::CREATED, location, json_response(index, created)).into_response()))
+    Ok(no_store((StatusCode::CREATED, location, json_response(index, created))))
 }
 
 /// Adds a new token to the cluster. Returns the log index, and the token with its secret.
@@ -129,9 +129,8 @@ pub(crate) async fn add_token(
 }
 
 /// Forbids proxies and browsers to store a response.
-pub(crate) fn no_store(mut response: Response) -> Response {
-    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    response
+pub(crate) fn no_store(response: impl IntoResponse) -> Response {
+    ([(header::CACHE_CONTROL, "no-store")], response).into_response()
 }
 
 /// Returns a connection string for this cluster. It begins with the voters, because they are replaced less often.
@@ -161,8 +160,7 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
 pub(crate) async fn revoke(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.expect_no_input()?;
     let name: Name = name.parse()?;
-    api.propose(&request, Command::RevokeToken { name }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, Command::RevokeToken { name }).await
 }
 
 /// Returns the certificates of the cluster's authority, which verify its nodes (PEM).

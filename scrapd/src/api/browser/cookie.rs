@@ -2,7 +2,7 @@
 
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use scrap_wire::dashboard::{Provenance, cookie};
@@ -49,5 +49,5 @@ pub(super) fn storing(token: &str, lifetime: Span) -> Response {
     let seconds = lifetime.ms() / 1000;
     let cookie =
         format!("{NAME}={token}; Max-Age={seconds}; Path=/; Secure; HttpOnly; SameSite=Strict");
-    no_store((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
+    no_store((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]))
 }

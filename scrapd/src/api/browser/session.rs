@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use ring::rand::{SystemRandom, generate};
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
@@ -38,7 +38,7 @@ pub(crate) async fn view(api: Api, principal: Principal, head: Head) -> ApiResul
     let user =
         role.filter(|role| *role != Role::Join).map(|role| SessionUser { name: who, role, grains });
     let session = SessionView { user, provider: api.daemon.login.is_some() };
-    Ok(tokens::no_store(Json(session).into_response()))
+    Ok(tokens::no_store(Json(session)))
 }
 
 /// Signs a browser in: the response sets a cookie with a token.
@@ -154,5 +154,5 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
     let (url, valid_until) =
         (format!("https://{address}{ROOT}#code={code}"), clock::wall() + LINK_LIFETIME);
     let view = LinkView { code, url, valid_until, has_certificate: name.is_some() };
-    Ok(tokens::no_store((StatusCode::CREATED, Json(view)).into_response()))
+    Ok(tokens::no_store((StatusCode::CREATED, Json(view))))
 }

@@ -3,7 +3,7 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use scrap_schema::unit::Span;
 
 use crate::api::request::error::ApiResult;
@@ -32,12 +32,10 @@ pub(crate) async fn readyz(State(api): State<Api>, head: Head) -> ApiResult {
     let must_lead = head.query(&["leader"])?.flag("leader")?;
     Ok(match not_ready(&api, must_lead) {
         None => "ready\n".into_response(),
-        Some(why) => unready_response(&why),
+        Some(why) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")).into_response()
+        }
     })
-}
-
-fn unready_response(why: &str) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")).into_response()
 }
 
 fn not_ready(api: &Api, must_lead: bool) -> Option<String> {

@@ -25,7 +25,7 @@ use crate::api::openapi::PlannedOrStarted;
 use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Head, Named};
-use crate::api::request::state::{Api, find_node, json_response, json_response_with_etag};
+use crate::api::request::state::{Api, find_node, json_response};
 use crate::api::view;
 use crate::api::workloads::grains::actions::{dry_run, start_operation};
 use crate::api::workloads::manifests::{NodeManifest, reject_ignored_metadata, wrong_kind};
@@ -53,9 +53,9 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 }
 
 pub(crate) fn show(api: &Api, name: &str) -> ApiResult {
-    api.with_view_input(|input| {
+    api.respond_with_etag(|input| {
         let node = find_node(input.cluster, name)?;
-        Ok(json_response_with_etag(input.cluster.index, node.modified, view::node(input, node)))
+        Ok((node.modified, view::node(input, node)))
     })
 }
 

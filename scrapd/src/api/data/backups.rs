@@ -6,8 +6,6 @@ pub(crate) mod targets;
 
 use crate::api::request::changes::OperationRequest;
 use crate::api::workloads::grains::actions::{clear_addresses, interrupted_users};
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use scrap_decide::apply::proposal_policy::require_platform;
 use scrap_decide::explain::health::{backup_series, unchanged_volumes, unrestored_children};
 use scrap_decide::explain::preview::state_after;
@@ -104,8 +102,7 @@ fn requested_grains(
 pub(crate) async fn discard(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let BackupDiscardBody { backups } = request.json()?;
-    api.propose(&request, BackupCommand::Discard { backups }.into()).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, BackupCommand::Discard { backups }.into()).await
 }
 
 /// Exempts backups from pruning, or ends this.
@@ -115,8 +112,7 @@ pub(crate) async fn discard(api: Api, request: ApiRequest) -> ApiResult {
 pub(crate) async fn keep(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let BackupKeepBody { backups, keep } = request.json()?;
-    api.propose(&request, BackupCommand::Keep { backups, keep }.into()).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, BackupCommand::Keep { backups, keep }.into()).await
 }
 
 /// Finds a backup by the text of its id.

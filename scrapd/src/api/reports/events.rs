@@ -219,10 +219,8 @@ fn stream(
         let frame = following.next().await?;
         Some((Ok::<_, Infallible>(frame), following))
     });
-    let mut response =
-        Sse::new(frames).keep_alive(KeepAlive::new().interval(HEARTBEAT)).into_response();
-    response.headers_mut().insert("x-accel-buffering", axum::http::HeaderValue::from_static("no"));
-    Ok(response)
+    let events = Sse::new(frames).keep_alive(KeepAlive::new().interval(HEARTBEAT));
+    Ok(([("x-accel-buffering", "no")], events).into_response())
 }
 
 /// Returns the events after a log index that the client may see.

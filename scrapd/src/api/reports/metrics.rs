@@ -14,7 +14,7 @@ mod streams;
 mod sync;
 
 use axum::extract::State;
-use axum::http::{HeaderValue, header};
+use axum::http::header;
 use axum::response::IntoResponse as _;
 
 use crate::api::request::error::ApiResult;
@@ -43,7 +43,5 @@ pub(crate) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
             routes::add(&mut metrics, input);
         }
     });
-    let mut response = metrics.into_text().into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT));
-    Ok(response)
+    Ok(([(header::CONTENT_TYPE, TEXT)], metrics.into_text()).into_response())
 }

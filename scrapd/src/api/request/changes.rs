@@ -25,6 +25,9 @@ use crate::api::access::grants::check_grants;
 use crate::api::server::stream_guard::StreamGuard;
 use crate::api::view;
 
+/// How long a request waits until its entry is applied on this node. On the leader it already is.
+const APPLY_LIMIT: Duration = Duration::from_secs(5);
+
 /// Returns whether a command is exempt from the limit for changes. This is so if it ends something that was counted
 /// when it was created. Commands that would have no effect are counted.
 fn is_exempt_from_rate_limit(cluster: &Cluster, command: &Command) -> bool {
@@ -47,6 +50,16 @@ impl Api {
         command: Command,
     ) -> ApiResult<Outcome> {
         Ok(self.try_propose(request, command).await??)
+    }
+
+    /// Commits a change with [`Self::propose`], and returns a response without content.
+    pub(crate) async fn propose_and_confirm(
+        &self,
+        request: &ApiRequest,
+        command: Command,
+    ) -> ApiResult {
+        self.propose(request, command).await?;
+        Ok(StatusCode::NO_CONTENT.into_response())
     }
 
     /// Commits a change like [`Self::propose`], but returns a refusal as a value.
@@ -105,15 +118,9 @@ impl Api {
             ),
             Err(refusal) => tracing::info!(command = message, %refusal, "change refused"),
         }
-        self.applied(committed.index).await;
-        Ok(committed.outcome.map_err(|refusal| request.principal.redact(refusal)))
-    }
-
-    /// Waits until an entry is applied on this node. On the leader it already is.
-    async fn applied(&self, index: u64) {
-        const LIMIT: Duration = Duration::from_secs(5);
         // After the limit, a read may return the previous state. The change itself is committed.
-        self.daemon.consensus.wait_applied(index, LIMIT).await;
+        self.daemon.consensus.wait_applied(committed.index, APPLY_LIMIT).await;
+        Ok(committed.outcome.map_err(|refusal| request.principal.redact(refusal)))
     }
 
     /// Waits until an operation has ended, `wait` has passed or the response has to end. Returns the operation with the

@@ -57,6 +57,18 @@ impl Api {
         self.with_view_input(|input| Ok(json_response(input.cluster.index, f(input)?)))
     }
 
+    /// Like [`Self::respond`], for one object. `f` also returns its modify index, which is the ETag.
+    pub(crate) fn respond_with_etag<T: Serialize>(
+        &self,
+        f: impl FnOnce(&ViewInput<'_>) -> ApiResult<(u64, T)>,
+    ) -> ApiResult {
+        self.with_view_input(|input| {
+            let (modified, view) = f(input)?;
+            let etag = [(header::ETAG, format!("\"{modified}\""))];
+            Ok((etag, json_response(input.cluster.index, view)).into_response())
+        })
+    }
+
     /// Returns a JSON response with the newest log index of this node. Do not call this inside of [`Self::read`].
     pub(crate) fn json(&self, body: impl Serialize) -> Response {
         json_response(self.read(|cluster| cluster.index), body)
@@ -178,11 +190,6 @@ pub(crate) fn json_response(index: u64, body: impl Serialize) -> Response {
             ApiError::internal(format!("cannot encode the response: {error}")).into_response()
         }
     }
-}
-
-/// Returns a JSON response with one object, its log index and its ETag.
-pub(crate) fn json_response_with_etag(index: u64, modified: u64, body: impl Serialize) -> Response {
-    ([(header::ETAG, format!("\"{modified}\""))], json_response(index, body)).into_response()
 }
 
 /// Returns a new id. Newer ids are greater.

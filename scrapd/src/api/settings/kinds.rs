@@ -1,7 +1,5 @@
 //! `list`, `get`, `put` and `delete` for every kind whose objects consist of a name and a spec.
 
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use axum::routing;
 use scrap_decide::state::cluster::Cluster;
 use scrap_schema::command::Command;
@@ -20,7 +18,7 @@ use utoipa_axum::router::UtoipaMethodRouter;
 
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Head, Named};
-use crate::api::request::state::{Api, json_response_with_etag};
+use crate::api::request::state::Api;
 use crate::api::view::ViewInput;
 use crate::api::workloads::manifests::{ManifestSchema, reject_ignored_metadata, wrong_kind};
 
@@ -69,10 +67,8 @@ async fn get<K: Resource>(api: Api, Named(name): Named, head: Head) -> ApiResult
 
 /// Returns the response with an object.
 pub(crate) fn show<K: Resource>(api: &Api, name: &Name) -> ApiResult {
-    api.with_view_input(|input| {
-        let found = K::view(input, name).ok_or_else(|| ApiError::not_found(K::NOUN.word, name));
-        let (modified, view) = found?;
-        Ok(json_response_with_etag(input.cluster.index, modified, view))
+    api.respond_with_etag(|input| {
+        K::view(input, name).ok_or_else(|| ApiError::not_found(K::NOUN.word, name))
     })
 }
 
@@ -102,8 +98,7 @@ async fn delete<K: Resource>(api: Api, Named(name): Named, request: ApiRequest) 
     let name: Name = name.parse()?;
     show::<K>(&api, &name)?;
     let if_index = request.if_match(&query)?;
-    api.propose(&request, K::delete(name, if_index)).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, K::delete(name, if_index)).await
 }
 
 /// Returns the endpoints of a kind with their descriptions: the list, one object, and its changes.

@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use scrap_decide::state::cluster::{Cluster, SecretState};
 use scrap_schema::api::{FieldChange, SecretView};
 use scrap_schema::command::Command;
@@ -116,6 +114,5 @@ fn differences<T: PartialEq>(
 pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.expect_no_input()?;
     let name: Name = name.parse()?;
-    api.propose(&request, Command::DeleteSecret { name }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, Command::DeleteSecret { name }).await
 }

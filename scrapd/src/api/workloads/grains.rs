@@ -44,7 +44,7 @@ use crate::api::request::input::selector::Selector;
 use crate::api::request::input::{ApiRequest, Head, Named, QueryParams};
 use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
-    json_response_with_etag, new_id,
+    new_id,
 };
 use crate::api::view;
 
@@ -136,13 +136,10 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 }
 
 /// Returns a response with one grain.
-pub(crate) fn show<'a>(
-    api: &Api,
-    find: impl for<'c> FnOnce(&'c Cluster) -> ApiResult<&'c Grain> + 'a,
-) -> ApiResult {
-    api.with_view_input(|input| {
+fn show(api: &Api, find: impl FnOnce(&Cluster) -> ApiResult<&Grain>) -> ApiResult {
+    api.respond_with_etag(|input| {
         let grain = find(input.cluster)?;
-        Ok(json_response_with_etag(input.cluster.index, grain.modified, view::grain(input, grain)))
+        Ok((grain.modified, view::grain(input, grain)))
     })
 }
 

@@ -12,7 +12,7 @@ use scrap_schema::problem::Code;
 use crate::api::access::authorization;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named, QueryParams};
-use crate::api::request::state::{Api, json_response_with_etag};
+use crate::api::request::state::Api;
 use crate::api::view;
 use crate::grains::templates::{Import, ImportError};
 use crate::logging::chain;
@@ -40,13 +40,9 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 }
 
 fn show(api: &Api, name: &str) -> ApiResult {
-    api.with_view_input(|input| {
+    api.respond_with_etag(|input| {
         let template = find(input.cluster, name)?;
-        Ok(json_response_with_etag(
-            input.cluster.index,
-            template.modified,
-            view::template(input, template),
-        ))
+        Ok((template.modified, view::template(input, template)))
     })
 }
 
@@ -65,8 +61,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     request.expect_no_body()?;
     let template = api.read(|cluster| find(cluster, &name).map(|template| template.id))?;
     let if_index = request.if_match(&query)?;
-    api.propose(&request, Command::RemoveTemplate { template, if_index }).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, Command::RemoveTemplate { template, if_index }).await
 }
 
 /// Imports a template on the node that receives the request. Other nodes fetch it in advance, or when they need it.

@@ -23,9 +23,7 @@ use crate::api::access::principal::Principal;
 use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named};
-use crate::api::request::state::{
-    Api, find_grain, find_grain_anywhere, json_response, json_response_with_etag,
-};
+use crate::api::request::state::{Api, find_grain, find_grain_anywhere};
 use crate::api::view;
 
 type VolumeManifest = ManifestSchema<Volumes>;
@@ -55,10 +53,9 @@ fn require_volume<'a>(found: ApiResult<&'a Grain>, text: &str) -> ApiResult<&'a 
     ),
     responses((status = 200, description = "Volumes by name", body = [VolumeView])))]
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
-    api.with_view_input(|input| {
+    api.respond(|input| {
         let volumes = grains::select(input.cluster, &principal, &head, true)?;
-        let views: Vec<_> = volumes.iter().map(|it| view::volume(input, it)).collect();
-        Ok(json_response(input.cluster.index, views))
+        Ok(volumes.iter().map(|it| view::volume(input, it)).collect::<Vec<_>>())
     })
 }
 
@@ -79,13 +76,9 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 }
 
 fn show(api: &Api, name: &str) -> ApiResult {
-    api.with_view_input(|input| {
+    api.respond_with_etag(|input| {
         let volume = find_volume(input.cluster, name)?;
-        Ok(json_response_with_etag(
-            input.cluster.index,
-            volume.modified,
-            view::volume(input, volume),
-        ))
+        Ok((volume.modified, view::volume(input, volume)))
     })
 }
 

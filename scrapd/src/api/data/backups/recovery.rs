@@ -1,7 +1,5 @@
 //! `/v1/recovery-key` and `/v1/recover`: the key for the backups of this cluster, and the recovery of a lost one.
 
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use scrap_schema::api::{RecoverBody, RecoverPoolsBody, RecoveryKeyBody, RecoveryView};
 use scrap_schema::command::BackupCommand;
 use scrap_schema::problem::Code;
@@ -43,8 +41,7 @@ pub(crate) async fn put_key(api: Api, request: ApiRequest) -> ApiResult {
     let failed = |error| ApiError::internal(chain(&error));
     let cipher = api.daemon.certificates.files.sealer().map_err(failed)?.ok_or_else(no_ca_key)?;
     let sealed = key.seal(&cipher).map_err(failed)?;
-    api.propose(&request, BackupCommand::SetRecoveryKey { sealed }.into()).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, BackupCommand::SetRecoveryKey { sealed }.into()).await
 }
 
 /// Creates the objects of a lost cluster from one of its targets, and begins to restore its grains. The node that

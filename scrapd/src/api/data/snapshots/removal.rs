@@ -2,8 +2,6 @@
 
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use scrap_decide::replication::snapshot_choice::user_name;
 use scrap_decide::state::cluster::Grain;
 use scrap_schema::api::DryRun;
@@ -48,8 +46,7 @@ pub(crate) async fn remove_snapshot(
         return Ok(api.json(plan));
     }
     let command = Command::RemoveSnapshot { grain: grain.id, snapshot: snapshot.guid };
-    api.propose(&request, command).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    api.propose_and_confirm(&request, command).await
 }
 
 /// Describes the removal of a snapshot, with the name or the guid that selects it.

@@ -7,8 +7,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::http::{HeaderValue, header};
-use axum::response::Response;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
 use scrap_schema::api::ExecEnd;
@@ -35,9 +35,7 @@ const STDERR: u8 = 2;
 const END: u8 = 3;
 
 pub(crate) fn frames_response(body: Body) -> Response {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(FRAMES));
-    response
+    ([(header::CONTENT_TYPE, FRAMES)], body).into_response()
 }
 
 /// Returns a response that streams the output of a program with pipes.
