@@ -6,9 +6,10 @@ use axum::http::request::Parts;
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_decide::state::refusal::{HOST, Refusal};
 use scrap_schema::access::Role;
+use scrap_schema::command::GrainDefinition;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::problem::Code;
-use scrap_schema::spec::app::{App, Service};
+use scrap_schema::spec::app::Service;
 use scrap_schema::spec::{Discovery, GrainSpec, Labels, has_all, selector};
 
 use crate::api::request::error::{ApiError, ApiResult};
@@ -67,12 +68,14 @@ impl Principal {
         if self.grains.is_empty() {
             return Ok(());
         }
+        let hint = "use a token that is not limited to some grains";
+        Err(self.limited(", but this request needs access to all grains").hint(hint))
+    }
+
+    /// Returns the refusal for a client that is limited to some grains. `rest` continues the sentence.
+    fn limited(&self, rest: &str) -> ApiError {
         let (who, grains) = (&self.who, selector(&self.grains));
-        let detail = format!(
-            "{who} is limited to grains with {grains}, but this request needs access to all grains"
-        );
-        Err(ApiError::new(Code::Forbidden, detail)
-            .hint("use a token that is not limited to some grains"))
+        ApiError::new(Code::Forbidden, format!("{who} is limited to grains with {grains}{rest}"))
     }
 
     /// Checks that the client has a role, at least for some grains.
@@ -144,19 +147,6 @@ impl Principal {
                 .is_some_and(|it| self.may_see(&it.labels))
     }
 
-    /// Checks that the client may create a grain with these labels, or give them to an existing one.
-    ///
-    /// # Errors
-    /// If a label is missing that the client is limited to.
-    pub(crate) fn check_labels(&self, of: &Labels) -> ApiResult<()> {
-        if self.may_see(of) {
-            return Ok(());
-        }
-        let detail = format!("{} is limited to grains with {}", self.who, selector(&self.grains));
-        Err(ApiError::new(Code::Forbidden, detail)
-            .hint("the grain must have these labels, before and after the change"))
-    }
-
     /// Removes data about grains that the client may not see from a refusal.
     pub(crate) fn redact(&self, refusal: Refusal) -> Refusal {
         match refusal {
@@ -170,70 +160,52 @@ impl Principal {
         }
     }
 
-    /// Checks that the client may run these images in a grain that runs the application `has`. Images have no labels,
-    /// and nodes contact their registries, so clients that are limited to some grains may not add any.
+    /// Checks that the client may create this grain, or change a grain with the spec `has` to it.
     ///
     /// # Errors
-    /// If it may not.
-    pub(crate) fn check_images(&self, wanted: Option<&App>, has: Option<&App>) -> ApiResult<()> {
-        let present = || has.iter().flat_map(|app| app.services.values());
+    /// If the client is limited to some grains, and the definition reaches beyond them. The error does not reveal
+    /// whether a secret exists.
+    pub(crate) fn check_definition(
+        &self,
+        definition: &GrainDefinition,
+        has: Option<&GrainSpec>,
+    ) -> ApiResult<()> {
+        let GrainDefinition { labels, spec, .. } = definition;
+        if self.grains.is_empty() {
+            return Ok(());
+        }
+        if !self.may_see(labels) {
+            let hint = "the grain must have these labels, before and after the change";
+            return Err(self.limited("").hint(hint));
+        }
+        let refuse = |change: &str, remedy: &str| {
+            let hint =
+                format!("let an operator whose token is not limited to some grains {remedy}");
+            Err(self.limited(&format!(", and may not {change}")).hint(hint))
+        };
+        // Secrets have no labels.
+        let has_secret = |name: &Name| has.is_some_and(|it| it.secrets.contains(name));
+        if let Some(name) = spec.secrets.iter().find(|name| !has_secret(name)) {
+            return refuse(&format!("add the secret `{name}` to them"), "add it to `spec.secrets`");
+        }
+        // The proxy sees all requests of other grains and machines, and a DHCP server can redirect them.
+        if spec.proxy.as_ref() != has.and_then(|it| it.proxy.as_ref()) {
+            return refuse("set `proxy`", "do it");
+        }
+        let serves_dhcp =
+            |spec: &GrainSpec| spec.networks().any(|it| it.discovery.contains(&Discovery::Dhcp));
+        if serves_dhcp(spec) && !has.is_some_and(serves_dhcp) {
+            return refuse("set `discovery: [dhcp]`", "do it");
+        }
+        // Images have no labels, and nodes contact their registries.
+        let present = || has.iter().flat_map(|it| &it.app).flat_map(|app| app.services.values());
         let is_new = |it: &Service| {
             !present().any(|old| (&old.image, &old.digest) == (&it.image, &it.digest))
         };
-        if self.grains.is_empty()
-            || !wanted.iter().flat_map(|app| app.services.values()).any(is_new)
-        {
-            return Ok(());
+        if spec.app.iter().flat_map(|app| app.services.values()).any(is_new) {
+            return refuse("add images to them", "do it");
         }
-        let (who, grains) = (&self.who, selector(&self.grains));
-        let detail =
-            format!("{who} is limited to grains with {grains}, and may not add images to them");
-        Err(ApiError::new(Code::Forbidden, detail)
-            .hint("let an operator whose token is not limited to some grains do it"))
-    }
-
-    /// Checks that the client may set what concerns other grains and machines: the proxy sees all their requests, and a
-    /// DHCP server can redirect them. `has` is the present spec.
-    ///
-    /// # Errors
-    /// If it may not.
-    pub(crate) fn check_shared(
-        &self,
-        wanted: &GrainSpec,
-        has: Option<&GrainSpec>,
-    ) -> ApiResult<()> {
-        let serves_dhcp =
-            |spec: &GrainSpec| spec.networks().any(|it| it.discovery.contains(&Discovery::Dhcp));
-        let key = if self.grains.is_empty() {
-            return Ok(());
-        } else if wanted.proxy.as_ref() != has.and_then(|spec| spec.proxy.as_ref()) {
-            "proxy"
-        } else if serves_dhcp(wanted) && !has.is_some_and(serves_dhcp) {
-            "discovery: [dhcp]"
-        } else {
-            return Ok(());
-        };
-        let (who, grains) = (&self.who, selector(&self.grains));
-        let detail = format!("{who} is limited to grains with {grains}, and may not set `{key}`");
-        Err(ApiError::new(Code::Forbidden, detail)
-            .hint("let an operator whose token is not limited to some grains do it"))
-    }
-
-    /// Checks that the client may add secrets to a grain that already has the secrets `has`. Secrets have no labels, so
-    /// clients that are limited to some grains may not add any.
-    ///
-    /// # Errors
-    /// If it may not. The error does not reveal whether the secret exists.
-    pub(crate) fn check_secrets(&self, wanted: &[Name], has: &[Name]) -> ApiResult<()> {
-        let new = wanted.iter().find(|name| !has.contains(name));
-        let Some(name) = new.filter(|_| !self.grains.is_empty()) else { return Ok(()) };
-        let (who, grains) = (&self.who, selector(&self.grains));
-        let detail = format!(
-            "{who} is limited to grains with {grains}, and may not add the secret `{name}` to them"
-        );
-        Err(ApiError::new(Code::Forbidden, detail).hint(
-            "let an operator whose token is not limited to some grains add it to `spec.secrets`",
-        ))
+        Ok(())
     }
 }
 

@@ -115,12 +115,9 @@ pub(crate) async fn create_of_kind(api: &Api, request: &OperationRequest, kind: 
         return Err(wrong_kind(&manifest.kind, kind));
     }
     let definition = grain_definition(manifest)?;
-    request.principal.check_labels(&definition.labels)?;
-    request.principal.check_secrets(&definition.spec.secrets, &[])?;
-    request.principal.check_shared(&definition.spec, None)?;
-    request.principal.check_images(definition.spec.app.as_ref(), None)?;
+    request.principal.check_definition(&definition, None)?;
     let (grain, operation) = (GrainId(new_id()), fresh_operation());
-    let command = Command::CreateGrain { grain, operation, definition: definition.clone() };
+    let command = Command::CreateGrain { grain, operation, definition };
     let outcome = api.try_propose(request, command).await?;
     let outcome = outcome
         .map_err(|refusal| api.read(|cluster| invalid_manifest(cluster, refusal, |_| None)))?;
@@ -195,14 +192,9 @@ async fn update(
     if_index: Option<u64>,
     definition: GrainDefinition,
 ) -> ApiResult<ApiResult> {
-    let GrainDefinition { name: _, labels, annotations, spec } = definition;
-    request.principal.check_labels(&labels)?;
     let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.clone()));
-    request.principal.check_secrets(&spec.secrets, has.as_ref().map_or(&[], |it| &it.secrets))?;
-    request.principal.check_shared(&spec, has.as_ref())?;
-    request
-        .principal
-        .check_images(spec.app.as_ref(), has.as_ref().and_then(|it| it.app.as_ref()))?;
+    request.principal.check_definition(&definition, has.as_ref())?;
+    let GrainDefinition { name: _, labels, annotations, spec } = definition;
     let command = Command::UpdateGrain { grain, if_index, labels, annotations, spec };
     Ok(match api.try_propose(request, command).await? {
         Ok(_) => show_id(api, grain),
