@@ -56,42 +56,38 @@ pub(crate) async fn authenticate(
 async fn authenticate_without_token(api: &Api, caller: Caller, headers: &HeaderMap) -> Principal {
     match caller {
         Caller::Anonymous if api.daemon.login.is_some() => unauthenticated_client(
-            ApiError::new(Code::Unauthenticated, "there is no token")
-                .hint("log in with `scrapctl login`. Programs send a token as `Authorization: Bearer scrap_…`"),
+            "there is no token",
+            "log in with `scrapctl login`. Programs send a token as `Authorization: Bearer scrap_…`",
         ),
         Caller::Anonymous => missing_token("there is no token"),
         Caller::Plaintext => unauthenticated_client(
-            ApiError::new(Code::Unauthenticated, "this port requires TLS, but the request was sent without it")
-                .hint("use `https://`. If the request contained a token, revoke it: it was sent unencrypted"),
+            "this port requires TLS, but the request was sent without it",
+            "use `https://`. If the request contained a token, revoke it: it was sent unencrypted",
         ),
         Caller::Node(node, _) => authenticate_forwarded(api, node, headers).await,
         Caller::User { user, group } => authenticate_local_user(api, user, group).await,
     }
 }
 
-fn unauthenticated_client(why: ApiError) -> Principal {
-    let (grains, who) = (Labels::new(), "unauthenticated client".to_owned());
-    Principal {
-        role: None,
-        grains,
-        account: who.clone(),
-        who,
-        source: PrincipalSource::Unknown(why),
-    }
+fn unauthenticated_client(why: &str, hint: &str) -> Principal {
+    let source = PrincipalSource::Unknown(ApiError::new(Code::Unauthenticated, why).hint(hint));
+    without_token(None, "unauthenticated client".to_owned(), source)
+}
+
+fn without_token(role: Option<Role>, who: String, source: PrincipalSource) -> Principal {
+    Principal { role, grains: Labels::new(), account: who.clone(), who, source }
 }
 
 fn missing_token(why: &str) -> Principal {
     let hint = "send a token as `Authorization: Bearer scrap_…`. For `scrapctl`, add the line that \
                 `scrapctl token create NAME` prints: `scrapctl context add NAME LINE`";
-    unauthenticated_client(ApiError::new(Code::Unauthenticated, why).hint(hint))
+    unauthenticated_client(why, hint)
 }
 
 /// Returns the client of a token that is unknown or has expired.
 fn invalid_token(token: &Name, why: &str) -> Principal {
     match is_login(token) {
-        true => unauthenticated_client(
-            ApiError::new(Code::Unauthenticated, why).hint("log in again: `scrapctl login`"),
-        ),
+        true => unauthenticated_client(why, "log in again: `scrapctl login`"),
         false => missing_token(why),
     }
 }
@@ -175,16 +171,8 @@ async fn with_digest(api: &Api, name: &Name, digest: blake3::Hash) -> (Principal
     let (role, grains) = (Some(found.grant.role), found.grant.grains.clone());
     let (who, digest) = (format!("token {name}"), found.digest.clone());
     let account = if is_login(name) { found.by.clone() } else { who.clone() };
-    (
-        Principal {
-            role,
-            grains,
-            who,
-            account,
-            source: PrincipalSource::Token(name.clone(), digest),
-        },
-        None,
-    )
+    let source = PrincipalSource::Token(name.clone(), digest);
+    (Principal { role, grains, who, account, source }, None)
 }
 
 /// Records a wrong secret for an invitation.
@@ -234,9 +222,7 @@ async fn authenticate_forwarded(api: &Api, node: NodeId, headers: &HeaderMap) ->
     let Some(role) = credential.parse::<Role>().ok().filter(has_access) else { return none() };
     let (role, user) = (if signs { role } else { role.min(Role::Viewer) }, rest);
     let user = user.parse::<u32>().map_or_else(|_| "unknown user".to_owned(), user_name);
-    let who = format!("{user} on {name}");
-    let (account, source) = (who.clone(), PrincipalSource::UserElsewhere(node));
-    Principal { role: Some(role), grains: Labels::new(), who, account, source }
+    without_token(Some(role), format!("{user} on {name}"), PrincipalSource::UserElsewhere(node))
 }
 
 fn user_name(user: u32) -> String {
@@ -246,9 +232,8 @@ fn user_name(user: u32) -> String {
 /// Returns the client for a local user. Root and the user of the daemon are admins, because they can also read its
 /// keys.
 async fn authenticate_local_user(api: &Api, user: u32, group: u32) -> Principal {
-    let (who, grains) = (format!("{} on {}", user_name(user), api.node_name()), Labels::new());
-    let (account, source) = (who.clone(), PrincipalSource::User(user));
-    let principal = |role| Principal { role, grains, who, account, source };
+    let who = format!("{} on {}", user_name(user), api.node_name());
+    let principal = |role| without_token(role, who, PrincipalSource::User(user));
     if user == 0 || user == rustix::process::geteuid().as_raw() {
         return principal(Some(Role::Admin));
     }

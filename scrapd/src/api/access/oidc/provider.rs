@@ -86,14 +86,6 @@ fn unreachable_error(error: &dyn std::error::Error) -> LoginError {
     LoginError::Silent(chain(error))
 }
 
-fn invalid_answer_error(error: &dyn std::error::Error) -> LoginError {
-    LoginError::Wrong(chain(error))
-}
-
-fn rejected_error(error: &dyn std::error::Error) -> LoginError {
-    LoginError::Refused(chain(error))
-}
-
 /// Errors of a provider that does not accept the configured client (RFC 6749, 5.2).
 const CLIENT_CONFIGURATION_ERRORS: [&str; 4] =
     ["invalid_client", "unauthorized_client", "invalid_scope", "unsupported_grant_type"];
@@ -108,7 +100,8 @@ fn token_request_error<T: ErrorResponse + 'static>(
             let answer = answer.to_string();
             let of_the_setup =
                 CLIENT_CONFIGURATION_ERRORS.iter().any(|code| answer.starts_with(code));
-            if of_the_setup { invalid_answer_error(&error) } else { rejected_error(&error) }
+            let why = chain(&error);
+            if of_the_setup { LoginError::Wrong(why) } else { LoginError::Refused(why) }
         }
         RequestTokenError::Request(_)
         | RequestTokenError::Parse(..)
