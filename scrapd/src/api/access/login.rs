@@ -86,10 +86,9 @@ pub(crate) async fn begin(api: Api, request: ApiRequest) -> ApiResult {
 
 fn acquire_login_slot() -> ApiResult<tokio::sync::SemaphorePermit<'static>> {
     BUSY.try_acquire().map_err(|_| {
-        let mut failure = ApiError::new(Code::TooManyRequests, "too many logins are in progress")
-            .hint("try again in a moment");
-        failure.retry_after = Some(5);
-        failure
+        ApiError::new(Code::TooManyRequests, "too many logins are in progress")
+            .hint("try again in a moment")
+            .retry_in(5)
     })
 }
 

@@ -126,8 +126,7 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let LinkBody { role, grains, expires } = request.json()?;
     if role < Role::Viewer {
-        return Err(ApiError::bad_value(
-            Code::BadRequest,
+        return Err(ApiError::invalid(
             "/role",
             &format!("the role {role} cannot use the dashboard"),
         )

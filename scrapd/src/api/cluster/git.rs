@@ -6,7 +6,6 @@ use scrap_schema::api::GitReport;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::Name;
 use scrap_schema::kind::{ObjectSpec, ObjectStatus};
-use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 
 use crate::api::request::error::{ApiError, ApiResult};
@@ -35,11 +34,7 @@ pub(crate) async fn put(api: Api, request: ApiRequest) -> ApiResult {
     if ![40, 64].contains(&report.commit.len())
         || report.commit.contains(|it: char| !it.is_ascii_hexdigit())
     {
-        return Err(ApiError::bad_value(
-            Code::BadRequest,
-            "/commit",
-            "expected the full id of a commit",
-        ));
+        return Err(ApiError::invalid("/commit", "expected the full id of a commit"));
     }
     api.ensure_linearizable().await?;
     let (kind, name, now) = (GitReport::KIND.to_owned(), NAME.parse::<Name>()?, clock::wall());

@@ -123,7 +123,7 @@ pub(crate) async fn join(api: Api, api_request: ApiRequest) -> ApiResult {
     check_version(&api, &facts.version)?;
     // Check the certificate request first: a machine that cannot get a certificate must not become a member.
     let request: CertificateSigningRequest = request.parse().map_err(|error: TrustError| {
-        ApiError::bad_value(Code::BadRequest, "/request", &chain(&error))
+        ApiError::invalid("/request", &chain(&error))
             .hint("`scrapd join` creates the certificate request")
     })?;
     let files = &api.daemon.certificates.files;
@@ -197,7 +197,7 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
     }
     let short: String = text.chars().take(80).collect();
     let detail = format!("`{short}` is not of the form host:port");
-    Err(ApiError::bad_value(Code::BadRequest, pointer, &detail))
+    Err(ApiError::invalid(pointer, &detail))
 }
 
 /// Moves all grains off a node and places no new ones there.

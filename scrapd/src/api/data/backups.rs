@@ -224,12 +224,10 @@ pub(crate) async fn simulation(api: Api, Named(name): Named, head: Head) -> ApiR
     });
     let policy = policy.ok_or_else(|| ApiError::not_found("policy", &name))?;
     let policy = policy.unwrap_or_else(|| BackupPolicy::to(Vec::new()));
-    let simulated =
-        tokio::task::spawn_blocking(move || simulate(&policy, clock::wall(), duration)).await;
-    let view =
-        simulated.map_err(|error| ApiError::internal(error.to_string()))?.map_err(|error| {
-            ApiError::bad_value(Code::BadRequest, "/query/for", &error.to_string())
-                .hint("simulate a shorter time, such as `--for 7d`")
-        })?;
+    let simulated = tokio::task::spawn_blocking(move || simulate(&policy, clock::wall(), duration));
+    let view = simulated.await?.map_err(|error| {
+        ApiError::invalid("/query/for", &error.to_string())
+            .hint("simulate a shorter time, such as `--for 7d`")
+    })?;
     Ok(json_response(index, view))
 }

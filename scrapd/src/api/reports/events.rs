@@ -108,7 +108,7 @@ fn last_event_id(head: &Head) -> ApiResult<Option<u64>> {
     let index = value.to_str().ok().and_then(|text| text.trim().parse().ok());
     index.map(Some).ok_or_else(|| {
         let detail = "the header Last-Event-ID is not a log index";
-        ApiError::bad_value(Code::BadRequest, "/headers/last-event-id", detail)
+        ApiError::invalid("/headers/last-event-id", detail)
             .hint("send the `id:` of the last event that you received")
     })
 }

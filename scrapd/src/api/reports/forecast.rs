@@ -9,7 +9,6 @@ use scrap_decide::explain::health::ViewInput;
 use scrap_host::os::{allocator, clock};
 use scrap_schema::api::{FailureView, ForecastView, GrainForecastView, RebalanceView};
 use scrap_schema::node::ZONE_LABEL;
-use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 
 use crate::api::request::error::{ApiError, ApiResult};
@@ -42,7 +41,7 @@ pub(crate) async fn forecast(api: Api, head: Head) -> ApiResult {
         (None, Some(zone)) => Some(find_zone(&api, zone)?),
         (Some(_), Some(_)) => {
             let detail = "`node` and `zone` exclude each other";
-            let error = ApiError::bad_value(Code::BadRequest, "/query/zone", detail);
+            let error = ApiError::invalid("/query/zone", detail);
             return Err(error.hint("send one request for each of them"));
         }
     };
@@ -126,7 +125,7 @@ async fn calculate<T: Send + 'static>(
         allocator::release_free_memory();
         result
     });
-    result.await.map_err(|error| ApiError::internal(error.to_string()))
+    Ok(result.await?)
 }
 
 /// Fails unless this node has the reports of all online nodes. Otherwise their copies would seem to be missing.

@@ -14,6 +14,7 @@ use scrap_schema::id::InvalidId;
 use scrap_schema::manifest::ManifestErrors;
 use scrap_schema::problem::{Code, FieldError, Problem};
 use scrap_schema::strict::InvalidBody;
+use tokio::task::JoinError;
 
 use self::hints::{busy_hint, in_use_hint};
 use self::wrong_state::wrong_state;
@@ -96,8 +97,13 @@ impl ApiError {
     }
 
     /// Adds a hint.
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.problem.hint = Some(hint.into());
+    pub(crate) fn hint(self, hint: impl Into<String>) -> Self {
+        self.optional_hint(Some(hint.into()))
+    }
+
+    /// Sets the hint of a source that does not always have one.
+    pub(crate) fn optional_hint(mut self, hint: Option<String>) -> Self {
+        self.problem.hint = hint;
         self
     }
 
@@ -150,8 +156,9 @@ impl ApiError {
         self
     }
 
-    fn retry(mut self) -> Self {
-        self.retry_after = Some(RETRY_AFTER);
+    /// Adds after how many seconds the client should repeat the request.
+    pub(crate) fn retry_in(mut self, seconds: u32) -> Self {
+        self.retry_after = Some(seconds);
         self
     }
 
@@ -164,6 +171,11 @@ impl ApiError {
     /// Creates a failure for an invalid value in the query or in a header.
     pub(crate) fn bad_value(code: Code, pointer: impl Into<String>, detail: &str) -> Self {
         Self::new(code, detail).at(pointer)
+    }
+
+    /// Like [`Self::bad_value`], with the usual code. The value can also be in the body.
+    pub(crate) fn invalid(pointer: impl Into<String>, detail: &str) -> Self {
+        Self::bad_value(Code::BadRequest, pointer, detail)
     }
 
     /// Creates a failure for an unknown query parameter. The hint contains the most similar known one.
@@ -189,33 +201,35 @@ impl ApiError {
     pub(crate) fn no_leader(why: &str) -> Self {
         Self::new(Code::NoLeader, why)
             .hint("retry in a moment; to read without a leader, add `--stale` to the command, or `?stale=true` in the API")
-            .retry()
+            .retry_in(RETRY_AFTER)
     }
 
     /// Creates a failure for a missing majority of the voters.
     pub(crate) fn no_quorum(why: &str) -> Self {
         Self::new(Code::NoQuorum, why)
             .hint("bring voters back online; to read without a majority, add `--stale` to the command, or `?stale=true` in the API")
-            .retry()
+            .retry_in(RETRY_AFTER)
     }
 
     /// Creates a failure for a temporary problem. Nothing was changed.
     pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
-        Self::new(Code::Unavailable, detail).hint("retry in a moment, or use another node").retry()
+        Self::new(Code::Unavailable, detail)
+            .hint("retry in a moment, or use another node")
+            .retry_in(RETRY_AFTER)
     }
 
     /// Creates a failure for a node that is not ready yet.
     pub(crate) fn not_ready(why: &str) -> Self {
         Self::new(Code::Unavailable, format!("this node is not ready yet: {why}"))
             .hint("fix the problem: the node retries automatically. Or use another node")
-            .retry()
+            .retry_in(RETRY_AFTER)
     }
 
     /// Creates a failure for a change that may or may not have been made.
     pub(crate) fn unknown_outcome(detail: impl Into<String>) -> Self {
         Self::new(Code::UnknownOutcome, detail)
             .hint("retry with the same Idempotency-Key: the change is then made at most once")
-            .retry()
+            .retry_in(RETRY_AFTER)
     }
 
     /// Creates a failure for an internal error. `request_log` logs it with the request id.
@@ -391,6 +405,12 @@ impl From<InvalidBody> for ApiError {
     }
 }
 
+impl From<JoinError> for ApiError {
+    fn from(error: JoinError) -> Self {
+        Self::internal(error.to_string())
+    }
+}
+
 impl From<ManifestErrors> for ApiError {
     fn from(errors: ManifestErrors) -> Self {
         bad_manifest(errors.field_errors())
@@ -404,9 +424,8 @@ pub(crate) fn bad_manifest(errors: Vec<FieldError>) -> ApiError {
         [only] => only.detail.clone(),
         [first, rest @ ..] => format!("{} (and {} more)", first.detail, rest.len()),
     };
-    let mut failure = ApiError::new(Code::BadManifest, detail);
-    failure.problem.hint = errors.iter().find_map(|error| error.hint.clone());
-    failure.errors(errors)
+    let hint = errors.iter().find_map(|error| error.hint.clone());
+    ApiError::new(Code::BadManifest, detail).optional_hint(hint).errors(errors)
 }
 
 impl From<InvalidId> for ApiError {
@@ -430,21 +449,16 @@ pub(crate) const NO_PROGRAM: &str =
 /// Hint for a user that does not exist in the grain.
 pub(crate) const NO_USER: &str = "use a user from /etc/passwd of the grain, or a numeric `uid:gid`";
 
-/// Returns the hint for a request that needs a running grain.
-fn start_hint(name: &str) -> String {
-    format!(
-        "start it with `scrapctl start {name}`, or see why it does not run: `scrapctl info {name}`"
-    )
-}
-
 /// Converts an error of the runtime.
 pub(crate) fn from_runtime(error: &RuntimeError, name: &str) -> ApiError {
     // The error contains the id of the grain, but users know its name.
     let causes = format!("grain `{name}`: {}", crate::logging::chain(&error.cause));
     match &error.cause {
         RuntimeCause::NotRunning => {
-            ApiError::new(Code::NotRunning, format!("grain `{name}` is not running"))
-                .hint(start_hint(name))
+            let hint = format!(
+                "start it with `scrapctl start {name}`, or see why it does not run: `scrapctl info {name}`"
+            );
+            ApiError::new(Code::NotRunning, format!("grain `{name}` is not running")).hint(hint)
         }
         RuntimeCause::Stale { .. } => ApiError::unavailable(causes),
         RuntimeCause::Program { .. } => ApiError::new(Code::BadRequest, causes).hint(NO_PROGRAM),

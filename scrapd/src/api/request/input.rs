@@ -132,7 +132,7 @@ impl QueryParams {
             }
             if pairs.iter().take(place).any(|(before, _)| before == key) {
                 let detail = format!("the query parameter `{key}` occurs twice");
-                return Err(ApiError::bad_value(Code::BadRequest, at(key), &detail));
+                return Err(ApiError::invalid(at(key), &detail));
             }
         }
         Ok(Self(pairs))
@@ -155,7 +155,7 @@ impl QueryParams {
             Some("true" | "") => Ok(true),
             Some(other) => {
                 let detail = format!("`{other}` is neither `true` nor `false`");
-                Err(ApiError::bad_value(Code::BadRequest, at(key), &detail)
+                Err(ApiError::invalid(at(key), &detail)
                     .hint(format!("write `{key}=true`, or leave it out")))
             }
         }
@@ -167,7 +167,7 @@ impl QueryParams {
             let detail = format!("`{text}` is not a whole number");
             text.parse().map_err(|_| {
                 let hint = format!("write digits only, such as `{key}=100`");
-                ApiError::bad_value(Code::BadRequest, at(key), &detail).hint(hint)
+                ApiError::invalid(at(key), &detail).hint(hint)
             })
         };
         self.text(key).map(number).transpose()
@@ -200,7 +200,7 @@ impl QueryParams {
             let allowed = scrap_schema::strict::list(allowed.iter().copied());
             let detail = format!("`{text}` is not one of {allowed}");
             let hint = format!("write one of them, or leave `{key}` out for all");
-            ApiError::bad_value(Code::BadRequest, at(key), &detail).hint(hint)
+            ApiError::invalid(at(key), &detail).hint(hint)
         })
     }
 }
@@ -360,7 +360,7 @@ impl ApiRequest {
             Some(index) => Ok(Some(index)),
             None => {
                 let detail = "the header If-Match is not an ETag of this API";
-                Err(ApiError::bad_value(Code::BadRequest, "/headers/if-match", detail)
+                Err(ApiError::invalid("/headers/if-match", detail)
                     .hint("send an ETag with its quotes, such as \"42\", or * for any version"))
             }
         }
@@ -383,7 +383,7 @@ impl ApiRequest {
                 "an idempotency key has 1 to {KEY_MAX} visible ASCII characters, no spaces"
             );
             let pointer = "/headers/idempotency-key";
-            return Err(ApiError::bad_value(Code::BadRequest, pointer, &detail)
+            return Err(ApiError::invalid(pointer, &detail)
                 .hint("a new UUID for every request is a good key"));
         };
         let mut hasher = blake3::Hasher::new();

@@ -138,10 +138,9 @@ fn check<K: Clone + Hash + Eq>(
 fn rate_limit_error(who: &str, until: &NotUntil<<DefaultClock as Clock>::Instant>) -> ApiError {
     let wait = until.wait_time_from(DefaultClock::default().now());
     let seconds = u32::try_from(wait.as_secs()).unwrap_or(u32::MAX).saturating_add(1);
-    let mut failure = ApiError::new(Code::TooManyRequests, format!("too many requests from {who}"))
-        .hint(format!("retry in {seconds} s"));
-    failure.retry_after = Some(seconds);
-    failure
+    ApiError::new(Code::TooManyRequests, format!("too many requests from {who}"))
+        .hint(format!("retry in {seconds} s"))
+        .retry_in(seconds)
 }
 
 /// Returns the address of a client, or its /64 prefix for IPv6, because one client can use 2⁶⁴ addresses.

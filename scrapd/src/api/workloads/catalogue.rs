@@ -51,8 +51,8 @@ pub(crate) async fn new_project(api: Api, request: ApiRequest) -> ApiResult {
         environment: BTreeMap::new(),
     });
     let work = tokio::task::spawn_blocking(move || catalogue::new_project(&body, &texts, &context));
-    let project = work.await.map_err(|error| ApiError::internal(error.to_string()))?;
-    let project = project.map_err(|(why, hint)| ApiError::new(Code::BadRequest, why).hint(hint))?;
+    let project =
+        work.await?.map_err(|(why, hint)| ApiError::new(Code::BadRequest, why).hint(hint))?;
     Ok(([(header::CACHE_CONTROL, "no-store")], api.json(project)).into_response())
 }
 

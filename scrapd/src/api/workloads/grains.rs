@@ -313,7 +313,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
         }
         Ok::<Response, ApiError>(StatusCode::NO_CONTENT.into_response())
     });
-    work.await.map_err(|error| ApiError::internal(error.to_string()))?
+    work.await?
 }
 
 async fn move_to_trash(

@@ -93,10 +93,8 @@ pub(crate) async fn import(api: Api, request: Request) -> ApiResult {
     let archive = SyncIoBridge::new(StreamReader::new(Box::pin(pieces)));
     let imported = images::import(&api.daemon.local_node(), archive, architectures).await;
     let image = imported.map_err(|error| {
-        let mut failure =
-            ApiError::new(Code::BadRequest, format!("cannot import the image: {error}"));
-        failure.problem.hint = error.hint;
-        failure
+        ApiError::new(Code::BadRequest, format!("cannot import the image: {error}"))
+            .optional_hint(error.hint)
     })?;
     Ok(api.json(image))
 }

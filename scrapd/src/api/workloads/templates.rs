@@ -78,7 +78,7 @@ pub(crate) async fn import(api: Api, request: Request) -> ApiResult {
     let name = query.parsed::<Name>("name", Code::BadRequest)?;
     let name = name.ok_or_else(|| {
         let detail = "the query parameter `name` is missing";
-        ApiError::bad_value(Code::BadRequest, "/query/name", detail).hint("?name=debian-13")
+        ApiError::invalid("/query/name", detail).hint("?name=debian-13")
     })?;
     // Check this before the upload, which may have gigabytes.
     if api.read(|cluster| cluster.template_named(&name).is_some()) {

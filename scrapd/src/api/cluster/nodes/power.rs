@@ -115,7 +115,7 @@ pub(crate) fn person_name(name: Option<&str>) -> ApiResult<String> {
     let name = name.unwrap_or("an operator").trim();
     if name.is_empty() || name.len() > BY_MAX || name.chars().any(char::is_control) {
         let detail = format!("`by` must be one line of 1 to {BY_MAX} bytes");
-        return Err(ApiError::bad_value(Code::BadRequest, "/by", &detail));
+        return Err(ApiError::invalid("/by", &detail));
     }
     Ok(name.to_owned())
 }

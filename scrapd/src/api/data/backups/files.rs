@@ -31,9 +31,7 @@ struct Wanted {
 
 impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> Self {
-        let mut failure = Self::new(Code::OperationFailed, error.what);
-        failure.problem.hint = error.hint;
-        failure
+        Self::new(Code::OperationFailed, error.what).optional_hint(error.hint)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use scrap_schema::api::{RecoverBody, RecoverPoolsBody, RecoveryKeyBody, RecoveryView};
 use scrap_schema::command::BackupCommand;
-use scrap_schema::problem::Code;
 use scrap_schema::strict::Validate as _;
 
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
@@ -36,8 +35,7 @@ pub(crate) async fn put_key(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let body: RecoveryKeyBody = request.json()?;
     let key = body.key.parse::<RecoveryKey>();
-    let key =
-        key.map_err(|error| ApiError::bad_value(Code::BadRequest, "/key", &error.to_string()))?;
+    let key = key.map_err(|error| ApiError::invalid("/key", &error.to_string()))?;
     let failed = |error| ApiError::internal(chain(&error));
     let cipher = api.daemon.certificates.files.sealer().map_err(failed)?.ok_or_else(no_ca_key)?;
     let sealed = key.seal(&cipher).map_err(failed)?;
@@ -63,10 +61,8 @@ pub(crate) async fn from_target(api: Api, request: ApiRequest) -> ApiResult {
     }
     let (local, by) = (api.daemon.local_node(), request.principal.who.clone());
     // In its own task, so that the target is also closed if the client disconnects.
-    let recovered =
-        tokio::spawn(async move { recover::from_target(&local, &by, body).await }).await;
-    let view = recovered.map_err(|error| ApiError::internal(error.to_string()))??;
-    Ok(api.json(view))
+    let recovery = tokio::spawn(async move { recover::from_target(&local, &by, body).await });
+    Ok(api.json(recovery.await??))
 }
 
 /// Creates a grain for each dataset that an earlier cluster has left on the nodes.

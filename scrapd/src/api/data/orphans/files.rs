@@ -195,7 +195,7 @@ pub(crate) async fn copy(
     let OrphanCopyBody { path, exclude, all, dry_run } = request.json_or_default()?;
     if let Some(name) = exclude.iter().find(|name| name.contains(SEPARATOR)) {
         let detail = format!("`{}` is not a name, because it contains `/`", short(name));
-        return Err(ApiError::bad_value(Code::BadRequest, "/exclude", &detail)
+        return Err(ApiError::invalid("/exclude", &detail)
             .hint("write only the name of a file or folder, such as `dovecot*`")
             .into());
     }

@@ -59,9 +59,7 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Rou
         let (name, path) = (&wanted.name, short(path));
         let detail = format!("`{path}` is not a folder");
         let hint = format!("to copy the file: `scrapctl pull {name}@{guid}:{path} FILE`");
-        return Err(ApiError::bad_value(Code::BadRequest, "/query/path", &detail)
-            .hint(hint)
-            .into());
+        return Err(ApiError::invalid("/query/path", &detail).hint(hint).into());
     };
     let files = entries.into_iter().map(file_view).collect();
     Ok(api.json(FolderView { snapshot: *guid, files, more }))
@@ -134,7 +132,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> RoutedResult<Wanted>
     let query = QueryParams::of(request.uri(), &["snapshot", "path"])?;
     let Some(text) = query.text("snapshot").map(str::to_owned) else {
         let detail = "the query parameter `snapshot` is missing";
-        return Err(ApiError::bad_value(Code::BadRequest, "/query/snapshot", detail)
+        return Err(ApiError::invalid("/query/snapshot", detail)
             .hint(format!("`scrapctl snapshots {}` lists the snapshots", short(name)))
             .into());
     };

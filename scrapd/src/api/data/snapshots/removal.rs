@@ -61,7 +61,7 @@ async fn choose(api: &Api, grain: &Grain, text: &str) -> ApiResult<Snapshot> {
     if text.parse::<Timestamp>().is_ok() {
         // The selected snapshot could change between the dry run and the removal.
         let detail = "a snapshot cannot be deleted by its time";
-        return Err(ApiError::bad_value(Code::BadRequest, "/snapshot", detail).hint(hint));
+        return Err(ApiError::invalid("/snapshot", detail).hint(hint));
     }
     let snapshot = snapshots::find(api, grain, text).await?;
     if snapshot.name.purpose == Purpose::Orphan {

@@ -147,8 +147,7 @@ fn check_migration_target(
     let Some(refused) = preview.refused else { return Ok(()) };
     let ranking =
         place(input.cluster, input.observed, PlacementRequest::of(grain, PlacementPurpose::Run));
-    let mut failure = ApiError::new(Code::NoPlacement, refused);
-    failure.problem.hint = preview.hint;
+    let mut failure = ApiError::new(Code::NoPlacement, refused).optional_hint(preview.hint);
     failure.problem.candidates = view::candidates(input, &ranking);
     Err(failure)
 }

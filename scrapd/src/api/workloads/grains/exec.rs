@@ -45,9 +45,8 @@ pub(crate) async fn exec(
     let ExecBody { command, env, tty, window, user, service, rescue } = strict_json(&line)?;
     let faults = validate_program(&command, &env);
     if let Some(first) = faults.first() {
-        let mut failure = ApiError::new(Code::BadRequest, first.detail.clone());
-        failure.problem.hint = first.hint.clone();
-        return Err(failure.errors(faults).into());
+        let failure = ApiError::new(Code::BadRequest, first.detail.clone());
+        return Err(failure.optional_hint(first.hint.clone()).errors(faults).into());
     }
     // Only the program is recorded, because arguments may be secrets.
     let program = command.first().map_or("nothing", String::as_str);

@@ -120,7 +120,7 @@ fn requested_upload(request: &Request) -> ApiResult<FileCopy> {
         }
         _ => {
             let detail = "`dryRun` needs `missing`, which needs `unpack` and excludes `basename`";
-            Err(ApiError::bad_value(Code::BadRequest, "/query/missing", detail)
+            Err(ApiError::invalid("/query/missing", detail)
                 .hint("?path=/srv&unpack=true&missing=true"))
         }
     }
@@ -229,7 +229,7 @@ fn requested_mode(request: &Request) -> ApiResult<Option<u32>> {
     file_mode(kind).map_err(|mode| {
         let mode: String = mode.chars().take(20).collect();
         let detail = format!("`{mode}` are not the permission bits of a file");
-        ApiError::bad_value(Code::BadRequest, "/headers/content-type", &detail)
+        ApiError::invalid("/headers/content-type", &detail)
             .hint("application/octet-stream; mode=644")
     })
 }
@@ -240,7 +240,7 @@ fn path_in_grain(path: &str) -> ApiResult<String> {
         return Ok(path.to_owned());
     }
     let detail = "the path of a file in a grain begins with `/`";
-    Err(ApiError::bad_value(Code::BadRequest, "/query/path", detail).hint("?path=/etc/hosts"))
+    Err(ApiError::invalid("/query/path", detail).hint("?path=/etc/hosts"))
 }
 
 /// Checks the name of a copy.
@@ -249,5 +249,5 @@ fn basename(name: &str) -> ApiResult<String> {
         return Ok(name.to_owned());
     }
     let detail = "the name of a copy is not empty, `.` or `..`, and contains no `/`";
-    Err(ApiError::bad_value(Code::BadRequest, "/query/basename", detail))
+    Err(ApiError::invalid("/query/basename", detail))
 }

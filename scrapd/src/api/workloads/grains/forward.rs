@@ -67,7 +67,7 @@ fn port(request: &Request) -> ApiResult<u16> {
     let port =
         query.text("port").and_then(|port| port.parse::<u16>().ok()).filter(|port| *port != 0);
     port.ok_or_else(|| {
-        ApiError::bad_value(Code::BadRequest, "/query/port", "`port` must be a TCP port")
+        ApiError::invalid("/query/port", "`port` must be a TCP port")
             .hint("write a number from 1 to 65535, such as `port=80`")
     })
 }

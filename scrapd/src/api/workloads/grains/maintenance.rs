@@ -3,7 +3,6 @@
 use scrap_host::os::clock;
 use scrap_schema::api::{GrainView, MaintenanceBody};
 use scrap_schema::command::Command;
-use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 
 use super::actions::find_grain_id;
@@ -29,7 +28,7 @@ pub(crate) async fn maintenance(api: Api, Named(name): Named, request: ApiReques
     let span = r#for.unwrap_or(DEFAULT);
     if span == Span::ZERO || span > MAX {
         let detail = format!("maintenance cannot last {span}: it ends after at most {MAX}");
-        return Err(ApiError::bad_value(Code::BadRequest, "/for", &detail)
+        return Err(ApiError::invalid("/for", &detail)
             .hint("use for example `1h`, and repeat the request to extend it"));
     }
     let grain = find_grain_id(&api, &name)?;

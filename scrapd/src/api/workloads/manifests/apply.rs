@@ -99,7 +99,7 @@ fn prune(query: &QueryParams) -> ApiResult<Option<Labels>> {
     };
     let only_equal = || {
         let detail = "`prune` accepts only terms of the form key=value";
-        ApiError::bad_value(Code::BadRequest, "/query/prune", detail)
+        ApiError::invalid("/query/prune", detail)
     };
     selector.labels().map(Some).ok_or_else(only_equal)
 }

@@ -51,7 +51,7 @@ pub(crate) async fn prepare(api: Api, request: ApiRequest) -> ApiResult {
         }
         Ok(([(header::CACHE_CONTROL, "no-store")], api.json(prepared)).into_response())
     });
-    work.await.map_err(|error| ApiError::internal(error.to_string()))?
+    work.await?
 }
 
 fn present_grain(api: &Api, name: &Name) -> Option<Manifest> {
